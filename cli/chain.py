@@ -106,4 +106,5 @@ async def _fetch(transport: Transport, height: int) -> ChainEntry:
         Block(found.header, tuple(SIGNED.encode(each.transaction) for each in found.transactions)),
         found.certificate,
         tuple(each.result for each in found.transactions),
+        found.next_validators,
     )

@@ -89,12 +89,13 @@ class Gateway:
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.keyring, self.writer, self.catalogue)
         self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget])
+        self.staff_names = StaffNames(folder.parent / STAFF_FILE)
         self.consumers: list[BlockConsumer] = [
             KeyReleaser(submitter, self.keyring),
             self.key_rotator,
             self.key_rotator.expiry,
             self.eraser,
-            ReaderIntroducer(submitter, StaffNames(folder.parent / STAFF_FILE)),
+            ReaderIntroducer(submitter, self.staff_names),
         ]
         """What follows the chain; more may be added before `run`."""
         self.catalogue_updater = CatalogueUpdater(

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger import local_log
 from ledger.authority import judge_of, judge_owner, may_judge, sender_suspended
+from ledger.cases import list_case
 from ledger.decision import (
     EMERGENCY_PURPOSE,
     READER_KINDS,
@@ -357,6 +358,7 @@ def dispute(request: Request, action: AccessDispute) -> None:
     entry = DisputeEntry(request.sender, now_ms, action.note, resolver, None, None, None, None)
     request.state.write(key, DISPUTE, entry)
     request.state.write(_open_key(action.access, entry), DISPUTED, DisputedEntry(action.access))
+    list_case(request, "dispute", action.access, home, access.organization)
     keep_note(request, patient, action.note)
 
 

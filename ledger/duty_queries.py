@@ -1,19 +1,30 @@
 """Queries by duty, without naming a patient: what the privacy officers of an organisation have to
 judge, and what its staff has read. Each works on any `StateReader`."""
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from heapq import merge
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
+from chain.codec import Codec, Record
+from chain.types import Unsigned
 from ledger.authority import OUTSIDERS, organization_of, treats_patients
 from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
 from ledger.schema.care import (
     EMERGENCY,
     EMERGENCY_REVIEW_PREFIX,
     EMERGENCY_UNREVIEWED_PREFIX,
+    ERASURE,
+    ERASURE_OPEN_PREFIX,
+    HOLD,
+    HOLD_OPEN_PREFIX,
     EmergencyEntry,
+    ErasureEntry,
+    HoldEntry,
     emergency_key,
+    erasure_key,
+    hold_key,
 )
 from ledger.schema.consent import (
     ACCESS,
@@ -26,7 +37,10 @@ from ledger.schema.consent import (
     staff_access_key,
     staff_accesses_key,
 )
+from ledger.schema.fields import BasisKind, Purpose
 from ledger.state import DecodedState, StateReader, decoded
+
+T = TypeVar("T")
 
 EXAMINED_MAX: Final = 10_000
 """Accesses that are examined for one page."""
@@ -54,6 +68,16 @@ class StaffAccesses(NamedTuple):
 
     accesses: tuple[tuple[bytes, AccessEntry], ...]
     following: int | None
+
+
+class AccessCount(Record, frozen=True):
+    """How many accesses had this purpose and basis. `deferred` ones were read without a quorum, and
+    logged on the chain later."""
+
+    purpose: Purpose
+    basis: BasisKind
+    deferred: bool
+    count: Unsigned
 
 
 def reviews_due(
@@ -85,6 +109,38 @@ def disputes_open(
     view = decoded(state)
     found = (_dispute(view, cursor) for cursor in _cases(view, DISPUTE_OPEN_PREFIX, member, after))
     return tuple(islice((each for each in found if each.entry.organization != member), limit))
+
+
+def erasures_open(
+    state: StateReader, member: str, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, bytes, ErasureEntry], ...]:
+    """Up to `limit` of (cursor, id, erasure) of the patients of `member` that have not ended,
+    oldest first."""
+    prefix = ERASURE_OPEN_PREFIX + organization_owner(member)
+    return tuple(islice(_indexed(decoded(state), prefix, after, erasure_key, ERASURE), limit))
+
+
+def holds_open(
+    state: StateReader, member: str, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, bytes, HoldEntry], ...]:
+    """Up to `limit` of (cursor, id, hold) in force on the patients of `member`, oldest first."""
+    prefix = HOLD_OPEN_PREFIX + organization_owner(member)
+    return tuple(islice(_indexed(decoded(state), prefix, after, hold_key, HOLD), limit))
+
+
+def _indexed(
+    state: DecodedState,
+    prefix: bytes,
+    after: bytes,
+    key_of: Callable[[bytes], bytes],
+    codec: Codec[T],
+) -> Iterator[tuple[bytes, bytes, T]]:
+    """The entries that an index by time and id names."""
+    for key, _ in state.scan(prefix, prefix + after if after else b""):
+        cursor = key[len(prefix) :]
+        entry = state.read(key_of(cursor[TIME_BYTES:]), codec)
+        assert entry is not None, "the index names entries that exist"
+        yield cursor, cursor[TIME_BYTES:], entry
 
 
 def _cases(state: DecodedState, kind: bytes, member: str, after: bytes) -> Iterator[bytes]:
@@ -147,6 +203,24 @@ def staff_accesses(
             assert entry is not None, "accesses are never removed"
             found.append((each.access, entry))
     return StaffAccesses(tuple(found), start if start < end else None)
+
+
+def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
+    """The accesses of a page, counted."""
+    counted = Counter(
+        (entry.purpose, entry.basis, entry.deferred is not None) for _, entry in page.accesses
+    )
+    return tuple(AccessCount(*alike, count) for alike, count in sorted(counted.items()))
+
+
+def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
+    """False if accesses by the staff of `member` from `from_ms` on may have left its list, which
+    drops the oldest."""
+    owner = organization_owner(member)
+    for key, raw in state.scan(STAFF_ACCESS_PREFIX + owner):
+        oldest_ms = logged_ms(STAFF_ACCESS.decode(raw).access)
+        return key == staff_access_key(owner, 0) or oldest_ms < from_ms
+    return True
 
 
 def _first_from(state: DecodedState, owner: bytes, end: int, from_ms: int) -> int:

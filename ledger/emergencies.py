@@ -13,6 +13,7 @@ from ledger.authority import (
     sender_suspended,
     treats_patients,
 )
+from ledger.cases import list_case
 from ledger.ids import (
     OWNER_BYTES,
     TIME_BYTES,
@@ -88,6 +89,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     request.state.write(emergency_latest_key(patient, request.author), CASE, named)
     for key in _unreviewed_keys(action.emergency, entry):
         request.state.write(key, CASE, named)
+    list_case(request, "emergency", action.emergency, home, request.organization)
     keep_note(request, patient, action.note)
 
 

@@ -9,17 +9,20 @@ from typing import Final
 
 from chain.errors import Rejected
 from ledger.authority import is_steward, organization_of
+from ledger.cases import list_case
 from ledger.decision import target_of
 from ledger.erasure_scope import START, Found, walk_scope
 from ledger.holds import is_held
-from ledger.ids import owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.proxies import check_registered, require_patient
 from ledger.request import Request
 from ledger.schema.care import (
     ATTESTATION,
+    CASE,
     ERASURE,
     TOMBSTONE,
     AttestationEntry,
+    CaseEntry,
     ErasureApprove,
     ErasureAttest,
     ErasureEntry,
@@ -29,12 +32,14 @@ from ledger.schema.care import (
     Walk,
     attestation_key,
     erasure_key,
+    erasure_open_key,
     tombstone_key,
 )
 from ledger.schema.fields import Categories
 from ledger.schema.policies import policies
 from ledger.schema.record import RecordEntry
 from ledger.scopes import check_open, close, is_record_erased
+from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
 """The most tombstones that one `erasure.approve` writes. Its weight in `ledger.rules` covers
@@ -55,7 +60,7 @@ def ask(request: Request, action: ErasureRequest) -> None:
         category = target.category
     named: Categories = () if category is None else (category,)
     require_patient(request, patient, "erasure", named, "erasure")
-    check_registered(request.state, patient, "erasure")
+    home = check_registered(request.state, patient, "erasure").organization
     check_open(request.state, patient, named, "category")
     if action.record is not None and is_record_erased(request.state, action.record):
         raise Rejected("scope.erased", "record")
@@ -75,6 +80,12 @@ def ask(request: Request, action: ErasureRequest) -> None:
         None,
     )
     request.state.write(erasure_key(action.erasure), ERASURE, entry)
+    request.state.write(_open_key(home, action.erasure, entry), CASE, CaseEntry(action.erasure))
+    list_case(request, "erasure", action.erasure, home)
+
+
+def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
+    return erasure_open_key(organization_owner(home), entry.requested_ms, erasure)
 
 
 def approve(request: Request, action: ErasureApprove) -> None:
@@ -94,19 +105,26 @@ def approve(request: Request, action: ErasureApprove) -> None:
     else:
         raise Rejected("erasure.not_pending", "erasure")
     request.state.write(erasure_key(action.erasure), ERASURE, entry)
+    if entry.ended_ms is not None:
+        request.state.write(_open_key(home, action.erasure, entry), CASE, None)
+
+
+def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
+    """True if a legal hold prevents the approval of an erasure. One that has begun goes on."""
+    category = entry.category
+    if entry.record is not None:
+        target = target_of(state, entry.record)
+        assert target is not None, "records are never removed from the state"
+        category = target.category
+    return entry.status == "requested" and is_held(state, owner_of(erasure), category)
 
 
 def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Closes the scope first, so that nothing is added to it while its entries are processed."""
-    patient, category = owner_of(erasure), entry.category
-    if entry.record is not None:
-        target = target_of(request.state, entry.record)
-        assert target is not None, "records are never removed from the state"
-        category = target.category
-    if is_held(request.state, patient, category):
+    if is_on_hold(request.state, erasure, entry):
         raise Rejected("erasure.on_hold", "erasure")
     if entry.record is None:
-        close(request, patient, entry.category, erased=True)
+        close(request, owner_of(erasure), entry.category, erased=True)
     else:
         tombstone = TombstoneEntry(erasure)
         request.state.write(tombstone_key(entry.record), TOMBSTONE, tombstone)

@@ -2,20 +2,23 @@
 
 from chain.errors import Rejected
 from ledger.authority import STEWARD_KINDS, is_regulator, is_steward
-from ledger.ids import owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.proxies import check_registered
 from ledger.request import Request
 from ledger.schema.care import (
+    CASE,
     HOLD,
     HOLDS,
     HOLDS_IN_FORCE_MAX,
+    CaseEntry,
     HeldScope,
     HoldEntry,
     HoldPlace,
     HoldRelease,
     HoldsEntry,
     hold_key,
+    hold_open_key,
     holds_in_force_key,
 )
 from ledger.scopes import check_open
@@ -42,6 +45,8 @@ def place(request: Request, action: HoldPlace) -> None:
     request.state.write(hold_key(action.hold), HOLD, entry)
     held = (*listed, HeldScope(action.hold, action.category))
     request.state.write(holds_in_force_key(patient), HOLDS, HoldsEntry(held))
+    open_key = hold_open_key(organization_owner(home), now_ms, action.hold)
+    request.state.write(open_key, CASE, CaseEntry(action.hold))
     keep_note(request, patient, action.note)
 
 
@@ -70,6 +75,8 @@ def release(request: Request, action: HoldRelease) -> None:
     held = tuple(each for each in holds_on(request.state, patient) if each.hold != action.hold)
     left = HoldsEntry(held) if held else None
     request.state.write(holds_in_force_key(patient), HOLDS, left)
+    home = organization_owner(check_registered(request.state, patient, "hold").organization)
+    request.state.write(hold_open_key(home, entry.placed_ms, action.hold), CASE, None)
 
 
 def holds_on(state: EntryReader, patient: bytes) -> tuple[HeldScope, ...]:

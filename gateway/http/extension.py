@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from gateway.gateway import Gateway
+from gateway.http.accesses import ACCESS_ROUTES
 from gateway.http.app_key import GATEWAY
 from gateway.http.epcis import exchange as epcis_exchange
 from gateway.http.epcis import refusals as epcis_refusals
@@ -28,7 +29,7 @@ def extension_of(gateway: Gateway) -> Extension:
         return {"records": records, "events": await gateway.supply.events.rebuild()}
 
     return Extension(
-        (*FHIR_ROUTES, *EPCIS_ROUTES, *PATIENT_ROUTES, *RECORD_ROUTES),
+        (*FHIR_ROUTES, *EPCIS_ROUTES, *PATIENT_ROUTES, *RECORD_ROUTES, *ACCESS_ROUTES),
         {
             exchange.BASE: refusals.respond,
             epcis_exchange.BASE: epcis_refusals.respond,

@@ -2,7 +2,8 @@
 
 The gateway has the key. For a clinician it decides, logs the access in their name and opens the
 record, exactly as for a FHIR read. For a privacy officer it opens notes: the reason of an emergency
-and of a dispute is sealed to the organisation that has to judge it.
+and of a dispute is sealed to the organisation that has to judge it. The only notes that it opens
+for others are patients' answers to the organisation's care plans.
 """
 
 from http import HTTPStatus
@@ -16,17 +17,21 @@ from client.errors import NotForUs, Tampered
 from client.note import open_note
 from gateway.http.app_key import gateway_of
 from gateway.http.fhir import refusals
+from gateway.http.fhir.resources import CARE_PLANS_MAX, reference_in
 from gateway.records.permissions import Requester
+from gateway.records.reading import Opened
 from gateway.refusals import ReadRefused
-from ledger.schema.fields import Purpose
+from ledger.patient_queries import care_plans_of
+from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import note_key
-from node.api.access import Scope, fhir, scoped
+from node.api.access import Access, Scope, fhir
 from node.api.calls import Call
-from node.api.fhir_scopes import ANY_TYPE
-from node.api.paging import known
+from node.api.fhir_scopes import ANY_TYPE, FhirNeed
+from node.api.paging import ask, known
 from node.api.parameters import choice, identifier, number
-from node.api.problems import Problem
+from node.api.problems import Problem, not_found
 from node.api.routing import Answer, Media, Route, answers
+from node.api.visibility import may_see
 from storage.errors import AttachmentErased, AttachmentMissing
 
 
@@ -36,12 +41,29 @@ class NoteDocument(Record, frozen=True):
     text: str
 
 
+class ReferenceDocument(Record, frozen=True):
+    """What `careplan.propose` and `goal.report` name as their `document`."""
+
+    reference: Reference
+
+
 OCTETS: Final = "application/octet-stream"
 _NOT_RELEASED: Final = "key.not_released"
 
 
 async def content(call: Call) -> web.Response:
     """The content of a record, byte for byte as its author sealed it."""
+    return web.Response(body=(await _opened(call)).content, content_type=OCTETS)
+
+
+async def reference(call: Call) -> web.Response:
+    """The keyed hash by which the chain names a record. Only its readers may know it."""
+    opened = await _opened(call)
+    found = await call.backend.in_thread(lambda: reference_in(gateway_of(call), opened))
+    return call.reply(ReferenceDocument(known(found, "record", "path.id")))
+
+
+async def _opened(call: Call) -> Opened:
     reader = gateway_of(call).reader
     requester = Requester(call.authenticated.principal, call.arguments["purpose"])
     record: bytes = call.arguments["id"]
@@ -53,13 +75,15 @@ async def content(call: Call) -> web.Response:
             opened = await reader.open_version(requester, record, version)
     except ReadRefused as refusal:
         raise _problem(refusal) from None
-    return web.Response(body=opened.content, content_type=OCTETS)
+    return opened
 
 
 async def note(call: Call) -> web.Response:
     """The text of a sealed note about a patient."""
     submitter = gateway_of(call).submitter
     patient, digest = call.arguments["owner"], call.arguments["hash"]
+    if not call.may(Scope.LEDGER_AUDIT) and not await _answers_own_plan(call, patient, digest):
+        raise not_found("note", "path.hash")
 
     def opened() -> str | None:
         # What is sealed to one member is not for the privacy officers of another.
@@ -76,6 +100,15 @@ async def note(call: Call) -> web.Response:
     return call.reply(NoteDocument(known(text, "note", "path.hash")))
 
 
+async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
+    """True if the note came with the answer to a care plan of the caller's organisation, and the
+    caller may know of the patient."""
+    plans = await ask(call, lambda state: care_plans_of(state, patient, CARE_PLANS_MAX))
+    wanted = (call.authenticated.member, digest)
+    is_answer = any((plan.organization, plan.note) == wanted for _, plan in plans)
+    return is_answer and await may_see(call, patient)
+
+
 def _problem(refusal: ReadRefused) -> Problem:
     """What a FHIR client is told, as a problem document."""
     found = refusals.of(refusal)
@@ -88,6 +121,11 @@ def _problem(refusal: ReadRefused) -> Problem:
     )
 
 
+_READING: Final = (
+    identifier("id", 32, "the record's id"),
+    number("version", 1, 2**32 - 1, "that version; the current one where left out"),
+    choice("purpose", get_args(Purpose), "TREAT", "what for (HL7 v3 PurposeOfUse)"),
+)
 RECORD_ROUTES: Final = (
     Route(
         "GET",
@@ -98,20 +136,27 @@ RECORD_ROUTES: Final = (
         # Which type of resource it is turns out when it is open.
         fhir("r", ANY_TYPE),
         (Answer(200, "as its author sealed it", (Media(OCTETS, {"type": "string"}),)),),
-        (
-            identifier("id", 32, "the record's id"),
-            number("version", 1, 2**32 - 1, "that version; the current one where left out"),
-            choice("purpose", get_args(Purpose), "TREAT", "what for (HL7 v3 PurposeOfUse)"),
-        ),
+        _READING,
+        problems=(404, 410, 413, 422, 424, 503),
+    ),
+    Route(
+        "GET",
+        "/v1/records/{id}/reference",
+        "readReference",
+        "The reference by which a care plan names a record; decided and logged as a read",
+        reference,
+        fhir("r", ANY_TYPE),
+        answers(ReferenceDocument),
+        _READING,
         problems=(404, 410, 413, 422, 424, 503),
     ),
     Route(
         "GET",
         "/v1/patients/{owner}/notes/{hash}",
         "readNote",
-        "Open a note that is sealed to the organisation, for its privacy officers",
+        "Open a note to the organisation: any for privacy officers, else answers to its care plans",
         note,
-        scoped(Scope.LEDGER_AUDIT),
+        Access(frozenset({Scope.LEDGER_AUDIT}), fhir=FhirNeed("r", "CarePlan")),
         answers(NoteDocument),
         (identifier("owner", 16, "the patient"), identifier("hash", 32, "the note's hash")),
         problems=(404,),

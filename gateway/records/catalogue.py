@@ -22,6 +22,7 @@ from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.fhir.demographics import demographics_of
 from gateway.fhir.search.documents import Listing
+from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.evaluation import Visible
 from gateway.fhir.search.extract import extract_bytes
 from gateway.fhir.search.index import Found, Index, Position
@@ -235,6 +236,17 @@ class Catalogue:
         """The version of an indexed record, without a check of permissions."""
         with self._lock:
             return self._index.version(record)
+
+    def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
+        """What is indexed of the resources of one type that our organisation wrote about
+        `patients`, without a check of permissions."""
+        own = self._submitter.owner
+        with self._lock:
+            return [
+                entry
+                for each in patients
+                for entry in self._index.entries(each, resource_type, own)
+            ]
 
     # Updates.
 

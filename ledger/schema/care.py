@@ -1,5 +1,6 @@
 """Emergencies, care plans, erasures and legal holds."""
 
+from hashlib import sha256
 from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta
@@ -158,6 +159,16 @@ class CaseEntry(Record, frozen=True):
     case: CaseId
 
 
+CaseKind = Literal["emergency", "dispute", "erasure"]
+
+
+class ListedCaseEntry(Record, frozen=True):
+    """Points from an organisation's history to a case; a dispute has the id of its access."""
+
+    kind: CaseKind
+    case: Annotated[bytes, Meta(min_length=32, max_length=40)]
+
+
 class CarePlanEntry(Record, frozen=True):
     """One version of a care plan, with the patient's latest answer to it."""
 
@@ -252,6 +263,7 @@ class HoldsEntry(Record, frozen=True):
 
 EMERGENCY: Final = entry_codec(EmergencyEntry, "emergency")
 CASE: Final = entry_codec(CaseEntry, "case")
+LISTED_CASE: Final = entry_codec(ListedCaseEntry, "listed_case")
 CARE_PLAN: Final = entry_codec(CarePlanEntry, "care_plan")
 GOAL_REPORT: Final = entry_codec(GoalReportEntry, "goal_report")
 ERASURE: Final = entry_codec(ErasureEntry, "erasure")
@@ -267,10 +279,13 @@ CAREPLAN_PREFIX: Final = b"careplan/"
 CAREPLAN_VERSION_PREFIX: Final = b"careplan-version/"
 GOAL_REPORT_PREFIX: Final = b"goal-report/"
 ERASURE_PREFIX: Final = b"erasure/"
+ERASURE_OPEN_PREFIX: Final = b"erasure-open/"
 TOMBSTONE_PREFIX: Final = b"tombstone/"
 ATTESTATION_PREFIX: Final = b"attestation/"
 HOLD_PREFIX: Final = b"hold/"
 HOLDS_IN_FORCE_PREFIX: Final = b"holds-in-force/"
+HOLD_OPEN_PREFIX: Final = b"hold-open/"
+CASE_HISTORY_PREFIX: Final = b"case-history/"
 
 
 def emergency_key(emergency: bytes) -> bytes:
@@ -317,6 +332,11 @@ def erasure_key(erasure: bytes) -> bytes:
     return ERASURE_PREFIX + erasure
 
 
+def erasure_open_key(home: bytes, requested_ms: int, erasure: bytes) -> bytes:
+    """The key of an erasure that has not ended, under the patient's hospital."""
+    return b"".join((ERASURE_OPEN_PREFIX, home, time_bytes(requested_ms), erasure))
+
+
 def tombstone_key(erased: bytes) -> bytes:
     """The key of the tombstone for a hash or a record."""
     return TOMBSTONE_PREFIX + erased
@@ -335,3 +355,15 @@ def hold_key(hold: bytes) -> bytes:
 def holds_in_force_key(patient: bytes) -> bytes:
     """The key of the list of legal holds in force on a patient."""
     return HOLDS_IN_FORCE_PREFIX + patient
+
+
+def hold_open_key(home: bytes, placed_ms: int, hold: bytes) -> bytes:
+    """The key of a legal hold in force, under the patient's hospital."""
+    return b"".join((HOLD_OPEN_PREFIX, home, time_bytes(placed_ms), hold))
+
+
+def case_history_key(organization: bytes, opened_ms: int, listed: ListedCaseEntry) -> bytes:
+    """The key of a case in the history of an organisation."""
+    # Senders choose ids, so cases of two kinds can have the same one.
+    name = sha256(LISTED_CASE.encode(listed)).digest()
+    return b"".join((CASE_HISTORY_PREFIX, organization, time_bytes(opened_ms), name))

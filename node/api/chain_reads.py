@@ -28,6 +28,11 @@ async def blocks(call: Call) -> web.Response:
     return call.reply(BlockPage(page, following))
 
 
+async def genesis(call: Call) -> web.Response:
+    """The genesis file of the network."""
+    return call.reply(call.backend.genesis)
+
+
 async def state_entry(call: Call) -> web.Response:
     """The value of a key at the tip; with `proof=1` also the proof of it, or of its absence.
 
@@ -53,6 +58,7 @@ def _block(store: Store, wanted: int | bytes | None) -> BlockDocument | None:
         return None
     results = store.results(height) or ()
     signed = [SIGNED.decode(raw) for raw in found.transactions]
+    changes = found.header.next_validators_hash != found.header.validators_hash
     return BlockDocument(
         found.header.hash,
         found.header,
@@ -61,6 +67,7 @@ def _block(store: Store, wanted: int | bytes | None) -> BlockDocument | None:
             BlockTransaction(each.id, result, each)
             for each, result in zip(signed, results, strict=True)
         ),
+        store.lineage_steps(height + 1)[-1].validators if changes else None,
     )
 
 

@@ -160,12 +160,14 @@ class BlockSummary(Record, frozen=True):
 
 
 class BlockDocument(Record, frozen=True):
-    """A block; genesis has no certificate."""
+    """A block; genesis has no certificate. If other validators vote after it, `next_validators` is
+    their canonical encoding."""
 
     hash: Hash
     header: Header
     certificate: Certificate | None
     transactions: tuple[BlockTransaction, ...]
+    next_validators: bytes | None
 
 
 class BlockPage(Record, frozen=True):

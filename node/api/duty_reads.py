@@ -1,12 +1,15 @@
 """What a privacy officer has to do, and what the staff of their organisation has read, without
 naming a patient."""
 
-from collections.abc import Callable
-from typing import Any, TypeVar
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from aiohttp import web
 
 from ledger import duty_queries, queries
+from ledger.cases import cases_of
+from ledger.erasures import is_on_hold
 from ledger.state import StateReader, decoded
 from node.api.calls import Call
 from node.api.consent_reads import access_document
@@ -14,12 +17,18 @@ from node.api.documents import (
     AccessPage,
     EmergencyDocument,
     EmergencyPage,
+    HoldDocument,
+    HoldPage,
 )
+from node.api.duty_documents import AccessCountPage, CasePage, OpenErasure, OpenErasurePage
 from node.api.paging import ask, known, page
 from node.api.problems import Problem
 
 T = TypeVar("T")
 Query = Callable[[StateReader, str, int, bytes], tuple[Any, ...]]
+
+COUNTED_MAX: Final = 5_000
+"""Accesses that one page counts."""
 
 
 async def reviews(call: Call) -> web.Response:
@@ -47,24 +56,69 @@ async def disputes(call: Call) -> web.Response:
 async def accesses(call: Call) -> web.Response:
     """What the staff of an organisation has read, oldest first."""
     member = await _own_organization(call)
-    given = call.arguments
+    return call.reply(await ask(call, lambda state: access_page(state, member, call.arguments)))
 
-    def read(state: StateReader) -> AccessPage:
-        view = decoded(state)
-        found = duty_queries.staff_accesses(
-            view,
-            member,
-            given["limit"],
-            actor=given["actor"],
-            from_ms=given["from"],
-            until_ms=given["until"],
-            first=int.from_bytes(given["after"], "big"),
-        )
-        shown = tuple(access_document(view, *each) for each in found.accesses)
-        following = found.following
-        return AccessPage(shown, None if following is None else following.to_bytes(8, "big").hex())
+
+def access_page(state: StateReader, member: str, given: Mapping[str, Any]) -> AccessPage:
+    """The accesses by the staff of `member` that the arguments of a call ask for."""
+    view = decoded(state)
+    found = _staff_accesses(view, member, given["limit"], given)
+    return AccessPage(tuple(access_document(view, *each) for each in found.accesses), _next(found))
+
+
+async def access_counts(call: Call) -> web.Response:
+    """How much the staff of an organisation has read, by purpose and basis."""
+    member = await _own_organization(call)
+
+    def read(state: StateReader) -> AccessCountPage:
+        found = _staff_accesses(state, member, COUNTED_MAX, call.arguments)
+        complete = duty_queries.lists_all_accesses(state, member, call.arguments["from"])
+        return AccessCountPage(duty_queries.access_counts(found), complete, _next(found))
 
     return call.reply(await ask(call, read))
+
+
+async def erasures(call: Call) -> web.Response:
+    """The erasures that the patients of an organisation wait for, oldest first."""
+
+    def read(state: StateReader, member: str, limit: int, after: bytes) -> tuple[Any, ...]:
+        view = decoded(state)
+        return tuple(
+            (cursor, OpenErasure(erasure, entry, is_on_hold(view, erasure, entry)))
+            for cursor, erasure, entry in duty_queries.erasures_open(view, member, limit, after)
+        )
+
+    return call.reply(OpenErasurePage(*await _page(call, read, lambda _, document: document)))
+
+
+async def holds(call: Call) -> web.Response:
+    """The legal holds in force on the patients of an organisation, oldest first."""
+    found = await _page(call, duty_queries.holds_open, lambda _, *hold: HoldDocument(*hold))
+    return call.reply(HoldPage(*found))
+
+
+async def cases(call: Call) -> web.Response:
+    """The emergencies, disputes and erasures that began in a period, as they stand now."""
+    read = partial(cases_of, from_ms=call.arguments["from"], until_ms=call.arguments["until"])
+    return call.reply(CasePage(*await _page(call, read, lambda _, case: case)))
+
+
+def _staff_accesses(
+    state: StateReader, member: str, limit: int, given: Mapping[str, Any]
+) -> duty_queries.StaffAccesses:
+    return duty_queries.staff_accesses(
+        state,
+        member,
+        limit,
+        actor=given["actor"],
+        from_ms=given["from"],
+        until_ms=given["until"],
+        first=int.from_bytes(given["after"], "big"),
+    )
+
+
+def _next(found: duty_queries.StaffAccesses) -> str | None:
+    return None if found.following is None else found.following.to_bytes(8, "big").hex()
 
 
 def _emergency(_: bytes, emergency: bytes, entry: Any) -> EmergencyDocument:

@@ -2,17 +2,31 @@
 
 from typing import Final
 
+from ledger.cases import CURSOR_BYTES
 from node.api import duty_reads
 from node.api.access import Scope, scoped
-from node.api.documents import AccessPage, EmergencyPage
+from node.api.documents import AccessPage, EmergencyPage, HoldPage
+from node.api.duty_documents import AccessCountPage, CasePage, OpenErasurePage
 from node.api.limits import RECORDS_PAGE_MAX
 from node.api.parameters import cursor, member, number
 from node.api.routing import Route, answers
 
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
+_STEWARD: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
+"""Administrators decide about erasures and holds too."""
 _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
 _MEMBER: Final = member("the organisation")
 _TIME_MAX: Final = 2**53 - 1
+_PERIOD: Final = (
+    number("from", 0, _TIME_MAX, "only from this time on (UTC milliseconds)", 0),
+    number("until", 0, _TIME_MAX, "only before this time (UTC milliseconds)"),
+)
+_ACCESSES: Final = (
+    cursor("actor", 16, "only what this person, or this software, has read"),
+    *_PERIOD,
+    cursor("after", 8, "`next` of the page before"),
+)
+STAFF_ACCESS_PARAMETERS: Final = (*_ACCESSES, _LIMIT)
 
 DUTY_ROUTES: Final = (
     Route(
@@ -56,14 +70,51 @@ DUTY_ROUTES: Final = (
         duty_reads.accesses,
         _AUDIT,
         answers(AccessPage),
-        (
-            _MEMBER,
-            cursor("actor", 16, "only what this person, or this software, has read"),
-            number("from", 0, _TIME_MAX, "only from this time on (UTC milliseconds)", 0),
-            number("until", 0, _TIME_MAX, "only before this time (UTC milliseconds)"),
-            cursor("after", 8, "`next` of the page before"),
-            _LIMIT,
-        ),
+        (_MEMBER, *STAFF_ACCESS_PARAMETERS),
+        problems=(404,),
+    ),
+    Route(
+        "GET",
+        "/v1/organizations/{member}/access-counts",
+        "countStaffAccesses",
+        "How much the staff of an organisation has read, by purpose and basis",
+        duty_reads.access_counts,
+        _AUDIT,
+        answers(AccessCountPage),
+        (_MEMBER, *_ACCESSES),
+        problems=(404,),
+    ),
+    Route(
+        "GET",
+        "/v1/organizations/{member}/cases",
+        "listCases",
+        "The emergencies, disputes and erasures of an organisation's staff and patients, by time",
+        duty_reads.cases,
+        _AUDIT,
+        answers(CasePage),
+        (_MEMBER, *_PERIOD, cursor("after", CURSOR_BYTES, "`next` of the page before"), _LIMIT),
+        problems=(404,),
+    ),
+    Route(
+        "GET",
+        "/v1/organizations/{member}/erasures",
+        "listErasuresOpen",
+        "The erasures that the patients of an organisation wait for, oldest first",
+        duty_reads.erasures,
+        _STEWARD,
+        answers(OpenErasurePage),
+        (_MEMBER, cursor("after", 40, "`next` of the page before"), _LIMIT),
+        problems=(404,),
+    ),
+    Route(
+        "GET",
+        "/v1/organizations/{member}/holds",
+        "listHoldsInForce",
+        "The legal holds in force on the patients of an organisation, oldest first",
+        duty_reads.holds,
+        _STEWARD,
+        answers(HoldPage),
+        (_MEMBER, cursor("after", 40, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),
 )

@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from chain.genesis import Genesis
 from client.wire import DISCOVERY_PATH, TOKEN_PATH, Submission
 from node.api import (
     attachments,
@@ -182,6 +183,15 @@ ROUTES: Final = (
         answers(BlockDocument),
         (block("block"),),
         problems=(404,),
+    ),
+    Route(
+        "GET",
+        "/v1/genesis",
+        "getGenesis",
+        "The genesis file, from which receipts and exports are verified",
+        chain_reads.genesis,
+        _COMMON,
+        answers(Genesis),
     ),
     Route(
         "GET",

@@ -54,11 +54,13 @@ class ChainHead(Record, frozen=True):
 
 
 class ChainEntry(Record, frozen=True):
-    """One committed block."""
+    """One committed block. If other validators vote after it, `next_validators` is their encoding:
+    with it, certificates can be checked without executing anything."""
 
     block: Block
     certificate: Certificate
     results: tuple[Result, ...]
+    next_validators: bytes | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,13 +135,15 @@ def _replay(
             raise _broken(height, str(refusal)) from None
         following = executed.validators
         changed = entry.block.header.validators_hash != following.hash
+        if entry.next_validators != (following.encode() if changed else None):
+            raise _broken(height, "chain.other_validators at next_validators")
         store.commit(
             entry.block,
             entry.certificate,
             executed.results,
             executed.writes,
             executed.staged,
-            following.encode() if changed else None,
+            entry.next_validators,
         )
         transactions += len(executed.results)
         rejected += sum(not result.ok for result in executed.results)

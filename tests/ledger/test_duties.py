@@ -5,8 +5,9 @@ import pytest
 
 from chain.block import OK
 from ledger import duty_queries as duties
+from ledger.cases import cases_of
 from ledger.ids import logged_ms
-from ledger.schema.care import EmergencyClose, EmergencyReview
+from ledger.schema.care import EmergencyClose, EmergencyReview, ErasureApprove, ErasureRequest
 from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.policies import DAY_MS, Policies
 from tests.ledger.consent_world import access, case_of, emergency, grant, logged
@@ -135,6 +136,8 @@ def test_the_list_of_accesses_has_a_limit_and_drops_the_oldest(world: World) -> 
     assert [at for at, _ in page.accesses] == made[2:]
     since = duties.staff_accesses(world.state, "hospital-b", 9, from_ms=logged_ms(made[3]))
     assert [at for at, _ in since.accesses] == made[3:]
+    assert not duties.lists_all_accesses(world.state, "hospital-b", logged_ms(made[1]))
+    assert duties.lists_all_accesses(world.state, "hospital-b", logged_ms(made[3]))
     assert sum(key.startswith(b"staff-access/") for key in world.state.entries) == 3
 
 
@@ -147,3 +150,29 @@ def test_a_deadline_that_is_over_comes_first(world: World) -> None:
     assert [each.entry.review_by_ms < now_ms for each in due] == [True, False]
     refused = world.submit("doctor-a", emergency("another", "carl"))
     assert refused.code == "emergency.review_overdue"
+
+
+def test_cases_stay_in_the_history_of_both_organisations_when_they_are_settled(
+    world: World,
+) -> None:
+    crash, at = case_of("anna", "crash"), read(world, "anna")
+    for sender, action in (
+        ("doctor-b", emergency("crash")),
+        ("anna", AccessDispute(at, None)),
+        ("anna", ErasureRequest(crash, None, None)),
+        ("auditor-a", AccessResolve(at, "unjustified", None)),
+        ("auditor-a", ErasureApprove(crash)),
+    ):
+        assert world.submit(sender, action) == OK
+    found = cases_of(world.state, "hospital-a", 9)
+    assert [(case.kind, case.organization, case.outcome) for _, case in found] == [
+        ("emergency", "hospital-b", None),
+        ("dispute", "hospital-b", "unjustified"),
+        ("erasure", None, "erased"),
+    ]
+    assert cases_of(world.state, "hospital-b", 9) == found[:2]
+    assert cases_of(world.state, "wholesaler", 9) == ()
+    assert cases_of(world.state, "hospital-a", 1, found[0][0]) == found[1:2]
+    second_ms = found[1][1].opened_ms
+    assert cases_of(world.state, "hospital-a", 9, from_ms=second_ms) == found[1:]
+    assert cases_of(world.state, "hospital-a", 9, until_ms=second_ms) == found[:1]

@@ -154,13 +154,15 @@ class Chain:
         file = io.BytesIO()
         writer = ChainWriter(file, GENESIS.chain_id, GENESIS.hash)
         store = self.stores[0]
+        steps = store.lineage_steps(self.height + 1)
+        changes = {step.header.height: step.validators for step in steps}
         for height in range(1, self.height + 1):
             block, certificate = store.block(height), store.certificate(height)
             results = store.results(height)
             assert block is not None
             assert certificate is not None
             assert results is not None
-            writer.add(ChainEntry(block, certificate, results))
+            writer.add(ChainEntry(block, certificate, results, changes.get(height)))
         file.seek(0)
         return file
 

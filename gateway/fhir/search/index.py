@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from gateway.fhir.search.criteria import Include
 from gateway.fhir.search.documents import Documents, Listing
+from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.evaluation import Evaluation, Visible
 from gateway.fhir.search.ordering import ordered_by
 from gateway.fhir.search.parameters import Parameter, parameters_of
@@ -78,6 +79,14 @@ class Index:
         """The type of the resource in `record`, if it is indexed."""
         slot = self._documents.slot(record)
         return None if slot is None else self._documents[slot].type
+
+    def entries(self, patient: bytes, resource_type: str, author: bytes) -> list[Entry]:
+        """What is indexed of a patient's resources of one type by one author."""
+        return [
+            self._documents[slot].entry()
+            for slot in self._documents.of_patient(patient, resource_type)
+            if self._documents.group(slot).author == author
+        ]
 
     def find(self, query: Query, visible: Visible, position: Position | None = None) -> Found:
         """The page of `query` at `position`, the first one for None."""

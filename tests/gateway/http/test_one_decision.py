@@ -50,9 +50,9 @@ in a batch."""
 NOT_READING = {
     *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
     *("deleteResource", "recognisePatient", "listDuplicates", "mergePatients", "separatePatients"),
-    "readNote",
+    *("readNote", "readReference"),
 }
-"""Who is who has tests of its own (`test_repairs`), and so have notes (`test_records`)."""
+"""Who is who is tested in `test_repairs`, notes and references in `test_records`."""
 
 
 def test_every_route_has_a_row() -> None:

@@ -3,11 +3,14 @@ organisation's gateway."""
 
 from dataclasses import replace
 
+from client.builder import Provision
 from client.wallet import recipient
 from gateway.fhir.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
 from ledger import queries
+from ledger.schema.care import CarePlanRespond
 from tests.gateway.http.http_world import Hospital, Reply, World, observation
+from tests.gateway.http.test_care import plan
 
 
 def record_of(world: World, patient: bytes) -> bytes:
@@ -103,10 +106,40 @@ async def test_a_privacy_officer_reads_the_reason_that_is_sealed_to_their_hospit
 
     opened = await world.a.get(world.a.runner.url + path, who="auditor")
     assert (opened.status, opened.document) == (200, {"text": "unconscious"})
-    assert (await world.a.get(world.a.runner.url + path)).status == 403, "a clinician"
+    assert (await world.a.get(world.a.runner.url + path)).status == 404, "a clinician"
     not_theirs = await world.b.get(world.b.runner.url + path, who="auditor")
     foreign = replace(world.a, staff=world.b.staff, tokens={})
     elsewhere = await foreign.get(world.a.runner.url + path, who="auditor")
     assert (not_theirs.status, elsewhere.status) == (404, 404)
     for unknown in (path.replace(reason.hex(), "0" * 64), path.replace(pseudonym.hex(), "0" * 32)):
         assert (await world.a.get(world.a.runner.url + unknown, who="auditor")).status == 404
+
+
+async def test_a_clinician_without_keys_proposes_a_plan_and_reads_the_question(
+    world: World,
+) -> None:
+    pseudonym, liz = await world.liz()
+    own_category = {"meta": {"tag": [{"system": CATEGORY, "code": "c" * 32}]}}
+    record = (await world.a.post("/CarePlan", plan(pseudonym) | own_category)).document["id"]
+    path = f"/v1/records/{record}/reference"
+    assert (await world.b.get(world.b.runner.url + path)).status == 403, "who may not read it"
+    reference = (await world.a.get(world.a.runner.url + path)).document["reference"]
+    clinician = world.a.staff["clinician"]
+    builder = world.builder(clinician)
+    case = builder.propose_plan(pseudonym, bytes.fromhex(reference))
+    await world.finish(builder)
+    assert "extension" in (await world.a.get(f"/CarePlan/{record}")).document
+
+    builder = world.builder(liz)
+    readers = [each.gateway.submitter.recipient for each in (world.a, world.b)]
+    question = builder.note("How often?", pseudonym, readers)
+    builder.add(CarePlanRespond(case, 1, "ask", question))
+    await world.finish(builder)
+    await world.grant(liz)
+    path = f"/v1/patients/{pseudonym.hex()}/notes/{question.hex()}"
+    assert (await world.a.get(world.a.runner.url + path)).document == {"text": "How often?"}
+    assert (await world.b.get(world.b.runner.url + path)).status == 404, "not their plan"
+    builder = world.builder(liz)
+    builder.grant_consent(pseudonym, clinician.principal, Provision("deny"))
+    await world.finish(builder)
+    assert (await world.a.get(world.a.runner.url + path)).status == 404, "denied by name"

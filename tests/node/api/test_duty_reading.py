@@ -6,8 +6,11 @@ from chain.keys import Suite
 from client.builder import AccessClaim, TransactionBuilder
 from client.category import Recipient
 from client.wallet import Wallet, card, new_wallet
+from ledger.actions import Action
+from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
 from ledger.schema.consent import AccessDispute
 from ledger.schema.policies import DAY_MS
+from node.api.duty_routes import DUTY_ROUTES
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import with_a_record
 
@@ -56,6 +59,12 @@ async def test_an_auditor_lists_what_the_own_staff_has_read_by_person_and_time(n
     assert await listed(node, path, "accesses", f"&actor={'0' * 32}") == []
     assert await listed(node, path, "accesses", f"&from={times[1]}") == found[1:]
     assert await listed(node, path, "accesses", f"&until={times[1]}") == found[:1]
+    counted = await node.get(f"{OWN}/access-counts?from={times[1]}", node.cast.auditor)
+    assert counted.document == {
+        "counts": [{"purpose": "TREAT", "basis": "author", "deferred": False, "count": 2}],
+        "complete": True,
+        "next": None,
+    }
 
     builder = node.transactions.builder(node.cast.patient)
     builder.add(AccessDispute(bytes.fromhex(found[0]["id"]), None))
@@ -91,8 +100,31 @@ async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -
 
 
 async def test_nobody_sees_the_duties_of_another_organisation(node: Node) -> None:
-    for name in ("reviews", "emergencies", "disputes", "accesses"):
+    for name in (route.path.rpartition("/")[2] for route in DUTY_ROUTES):
         reply = await node.get(f"{OTHER}/{name}", node.cast.auditor)
         assert (reply.status, reply.code) == (403, "auth.organization")
         unknown = await node.get(f"/v1/organizations/nobody/{name}", node.cast.auditor)
         assert (unknown.status, unknown.code) == (404, "organization.unknown")
+
+
+async def test_erasures_and_holds_are_listed_until_they_end(node: Node) -> None:
+    _, record = await with_a_record(node)
+    first, second, hold = (node.cast.patient.principal + bytes([n]) * 16 for n in (2, 1, 3))
+
+    async def after(sender: Wallet, action: Action) -> list[tuple[bytes, bool]]:
+        builder = node.transactions.builder(sender)
+        builder.add(action)
+        await committed(node, builder)
+        found = await listed(node, f"{OWN}/erasures", "erasures")
+        return [(bytes.fromhex(each["id"]), each["held"]) for each in found]
+
+    patient, officer = node.cast.patient, node.cast.auditor
+    assert await after(patient, ErasureRequest(first, None, record)) == [(first, False)]
+    await after(patient, ErasureRequest(second, None, None))
+    assert await after(officer, HoldPlace(hold, None, None)) == [(first, True), (second, True)]
+    assert [each["id"] for each in await listed(node, f"{OWN}/holds", "holds")] == [hold.hex()]
+    await after(officer, HoldRelease(hold))
+    assert await listed(node, f"{OWN}/holds", "holds") == []
+    assert await after(officer, ErasureApprove(first)) == [(second, False)]
+    cases = await listed(node, f"{OWN}/cases", "cases")
+    assert [each["outcome"] for each in cases] == ["erased", "requested"]

@@ -1,0 +1,56 @@
+"""What is unusual about an access by the own staff, as far as only their hospital can tell: it
+knows its encounters, and the names of its patients and its staff.
+
+A flag is a reason to ask, and no proof. Privacy officers get the flags, never what they rest on.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, Literal
+
+from gateway.fhir.search.entry import Entry
+from gateway.fhir.search.text import fold
+from gateway.records.catalogue import Catalogue
+from ledger.schema.policies import DAY_MS
+
+Flag = Literal["no_encounter", "colleague", "same_family_name"]
+
+ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
+"""For how long before and after an encounter it is usual to read: to prepare, and to follow up."""
+
+
+class AccessFlags:
+    """For one request. `staff` are the names of the organisation's people. Blocks."""
+
+    def __init__(self, catalogue: Catalogue, staff: Iterable[str]) -> None:
+        self._catalogue = catalogue
+        self._staff = tuple(_words(name) for name in staff)
+
+    def of(self, pseudonyms: Sequence[bytes], reader: str | None, at_ms: int) -> Iterator[Flag]:
+        """The flags of an access at `at_ms`, by somebody called `reader`, to the records of the
+        person who has `pseudonyms`."""
+        if not any(
+            start - ENCOUNTER_MARGIN_MS <= at_ms < end + ENCOUNTER_MARGIN_MS
+            for encounter in self._catalogue.own_entries(pseudonyms, "Encounter")
+            for start, end in encounter.dates.get("date", ())
+        ):
+            yield "no_encounter"
+        patients = self._catalogue.own_entries(pseudonyms, "Patient")
+        families, given = _names(patients, "family"), _names(patients, "given")
+        if any(_has_one(name, families) and _has_one(name, given) for name in self._staff):
+            yield "colleague"
+        if reader is not None and _has_one(_words(reader), families):
+            yield "same_family_name"
+
+
+def _names(patients: Iterable[Entry], parameter: str) -> list[frozenset[str]]:
+    found = (_words(name) for each in patients for name in each.strings.get(parameter, ()))
+    return [words for words in found if words]
+
+
+def _words(name: str) -> frozenset[str]:
+    return frozenset(re.findall(r"\w+", fold(name)))
+
+
+def _has_one(name: frozenset[str], parts: Iterable[frozenset[str]]) -> bool:
+    return any(part <= name for part in parts)
