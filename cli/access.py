@@ -122,7 +122,7 @@ def requests_command(invocation: Invocation, patient: str | None) -> None:
         (
             each["id"],
             each["organization"],
-            ", ".join(each["purposes"]),
+            ", ".join(PURPOSES[purpose] for purpose in each["purposes"]),
             each["about"],
             moment(each["requested_ms"]),
             each["effect"] or "not decided",

@@ -8,6 +8,7 @@ from cli.arguments import identifier
 from cli.bundle_submission import ledger_ms
 from cli.category import GENERAL
 from cli.options import (
+    PURPOSES,
     as_purposes,
     category_option,
     category_words,
@@ -362,7 +363,7 @@ def _row(
         each.id.hex(),
         _grantee(each.id, names),
         entry.effect,
-        ", ".join(entry.purposes) or "any",
+        ", ".join(PURPOSES[purpose] for purpose in entry.purposes) or "any",
         category_words(entry.categories, owner_of(each.id), wallet),
         moment(entry.revoked_ms or entry.valid_until_ms),
         "revoked" if entry.revoked_ms is not None else _status(entry, at_ms),

@@ -32,6 +32,7 @@ from client.category import (
 )
 from client.category import seal_category_key as seal_to
 from client.content import DataKey, content_id_of, seal_content
+from client.label import label_of
 from client.note import seal_note
 from client.product_key import KEY_BYTES, seal_product_key
 from client.sealing import Random
@@ -377,9 +378,8 @@ class TransactionBuilder:
         """
         if record is None:
             record = new_record_id(key.name.owner, self.random(16))
-        sealed = seal_content(
-            content, content_id_of(key, self.network.chain_id, record, 1), key, self.random
-        )
+        content_id = content_id_of(key, self.network.chain_id, record, 1)
+        sealed = seal_content(content, content_id, key, self.random, label_of(content))
         self._attach(sealed.attachment)
         self._references[record, 1] = sealed.reference
         self._actions.append(
@@ -415,9 +415,8 @@ class TransactionBuilder:
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
         """Seals `content` as version `version` of `record`: its current one plus one."""
-        sealed = seal_content(
-            content, content_id_of(key, self.network.chain_id, record, version), key, self.random
-        )
+        content_id = content_id_of(key, self.network.chain_id, record, version)
+        sealed = seal_content(content, content_id, key, self.random, label_of(content))
         self._attach(sealed.attachment)
         self._references[record, version] = sealed.reference
         name = key.name

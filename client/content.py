@@ -27,6 +27,7 @@ from chain.errors import InvalidMessage
 from chain.types import CategoryId, ChainId, PrincipalId, RecordId, Unsigned
 from client.category import CategoryKey
 from client.errors import Tampered
+from client.label import LABEL_BYTES, NO_LABEL
 from client.redacted import Redacted
 from client.sealing import Random
 
@@ -39,7 +40,7 @@ CONTENT_BYTES_MAX: Final = 1 << 30
 _TAG_BYTES: Final = 16
 _NONCE_BYTES: Final = 12
 _LENGTH_BYTES: Final = 8
-_WRAPPED_BYTES: Final = _NONCE_BYTES + DEK_BYTES + _TAG_BYTES
+_WRAPPED_BYTES: Final = _NONCE_BYTES + DEK_BYTES + LABEL_BYTES + _TAG_BYTES
 _FULL_CHUNK_BYTES: Final = CHUNK_BYTES + _TAG_BYTES
 
 
@@ -57,7 +58,7 @@ class ContentId(Record, frozen=True):
 
 
 class ContentHeader(Record, frozen=True):
-    """`wrapped_key` is nonce ‖ AES-256-GCM of the DEK under the category key."""
+    """`wrapped_key` is nonce ‖ AES-256-GCM of DEK ‖ label, under the category key."""
 
     suite: Literal[1]
     wrapped_key: Annotated[bytes, Meta(min_length=_WRAPPED_BYTES, max_length=_WRAPPED_BYTES)]
@@ -73,10 +74,11 @@ class SealedContent(Record, frozen=True):
 
 
 class DataKey(Redacted, frozen=True):
-    """The DEK of one content."""
+    """The DEK of one content, and the label that is wrapped with it (`client.label`)."""
 
     content_id: ContentId
     secret: Annotated[bytes, Meta(min_length=DEK_BYTES, max_length=DEK_BYTES)]
+    label: Annotated[bytes, Meta(min_length=LABEL_BYTES, max_length=LABEL_BYTES)] = NO_LABEL
 
     @property
     def commitment(self) -> bytes:
@@ -92,7 +94,7 @@ class DataKey(Redacted, frozen=True):
         return blake2b(named, key=self.secret, digest_size=32, person=b"medlock refers").digest()
 
 
-_HEADER: Final = Codec[ContentHeader](ContentHeader, name="content", bytes_max=128)
+_HEADER: Final = Codec[ContentHeader](ContentHeader, name="content", bytes_max=256)
 CONTENT_ID: Final = Codec[ContentId](ContentId, name="place", bytes_max=512)
 HEADER_BYTES: Final = len(_HEADER.encode(ContentHeader(1, bytes(_WRAPPED_BYTES))))
 
@@ -112,10 +114,10 @@ def padded_size(size: int) -> int:
 
 
 def seal_content(
-    content: bytes, content_id: ContentId, key: CategoryKey, random: Random
+    content: bytes, content_id: ContentId, key: CategoryKey, random: Random, label: bytes = NO_LABEL
 ) -> SealedContent:
     """Seals `content` under the category key."""
-    data_key = DataKey(content_id, random(DEK_BYTES))
+    data_key = DataKey(content_id, random(DEK_BYTES), label)
     attachment = b"".join(seal_stream((content,), len(content), data_key, key, random))
     return SealedContent(
         attachment, sha256(attachment).digest(), data_key.commitment, data_key.reference
@@ -295,14 +297,14 @@ def _wrap(data_key: DataKey, key: CategoryKey, random: Random) -> bytes:
     )
     nonce = random(_NONCE_BYTES)
     bound = CONTENT_ID.encode(data_key.content_id)
-    wrapped = nonce + AESGCM(key.secret).encrypt(nonce, data_key.secret, bound)
+    wrapped = nonce + AESGCM(key.secret).encrypt(nonce, data_key.secret + data_key.label, bound)
     return _HEADER.encode(ContentHeader(1, wrapped))
 
 
 def _unwrap(header: bytes, content_id: ContentId, key: CategoryKey) -> DataKey:
     try:
         wrapped = _HEADER.decode(header).wrapped_key
-        secret = AESGCM(key.secret).decrypt(
+        plain = AESGCM(key.secret).decrypt(
             wrapped[:_NONCE_BYTES], wrapped[_NONCE_BYTES:], CONTENT_ID.encode(content_id)
         )
     except InvalidMessage as error:
@@ -311,7 +313,7 @@ def _unwrap(header: bytes, content_id: ContentId, key: CategoryKey) -> DataKey:
         raise _tampered(
             "content.wrong_place", "sealed under another category key or as another content"
         ) from None
-    return DataKey(content_id, secret)
+    return DataKey(content_id, plain[:DEK_BYTES], plain[DEK_BYTES:])
 
 
 def _nonce(counter: int, *, last: bool) -> bytes:

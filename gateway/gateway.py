@@ -30,6 +30,7 @@ from gateway.records.erasure import Eraser
 from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.records.patient_repairs import PatientRepairs
+from gateway.records.patient_webhook import PatientWebhook
 from gateway.records.reading import AuditedReader
 from gateway.records.staff_names import STAFF_FILE, ReaderIntroducer, StaffNames
 from gateway.records.writing import WALLETS_FOLDER, PatientWallets, RecordWriter
@@ -53,11 +54,13 @@ INDEXED_POLL_S: Final = 0.01
 @dataclass(frozen=True, slots=True)
 class GatewaySettings:
     """What an operator decides. `patient_wallets` is where wallets of new patients are left
-    (DIR/patients where None); `patient_systems` issue the numbers that identify patients."""
+    (DIR/patients where None); `patient_systems` issue the numbers that identify patients;
+    `patient_webhook` is told that something concerns a patient."""
 
     patient_wallets: Path | None = None
     patient_systems: tuple[str, ...] = ()
     epcis: EpcisSettings = DEFAULTS
+    patient_webhook: str | None = None
 
 
 DEFAULT_SETTINGS: Final = GatewaySettings()
@@ -114,6 +117,8 @@ class Gateway:
         self.failures = Failures(
             folder, vault.derive(FAILURES_KEY), submitter.random, submitter.backend
         )
+        url = settings.patient_webhook
+        self._webhook = None if url is None else PatientWebhook(submitter, url)
         self._followers: list[Follower] = []
         submitter.backend.tables.add(self.occupancy)
 
@@ -172,6 +177,8 @@ class Gateway:
                 LAG_S,
             ),
         ]
+        if self._webhook is not None:
+            self._followers.append(Follower(backend, self.vault, [self._webhook], self.failures))
         async with asyncio.TaskGroup() as tasks:
             for follower in self._followers:
                 tasks.create_task(follower.run())
@@ -216,6 +223,7 @@ class Gateway:
             "epcis": self.supply.document(),
             "failures": self.failures.document(),
             "local_log": None if problem is None else str(problem),
+            "patient_webhook": None if self._webhook is None else self._webhook.problem,
         }
 
     def close(self) -> None:

@@ -23,17 +23,12 @@ class _Moved(NamedTuple):
     since_ms: int
 
 
-def moved_accesses(
-    state: DecodedState, patient: bytes, after: bytes = b""
-) -> Iterator[tuple[bytes, AccessEntry]]:
-    """Accesses to records of `patient` while another patient had them, above the id `after`, by
-    that patient and time. They name the records by their present ids."""
+def moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, AccessEntry]]:
+    """Accesses to records of `patient` while another patient had them, by that patient and time.
+    They name the records by their present ids."""
     moved = dict(_moved_to(state, patient))
     for owner in sorted({owner_of(old) for old in moved}):
-        if owner < owner_of(after):
-            continue
-        start = ACCESS_PREFIX + after if after.startswith(owner) else b""
-        for key, raw in state.scan(ACCESS_PREFIX + owner, start):
+        for key, raw in state.scan(ACCESS_PREFIX + owner):
             access, entry = key.removeprefix(ACCESS_PREFIX), ACCESS.decode(raw)
             seen = [each for old, each in moved.items() if _covers(access, entry, old, each)]
             if seen:

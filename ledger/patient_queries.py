@@ -5,7 +5,9 @@ Pages are sorted by key: accesses by time, everything else by id. Ids are those 
 `ledger.schema.fields`, which begin with the patient's.
 """
 
-from itertools import islice
+from collections import deque
+from collections.abc import Iterator
+from itertools import islice, takewhile
 from typing import Any, Final, NamedTuple
 
 from chain.codec import Codec
@@ -19,7 +21,7 @@ from ledger.decision import (
     target_of,
 )
 from ledger.erasure_scope import START, walk_scope
-from ledger.ids import OWNER_BYTES, organization_owner
+from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
 from ledger.local_log import EMPTY
 from ledger.moved_accesses import moved_accesses
 from ledger.queries import members
@@ -58,6 +60,8 @@ from ledger.schema.consent import (
     CONSENT_PREFIX,
     DISPUTE,
     LOCAL_LOG,
+    PROXY_FOR,
+    PROXY_FOR_PREFIX,
     PROXY_PREFIX,
     READER,
     REQUEST,
@@ -72,9 +76,11 @@ from ledger.schema.consent import (
     access_key,
     consent_key,
     local_log_key,
+    proxy_key,
     reader_key,
 )
-from ledger.schema.fields import Purpose
+from ledger.schema.encoding import time_bytes
+from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.policies import policies
 from ledger.schema.record import (
     CATEGORY,
@@ -89,6 +95,7 @@ from ledger.schema.record import (
 from ledger.state import ScannedState, StateReader, decoded
 
 _EPOCH_BYTES: Final = 4
+_FIRST_WINDOW_MS: Final = 3_600_000
 
 
 class Release(NamedTuple):
@@ -146,17 +153,64 @@ def access(state: StateReader, access: bytes) -> AccessEntry | None:
 
 
 def accesses_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+    state: StateReader, patient: bytes, limit: int, after: bytes = b"", period: Period = ALWAYS
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
-    """Up to `limit` of (access id, entry): who read what of `patient`, oldest first.
+    """Up to `limit` of (access id, entry): who read what of `patient` in `period`, oldest first.
 
-    Before them come accesses to records that were another patient's by mistake, under the ids with
+    Among them are accesses to records that were another patient's by mistake, under the ids with
     which they were logged for that patient.
     """
-    if after.startswith(patient):
-        return _page(state, ACCESS_PREFIX, patient, ACCESS, limit, after)
-    earlier = tuple(islice(moved_accesses(decoded(state), patient, after), limit))
-    return (*earlier, *_page(state, ACCESS_PREFIX, patient, ACCESS, limit - len(earlier), b""))
+    low = max(time_bytes(period.start_ms), _position(after))
+    high = time_bytes(period.end_ms)
+    own = list(islice(_logged(state, patient, low, high), limit))
+    return tuple(_with_moved(state, patient, own, low, high)[:limit])
+
+
+def newest_accesses_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
+) -> tuple[tuple[bytes, AccessEntry], ...]:
+    """As `accesses_of`, newest first. `period` should not end far in the future: the state can only
+    be read forwards, so this reads ever longer spans of time before its end until it has enough."""
+    low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
+    end_ms = period.end_ms
+    if after:
+        high, end_ms = min(high, _position(after)), min(end_ms, logged_ms(after))
+    own: list[tuple[bytes, bytes]] = []
+    end, window_ms = high, _FIRST_WINDOW_MS
+    while len(own) < limit and end > low:
+        start = time_bytes(max(end_ms - window_ms, period.start_ms))
+        own += deque(_logged(state, patient, start, end), maxlen=limit - len(own))
+        end, window_ms = start, 4 * window_ms
+    return tuple(_with_moved(state, patient, own, low, high)[::-1][:limit])
+
+
+def _position(access: bytes) -> bytes:
+    """Sorts accesses by time, for whichever patient they were logged."""
+    return access[OWNER_BYTES:] + access[:OWNER_BYTES]
+
+
+def _logged(
+    state: StateReader, patient: bytes, low: bytes, high: bytes
+) -> Iterator[tuple[bytes, bytes]]:
+    """(access id, encoded entry) of `patient` between two positions, both excluded."""
+    prefix = ACCESS_PREFIX + patient
+    found = (
+        (key.removeprefix(ACCESS_PREFIX), raw)
+        for key, raw in state.scan(prefix, prefix + low[:TIME_BYTES])
+    )
+    below = takewhile(lambda each: _position(each[0]) < high, found)
+    return (each for each in below if _position(each[0]) > low)
+
+
+def _with_moved(
+    state: StateReader, patient: bytes, own: list[tuple[bytes, bytes]], low: bytes, high: bytes
+) -> list[tuple[bytes, AccessEntry]]:
+    """`own` and the accesses to moved records between two positions, oldest first. An access to a
+    record that was moved away and back is among both, and is listed as it was logged."""
+    moved = moved_accesses(decoded(state), patient)
+    found = {access: entry for access, entry in moved if low < _position(access) < high}
+    found |= {access: ACCESS.decode(raw) for access, raw in own}
+    return sorted(found.items(), key=lambda each: _position(each[0]))
 
 
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:
@@ -179,6 +233,19 @@ def proxies_of(
     return tuple((key[OWNER_BYTES:], entry) for key, entry in found)
 
 
+def appointments_of(
+    state: StateReader, proxy: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, AppointmentEntry], ...]:
+    """Up to `limit` of (patient, appointment) of `proxy`, ended ones included."""
+    start = proxy + after if after else b""
+    found = []
+    for _, pointer in _page(state, PROXY_FOR_PREFIX, proxy, PROXY_FOR, limit, start):
+        entry = decoded(state).read(proxy_key(pointer.patient, proxy), APPOINTMENT)
+        assert entry is not None, "the index is written with the appointment"
+        found.append((pointer.patient, entry))
+    return tuple(found)
+
+
 def epoch(
     state: StateReader, owner: bytes, category: bytes, author: bytes, epoch: int
 ) -> EpochEntry | None:
@@ -191,13 +258,14 @@ def epoch(
 
 
 def releases_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+    state: StateReader, patient: bytes, limit: int, after: bytes = b"", category: bytes = b""
 ) -> tuple[Release, ...]:
-    """Up to `limit` category keys of `patient` that were released, by category and author.
+    """Up to `limit` category keys of `patient` that were released, by category and author; only
+    those of `category` if one is given.
 
     `after` is what `release_cursor` gives for the last one of the page before.
     """
-    found = _page(state, RELEASE_PREFIX, patient, RELEASE, limit, after)
+    found = _page(state, RELEASE_PREFIX, patient + category, RELEASE, limit, after)
     return tuple(_release(key, entry) for key, entry in found)
 
 

@@ -9,10 +9,13 @@ from ledger.principals import check_new
 from ledger.request import Request
 from ledger.schema.consent import (
     APPOINTMENT,
+    PROXY_FOR,
     AppointmentEntry,
     ProxyAppoint,
+    ProxyForEntry,
     ProxyKeys,
     ProxyRevoke,
+    proxy_for_key,
     proxy_key,
 )
 from ledger.schema.fields import Categories, Power
@@ -44,6 +47,8 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
         None,
     )
     request.state.write(proxy_key(request.sender, action.proxy), APPOINTMENT, entry)
+    pointer = ProxyForEntry(request.sender)
+    request.state.write(proxy_for_key(action.proxy, request.sender), PROXY_FOR, pointer)
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:

@@ -184,6 +184,12 @@ class AppointmentEntry(Record, frozen=True):
     revoked_ms: Milliseconds | None
 
 
+class ProxyForEntry(Record, frozen=True):
+    """Points from a proxy to a patient who has appointed them."""
+
+    patient: PrincipalId
+
+
 class ConsentEntry(Record, frozen=True):
     """A consent as it was granted; `revoked_ms` ends it."""
 
@@ -308,6 +314,7 @@ class LocalLogEntry(Record, frozen=True):
 
 
 APPOINTMENT: Final = entry_codec(AppointmentEntry, "appointment")
+PROXY_FOR: Final = entry_codec(ProxyForEntry, "proxy_for")
 CONSENT: Final = entry_codec(ConsentEntry, "consent")
 CONSENTS: Final = entry_codec(ConsentsEntry, "consents")
 REQUEST: Final = entry_codec(RequestEntry, "request")
@@ -319,6 +326,7 @@ DISPUTED: Final = entry_codec(DisputedEntry, "disputed")
 STAFF_ACCESS: Final = entry_codec(StaffAccessEntry, "staff_access")
 STAFF_ACCESSES: Final = entry_codec(StaffAccessesEntry, "staff_accesses")
 PROXY_PREFIX: Final = b"proxy/"
+PROXY_FOR_PREFIX: Final = b"proxy-for/"
 CONSENT_PREFIX: Final = b"consent/"
 CONSENTS_IN_FORCE_PREFIX: Final = b"consents-in-force/"
 ACCESS_REQUEST_PREFIX: Final = b"access-request/"
@@ -334,6 +342,11 @@ STAFF_ACCESSES_PREFIX: Final = b"staff-accesses/"
 def proxy_key(patient: bytes, proxy: bytes) -> bytes:
     """The key of an appointment."""
     return b"".join((PROXY_PREFIX, patient, proxy))
+
+
+def proxy_for_key(proxy: bytes, patient: bytes) -> bytes:
+    """The key that lists an appointment under its proxy."""
+    return b"".join((PROXY_FOR_PREFIX, proxy, patient))
 
 
 def consent_key(consent: bytes) -> bytes:

@@ -75,6 +75,9 @@ class Period(Record, frozen=True):
     end_ms: Milliseconds
 
 
+ALWAYS: Final = Period(0, 2**53 - 1)
+
+
 class StandingKey(Record, frozen=True):
     """A category key that the patient seals to the grantee's organisation with the consent."""
 

@@ -44,7 +44,7 @@ from node.containment import in_short, is_local
 _LOG: Final = logging.getLogger("medlock.api")
 SURGE: Final = "emergency.surge"
 """The organisation has opened unusually many emergencies in a short time."""
-_ALERTING: Final = (
+ALERTING: Final[tuple[type[Action], ...]] = (
     AccessLog,
     AccessRequest,
     AccessResolve,
@@ -103,7 +103,7 @@ def alerts_of(
     found = {index: kind_of(raw) for index, raw in enumerate(body.actions)}
     if result.ok:
         for index, kind in found.items():
-            if kind in _ALERTING:
+            if kind in ALERTING:
                 yield from _contained(partial(_patient_alerts, body, index, timestamp_ms, state))
     goods = [index for index, kind in found.items() if kind in GOODS]
     # Of a rejected transaction, the result names one action among all.
@@ -126,7 +126,7 @@ def _patient_alerts(
     body: Transaction, index: int, timestamp_ms: int, state: StateReader
 ) -> Iterator[Alert]:
     action = decode_action(body.actions[index], f"actions[{index}]")
-    subject = _subject(action, timestamp_ms)
+    subject = subject_of(action, timestamp_ms)
     patient = owner_of(subject)
     yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
     if isinstance(action, EmergencyOpen):
@@ -153,7 +153,8 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[Told]:
         yield Told(attempt.kind, None, attempt.things)
 
 
-def _subject(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
+def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
+    """The id of what an action of `ALERTING` is about; it begins with the patient's."""
     match action:
         case AccessLog(access=access):
             return access_id(access, timestamp_ms)

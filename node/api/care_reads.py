@@ -14,8 +14,11 @@ from ledger.ids import owner_of
 from ledger.patient_queries import release_cursor
 from ledger.schema.fields import Power
 from ledger.state import StateReader
+from node.api.access import Scope
 from node.api.calls import Call
 from node.api.documents import (
+    AppointmentDocument,
+    AppointmentPage,
     CarePlanDocument,
     CarePlanPage,
     EmergencyDocument,
@@ -55,15 +58,29 @@ async def proxies(call: Call) -> web.Response:
     return call.reply(ProxyPage(*found))
 
 
+async def appointments(call: Call) -> web.Response:
+    """For whom a proxy acts or has acted. This links patients, so to know of one is not enough."""
+    proxy: bytes = call.arguments["id"]
+    if proxy != call.authenticated.principal and not call.may(Scope.LEDGER_READ):
+        raise not_found("principal", "path.id")
+    found = await page(
+        call,
+        lambda state, limit, after: patient_queries.appointments_of(state, proxy, limit, after),
+        AppointmentDocument,
+    )
+    return call.reply(AppointmentPage(*found))
+
+
 async def releases(call: Call) -> web.Response:
     """To whom which category keys of a patient were sealed."""
     owner: bytes = call.arguments["owner"]
-    await check_owner(call, owner, "consent")
+    category: bytes = call.arguments["category"]
+    await check_owner(call, owner, "consent", category or None)
     limit: int = call.arguments["limit"]
     after: bytes = call.arguments["after"]
     start = owner + after if after else b""
     found = await ask(
-        call, lambda state: patient_queries.releases_of(state, owner, limit + 1, start)
+        call, lambda state: patient_queries.releases_of(state, owner, limit + 1, start, category)
     )
     shown = tuple(ReleaseDocument(*each) for each in found[:limit])
     last = (

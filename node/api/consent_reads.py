@@ -10,11 +10,11 @@ from aiohttp import web
 from ledger import patient_queries, queries
 from ledger.acquaintance import is_grantee
 from ledger.decision import EXEMPTIONS, WHY, Actor, Target
-from ledger.ids import logged_ms, owner_of
+from ledger.ids import grantee_of, logged_ms, owner_of
 from ledger.proxies import PROXY_KINDS
 from ledger.schema.consent import AccessEntry, ConsentEntry
-from ledger.schema.fields import Purpose
-from ledger.schema.identity import PrincipalEntry
+from ledger.schema.fields import Period, Purpose
+from ledger.schema.identity import OWNER, PrincipalEntry, organization_owner_key
 from ledger.state import StateReader, decoded
 from node.api.calls import Call
 from node.api.documents import (
@@ -24,6 +24,7 @@ from node.api.documents import (
     ConsentPage,
     DecisionDocument,
     ExemptionDocument,
+    GranteeDocument,
     ReaderDocument,
 )
 from node.api.paging import ask, known, page
@@ -39,9 +40,9 @@ async def consents(call: Call) -> web.Response:
 
     def read(state: StateReader, limit: int, after: bytes) -> tuple[Any, ...]:
         found = patient_queries.consents_of(state, owner, limit, after)
-        return tuple((each, entry, exemptions_of(state, each, entry)) for each, entry in found)
+        return tuple((each, _consent_document(state, each, entry)) for each, entry in found)
 
-    return call.reply(ConsentPage(*await page(call, read, ConsentDocument)))
+    return call.reply(ConsentPage(*await page(call, read, lambda _, document: document)))
 
 
 async def consent(call: Call) -> web.Response:
@@ -52,7 +53,7 @@ async def consent(call: Call) -> web.Response:
         entry = patient_queries.consent(state, wanted)
         if entry is None:
             return None
-        return ConsentDocument(wanted, entry, exemptions_of(state, wanted, entry))
+        return _consent_document(state, wanted, entry)
 
     found = await ask(call, read)
     caller = call.authenticated
@@ -67,6 +68,23 @@ async def consent(call: Call) -> web.Response:
     return call.reply(known(found, "consent", "path.id"))
 
 
+def _consent_document(state: StateReader, consent: bytes, entry: ConsentEntry) -> ConsentDocument:
+    grantee = grantee_of(consent)
+    clinician = queries.principal(state, grantee)
+    named = clinician or decoded(state).read(organization_owner_key(grantee), OWNER)
+    assert named is not None, "a consent is for a clinician or an organisation"
+    member = queries.organization(state, named.organization)
+    assert member is not None, "organisations are never removed"
+    told = patient_queries.reader(state, owner_of(consent), grantee)
+    document = GranteeDocument(
+        member.id,
+        member.name,
+        None if clinician is None else grantee,
+        None if told is None else told.note,
+    )
+    return ConsentDocument(consent, document, entry, exemptions_of(state, consent, entry))
+
+
 def exemptions_of(
     state: StateReader, consent: bytes, entry: ConsentEntry
 ) -> tuple[ExemptionDocument, ...]:
@@ -76,13 +94,17 @@ def exemptions_of(
 
 
 async def accesses(call: Call) -> web.Response:
-    """Who read which data of a patient, oldest first."""
+    """Who read which data of a patient, by time."""
     owner: bytes = call.arguments["owner"]
     await check_owner(call, owner, "consent")
 
-    def read(state: StateReader, limit: int, after: bytes) -> tuple[Any, ...]:
+    newest = call.arguments["order"] == "newest"
+    query = patient_queries.newest_accesses_of if newest else patient_queries.accesses_of
+
+    def read(state: StateSnapshot, limit: int, after: bytes) -> tuple[Any, ...]:
         view = decoded(state)
-        found = patient_queries.accesses_of(view, owner, limit, after)
+        end_ms = min(call.arguments["until"], state.header.timestamp_ms + 1)
+        found = query(view, owner, limit, after, Period(call.arguments["from"], end_ms))
         return tuple((each, access_document(view, each, entry)) for each, entry in found)
 
     return call.reply(AccessPage(*await page(call, read, lambda _, document: document)))

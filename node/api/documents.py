@@ -261,10 +261,12 @@ class CountedProposal(Record, frozen=True):
 
 
 class PrincipalDocument(Record, frozen=True):
-    """A principal under its id."""
+    """A principal under its id. `card_code` is the code on the card of a patient or proxy whose
+    keys are current; null for staff."""
 
     id: PrincipalId
     principal: PrincipalEntry
+    card_code: str | None
 
 
 class RecordDocument(Record, frozen=True):
@@ -274,10 +276,24 @@ class RecordDocument(Record, frozen=True):
     record: RecordEntry
 
 
+class ListedRecordDocument(Record, frozen=True):
+    """A record's current version in a list. Of one that is `erased` only this entry is left.
+
+    Depending on `content`, `attachment` is the whole ciphertext, or `header` its beginning, with
+    the sealed kind, date and title. Both are null if this node has no copy.
+    """
+
+    id: RecordId
+    record: RecordEntry
+    erased: bool
+    header: bytes | None
+    attachment: bytes | None
+
+
 class RecordPage(Record, frozen=True):
     """`next` is the id to pass as `after`, null on the last page."""
 
-    records: tuple[RecordDocument, ...]
+    records: tuple[ListedRecordDocument, ...]
     next: str | None
 
 
@@ -305,6 +321,19 @@ class CategoryPage(Record, frozen=True):
     next: str | None
 
 
+class GranteeDocument(Record, frozen=True):
+    """Whom a consent is for: all of `organization`, or one `clinician` of it.
+
+    `organization_name` is the one for people. `name` is a note with the clinician's name, if the
+    organisation has sealed it to the patient.
+    """
+
+    organization: MemberId
+    organization_name: str
+    clinician: PrincipalId | None
+    name: Hash | None
+
+
 class ConsentDocument(Record, frozen=True):
     """A consent under its id: the patient, the grantee, and 16 random bytes.
 
@@ -312,6 +341,7 @@ class ConsentDocument(Record, frozen=True):
     """
 
     id: ConsentId
+    grantee: GranteeDocument
     consent: ConsentEntry
     exemptions: tuple[ExemptionDocument, ...]
 
@@ -399,6 +429,20 @@ class ProxyPage(Record, frozen=True):
     """`next` is the id to pass as `after`, null on the last page."""
 
     proxies: tuple[ProxyDocument, ...]
+    next: str | None
+
+
+class AppointmentDocument(Record, frozen=True):
+    """An appointment under the id of the patient."""
+
+    patient: PrincipalId
+    appointment: AppointmentEntry
+
+
+class AppointmentPage(Record, frozen=True):
+    """`next` is the id to pass as `after`, null on the last page."""
+
+    appointments: tuple[AppointmentDocument, ...]
     next: str | None
 
 

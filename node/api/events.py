@@ -5,12 +5,13 @@ an id of their own), and then one for its block (id "height"). A client that com
 Last-Event-ID goes on right after it, without a gap: the events are read from the chain, nothing is
 kept for anybody. Whoever was cut off between an alert and its transaction hears the alert again.
 
-Patients get alerts that concern them, and heights; alerts about goods are for organisations, and
-those about patients for their software and administrators.
+Patients and proxies get alerts about those whose entries they may see, and heights; alerts about
+goods are for organisations, and those about patients for their software and administrators.
 """
 
 import asyncio
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -18,6 +19,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
+from chain.block import Header
 from chain.document import to_document
 from node.api.access import Scope
 from node.api.alerts import Alert, GoodsAlert, PatientAlert, alerts_of
@@ -25,13 +27,15 @@ from node.api.calls import Call
 from node.api.documents import GoodsAlertDocument, PatientAlertDocument, TransactionPlace
 from node.api.limits import CHUNK_S_MAX, EVENT_BEAT_S, EVENT_STREAMS_CALLER_MAX
 from node.api.problems import Problem
-from storage.protocols import Store
+from node.api.visibility import acts_for
+from storage.protocols import StateSnapshot, Store
 
 EVENT_STREAM: Final = "text/event-stream"
 EVENT_SCHEMA: Final[dict[str, Any]] = {
     "type": "string",
     "description": "server-sent events: `transaction`, `block`, and `alert`, whose data is a "
-    "PatientAlert or a GoodsAlert",
+    "PatientAlert or a GoodsAlert. Browsers read it with `fetch`, because `EventSource` cannot "
+    "send the Authorization header",
 }
 _EVENT_ID: Final = re.compile(r"(0|[1-9][0-9]{0,17})(?:\.(0|[1-9][0-9]{0,5}))?\Z")
 _TRANSACTIONS_PER_WRITE: Final = 256
@@ -95,15 +99,23 @@ async def events(call: Call) -> web.StreamResponse:
 
 @dataclass(frozen=True, slots=True)
 class _Heard:
-    """What a listener hears: alerts about themselves, about all `patients`, about `goods`."""
+    """What a listener hears: alerts about themselves and those whom they act for, about all
+    `patients`, about `goods`. `now_ms` gives the time at which an appointment must be in force."""
 
     principal: bytes
     patients: bool
     goods: bool
+    now_ms: Callable[[Header], int]
 
-    def is_for(self, alert: Alert) -> bool:
+    def is_for(self, alert: Alert, state: StateSnapshot) -> bool:
         if isinstance(alert, PatientAlert):
-            return self.patients or alert.patient == self.principal
+            return (
+                self.patients
+                or alert.patient == self.principal
+                or acts_for(
+                    state, self.principal, alert.patient, self.now_ms(state.header), "consent"
+                )
+            )
         return self.goods
 
 
@@ -150,7 +162,10 @@ async def _start(call: Call) -> Position:
 async def _pump(call: Call, stream: _Stream, position: Position) -> None:
     store = call.backend.store
     heard = _Heard(
-        call.authenticated.principal, call.may(Scope.LEDGER_READ), call.may(Scope.LEDGER_COMMON)
+        call.authenticated.principal,
+        call.may(Scope.LEDGER_READ),
+        call.may(Scope.LEDGER_COMMON),
+        call.api.next_block_ms,
     )
     async for height in call.backend.heights(position.before):
         await call.still_allowed()
@@ -181,7 +196,7 @@ def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[byt
             lines += [
                 _event("alert", None, to_document(_alert(each, place)))
                 for each in alerts_of(raw, result, header.timestamp_ms, state)
-                if heard.is_for(each)
+                if heard.is_for(each, state)
             ]
             if heard.goods:
                 told = {

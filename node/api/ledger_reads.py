@@ -5,6 +5,7 @@
 
 from aiohttp import web
 
+from client.card_code import card_code
 from ledger import governance_queries, patient_queries, queries
 from ledger.ids import owner_of
 from ledger.proxies import PROXY_KINDS
@@ -20,7 +21,6 @@ from node.api.documents import (
     ProposalDocument,
     ProposalPage,
     RecordDocument,
-    RecordPage,
     VersionPage,
 )
 from node.api.paging import ask, known, page
@@ -77,19 +77,8 @@ async def principal(call: Call) -> web.Response:
         is_open or found.kind not in PROXY_KINDS or await may_see(call, wanted)
     ):
         raise not_found("principal", "path.id")
-    return call.reply(PrincipalDocument(wanted, found))
-
-
-async def records(call: Call) -> web.Response:
-    """Current versions of an owner's records, by id; an empty page for an owner without records."""
-    owner: bytes = call.arguments["owner"]
-    await check_owner(call, owner)
-    found = await page(
-        call,
-        lambda state, limit, after: queries.records_of(state, owner, limit, after),
-        RecordDocument,
-    )
-    return call.reply(RecordPage(*found))
+    code = card_code(wanted, found.encryption_key) if found.kind in PROXY_KINDS else None
+    return call.reply(PrincipalDocument(wanted, found, code))
 
 
 async def record(call: Call) -> web.Response:

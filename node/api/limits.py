@@ -57,6 +57,10 @@ BATCH_RECHECK_S: Final = 5.0
 # Answers
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
+RECORDS_SCAN_MAX: Final = 5_000
+"""Records that are searched for one page of a category."""
+INLINE_BYTES_MAX: Final = 4_096
+"""An attachment that is sent inside of a list."""
 STATE_KEY_BYTES_MAX: Final = 256
 COMMIT_WAIT_MS_DEFAULT: Final = 10_000
 COMMIT_WAIT_MS_MAX: Final = 60_000

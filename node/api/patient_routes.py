@@ -2,11 +2,12 @@
 
 from typing import Final, get_args
 
-from ledger.schema.fields import Purpose
-from node.api import care_reads, consent_reads, ledger_reads
+from ledger.schema.fields import ALWAYS, Purpose
+from node.api import care_reads, consent_reads, ledger_reads, record_lists
 from node.api.access import Scope, scoped
 from node.api.documents import (
     AccessPage,
+    AppointmentPage,
     CarePlanPage,
     CategoryDocument,
     CategoryPage,
@@ -25,7 +26,7 @@ from node.api.documents import (
     RequestPage,
     VersionPage,
 )
-from node.api.limits import RECORDS_PAGE_MAX
+from node.api.limits import INLINE_BYTES_MAX, RECORDS_PAGE_MAX
 from node.api.parameters import choice, cursor, identifier, number
 from node.api.routing import Route, answers
 
@@ -33,6 +34,7 @@ _OWN: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
 _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
 _ACTOR: Final = cursor("actor", 16, "who would read; the caller where left out")
 _PURPOSE: Final = choice("purpose", get_args(Purpose), "TREAT", "what for (HL7 v3 PurposeOfUse)")
+_CATEGORY: Final = cursor("category", 16, "only those of this category")
 _OWNER: Final = identifier("owner", 16, "a patient, or an organisation's owner id")
 
 PATIENT_ROUTES: Final = (
@@ -41,10 +43,22 @@ PATIENT_ROUTES: Final = (
         "/v1/patients/{owner}/records",
         "listRecords",
         "An owner's records, current versions",
-        ledger_reads.records,
+        record_lists.records,
         _OWN,
         answers(RecordPage),
-        (_OWNER, cursor("after", 32, "the last record id of the page before"), _LIMIT),
+        (
+            _OWNER,
+            _CATEGORY,
+            choice(
+                "content",
+                ("none", "header", "inline"),
+                "none",
+                "none; header: the sealed kind, date and title of each record; inline: also "
+                f"whole ciphertexts of up to {INLINE_BYTES_MAX} bytes",
+            ),
+            cursor("after", 32, "`next` of the page before"),
+            _LIMIT,
+        ),
         problems=(404,),
     ),
     Route(
@@ -130,11 +144,20 @@ PATIENT_ROUTES: Final = (
         "GET",
         "/v1/patients/{owner}/accesses",
         "listAccesses",
-        "Who read what of a patient, oldest first",
+        "Who read what of a patient, by time",
         consent_reads.accesses,
         _OWN,
         answers(AccessPage),
-        (_OWNER, cursor("after", 40, "the last access id of the page before"), _LIMIT),
+        (
+            _OWNER,
+            choice("order", ("oldest", "newest"), "oldest", "oldest or newest first"),
+            number("from", 0, ALWAYS.end_ms, "only from this time on (UTC milliseconds)", 0),
+            number(
+                "until", 0, ALWAYS.end_ms, "only before this time (UTC milliseconds)", ALWAYS.end_ms
+            ),
+            cursor("after", 40, "the last access id of the page before"),
+            _LIMIT,
+        ),
         problems=(404,),
     ),
     Route(
@@ -186,6 +209,7 @@ PATIENT_ROUTES: Final = (
         answers(ReleasePage),
         (
             _OWNER,
+            _CATEGORY,
             cursor(
                 "after",
                 52,
@@ -204,6 +228,21 @@ PATIENT_ROUTES: Final = (
         _OWN,
         answers(ProxyPage),
         (_OWNER, cursor("after", 16, "the last proxy's id of the page before"), _LIMIT),
+        problems=(404,),
+    ),
+    Route(
+        "GET",
+        "/v1/principals/{id}/appointments",
+        "listAppointments",
+        "The patients who have appointed somebody as their proxy, ended appointments too",
+        care_reads.appointments,
+        _OWN,
+        answers(AppointmentPage),
+        (
+            identifier("id", 16, "the proxy's id"),
+            cursor("after", 16, "the last patient's id of the page before"),
+            _LIMIT,
+        ),
         problems=(404,),
     ),
     Route(

@@ -45,18 +45,30 @@ async def may_see(
             call,
             lambda state: may_know_of(state, caller, owner, call.api.next_block_ms(state.header)),
         )
+    return await ask(
+        call,
+        lambda state: acts_for(
+            state, caller, owner, call.api.next_block_ms(state.header), power, category
+        ),
+    )
+
+
+def acts_for(
+    state: StateSnapshot,
+    proxy: bytes,
+    patient: bytes,
+    at_ms: int,
+    power: Power,
+    category: bytes | None = None,
+) -> bool:
+    """True if `proxy` has `power`, or the power to read, over `category` or (None) all of them."""
+    entry = decoded(state).read(proxy_key(patient, proxy), APPOINTMENT)
     categories = () if category is None else (category,)
-
-    def is_covered(state: StateSnapshot) -> bool:
-        entry = decoded(state).read(proxy_key(owner, caller), APPOINTMENT)
-        at_ms = call.api.next_block_ms(state.header)
-        return (
-            entry is not None
-            and in_force(entry, at_ms)
-            and any(covers(entry, each, categories) for each in (power, "read"))
-        )
-
-    return await ask(call, is_covered)
+    return (
+        entry is not None
+        and in_force(entry, at_ms)
+        and any(covers(entry, each, categories) for each in (power, "read"))
+    )
 
 
 async def check_owner(

@@ -135,6 +135,19 @@ def _systems(value: Any) -> tuple[str, ...]:
     return tuple(value)
 
 
+def _webhook(value: Any) -> str:
+    expected = "an https URL without user or password; http only for 127.0.0.1 or [::1]"
+    try:
+        parts = urlsplit(value if isinstance(value, str) else "")
+        is_plain = parts.hostname and parts.port != 0 and "@" not in parts.netloc
+    except ValueError:
+        raise ValueError(expected) from None
+    is_local = parts.scheme == "http" and parts.hostname in {"127.0.0.1", "::1"}
+    if not is_plain or not (parts.scheme == "https" or is_local):
+        raise ValueError(expected)
+    return parts.geturl()
+
+
 def _hosts(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
@@ -293,6 +306,14 @@ class NodeConfig:
             "who issues the numbers by which the hospital recognises its patients",
         ),
     ] = ()
+    gateway_patient_webhook: Annotated[
+        str | None,
+        Setting(
+            "gateway.patient_webhook",
+            _webhook,
+            "where to report that something concerns the record of one of the hospital's patients",
+        ),
+    ] = None
     gateway_epcis_policy: Annotated[
         str,
         Setting(

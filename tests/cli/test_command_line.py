@@ -118,7 +118,7 @@ def test_help_imports_no_other_package(tmp_path: Path) -> None:
 def test_an_unknown_command_is_a_usage_error(medlock: Terminal) -> None:
     outcome = medlock.run("statsu")
     assert outcome.code == 2
-    assert outcome.err.startswith("error[E070] No such command 'statsu'")
+    assert outcome.err.startswith("error[E070] No such command 'statsu'. Did you mean 'status'?")
 
 
 def test_no_arguments_show_the_help(medlock: Terminal) -> None:

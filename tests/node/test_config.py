@@ -90,6 +90,10 @@ def test_variables_of_commands_and_of_others_are_left_alone(tmp_path: Path) -> N
     "text",
     [
         "workers = 0",
+        '[gateway]\npatient_webhook = "http://messages.example.org"',
+        '[gateway]\npatient_webhook = "https://user:secret@messages.example.org"',
+        '[gateway]\npatient_webhook = "https://"',
+        "[gateway]\npatient_webhook = 1",
         "workers = 65",
         'workers = "two"',
         "workers = true",

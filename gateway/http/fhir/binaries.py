@@ -16,6 +16,7 @@ from aiohttp import web
 from client.category import CategoryKey
 from client.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.fhir_json import canonical
+from client.label import encode_label
 from gateway.fhir.bundles import location
 from gateway.fhir.identity import record_id, to_pseudonym, to_record
 from gateway.fhir.meta import with_server_elements, without_server_elements
@@ -174,7 +175,9 @@ async def _upload(
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
     data_key = DataKey(
-        content_id_of(key, submitter.network.chain_id, record, 1), submitter.random(DEK_BYTES)
+        content_id_of(key, submitter.network.chain_id, record, 1),
+        submitter.random(DEK_BYTES),
+        encode_label("Binary"),
     )
     sealer = ContentSealer(content_size, data_key, key, submitter.random)
     size = sealed_size(content_size)

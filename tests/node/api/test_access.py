@@ -54,6 +54,7 @@ ALLOWED = {
     "getConsent": STAFF | {"patient"},
     "listAccessRequests": STAFF | {"patient"},
     "listReleases": STAFF | {"patient"},
+    "listAppointments": STAFF | {"patient"},
     "listProxies": STAFF | {"patient"},
     "listEmergencies": STAFF | {"patient"},
     "listCarePlans": STAFF | {"patient"},

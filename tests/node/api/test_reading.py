@@ -104,7 +104,7 @@ async def test_records_of_a_patient_page_by_page(node: Node) -> None:
     entry = from_document(RecordEntry, found[0]["record"])
     assert (entry.version, entry.organization) == (1, "hospital-a")
     one = (await node.get(f"/v1/records/{found[0]['id']}", node.cast.clinician)).document
-    assert one == found[0]
+    assert one | {"erased": False, "header": None, "attachment": None} == found[0]
 
 
 async def test_an_owner_without_records_has_an_empty_page(node: Node) -> None:

@@ -1,0 +1,73 @@
+"""The label of a record: what a list shows of it. It is sealed in the header of the record's
+attachment, so a list of thousands of records needs none of their contents.
+
+    label = kind "\\n" date "\\n" code "\\n" title, in UTF-8, cut or filled with zeros to one length
+"""
+
+from typing import Any, Final
+
+import msgspec
+
+LABEL_BYTES: Final = 128
+NO_LABEL: Final = bytes(LABEL_BYTES)
+
+_CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode", "type", "description")
+_DATES: Final = (
+    "effectiveDateTime",
+    "effectivePeriod",
+    "performedDateTime",
+    "performedPeriod",
+    "occurrenceDateTime",
+    "onsetDateTime",
+    "authoredOn",
+    "recordedDate",
+    "period",
+    "date",
+    "created",
+)
+_DATE_CHARACTERS: Final = len("2025-12-31")
+_SYSTEMS: Final = {"http://loinc.org": "loinc", "http://snomed.info/sct": "sct"}
+"""Code systems for which readers may have plainer words than the title."""
+_ELLIPSIS: Final = "…".encode()
+_FIELDS: Final = ("resourceType", "title", *_CONCEPTS, *_DATES)
+# Skips all other fields without building them: a resource may have megabytes.
+_DECODER: Final = msgspec.json.Decoder(
+    msgspec.defstruct("Labelled", [(name, object, None) for name in _FIELDS])
+)
+
+
+def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> bytes:
+    """`kind` is a FHIR resource type, `date` the day that the record is about, `code` that of its
+    title, such as "loinc-6301-6". What is unknown is empty."""
+    raw = "\n".join(" ".join(each.split()) for each in (kind, date, code, title)).encode()
+    if len(raw) > LABEL_BYTES:
+        raw = raw[: LABEL_BYTES - len(_ELLIPSIS)].decode(errors="ignore").encode() + _ELLIPSIS
+    return raw.ljust(LABEL_BYTES, b"\0")
+
+
+def label_of(content: bytes) -> bytes:
+    """The label of a FHIR resource in JSON; `NO_LABEL` for any other content."""
+    try:
+        resource = msgspec.structs.asdict(_DECODER.decode(content))
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return NO_LABEL
+    kind = _text(resource, "resourceType")
+    if not kind:
+        return NO_LABEL
+    concept = next((resource[name] for name in _CONCEPTS if resource[name]), None)
+    dates = (_text(resource, name) or _text(resource, name, "start") for name in _DATES)
+    system = _SYSTEMS.get(_text(concept, "coding", "system"))
+    return encode_label(
+        kind,
+        next(filter(None, dates), "")[:_DATE_CHARACTERS],
+        "" if system is None else f"{system}-{_text(concept, 'coding', 'code')}",
+        _text(resource, "title") or _text(concept, "text") or _text(concept, "coding", "display"),
+    )
+
+
+def _text(value: Any, *path: str) -> str:
+    """The text at `path`, through the first item of each array; empty if there is none."""
+    for name in path:
+        first = value[0] if isinstance(value, list) and value else value
+        value = first.get(name) if isinstance(first, dict) else None
+    return value if isinstance(value, str) else ""

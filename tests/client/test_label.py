@@ -1,0 +1,48 @@
+"""Labels: one length for any content, and no content makes sealing fail."""
+
+import json
+
+import pytest
+
+from client.label import LABEL_BYTES, NO_LABEL, label_of
+
+
+def fields(**resource: object) -> list[str]:
+    label = label_of(json.dumps(resource).encode())
+    assert len(label) == LABEL_BYTES
+    return label.rstrip(b"\0").decode().split("\n")
+
+
+def test_a_label_has_kind_day_code_and_title() -> None:
+    coding = {"system": "http://snomed.info/sct", "code": "185349003", "display": "Check\nup"}
+    assert fields(
+        resourceType="Encounter",
+        type=[{"coding": [coding]}],
+        period={"start": "2025-09-02T08:30:00+02:00"},
+    ) == ["Encounter", "2025-09-02", "sct-185349003", "Check up"]
+
+
+@pytest.mark.parametrize("start", ["", "x"])
+def test_a_long_title_is_cut_between_characters(start: str) -> None:
+    assert fields(resourceType="CarePlan", title=start + "ä" * 200)[3].endswith("ää…")
+
+
+@pytest.mark.parametrize("odd", [7, [], [[]], {"coding": [None]}, {"text": {}, "start": 1}])
+def test_fields_of_another_shape_are_left_out(odd: object) -> None:
+    assert fields(resourceType="Basic", code=odd, period=odd, title=odd) == ["Basic", "", "", ""]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"",
+        b"[]",
+        b"{}",
+        b'{"resourceType":"\xff"}',
+        b'{"resourceType":"\\ud800"}',
+        b'{"code":' * 99_999,
+    ],
+    ids=range(6),
+)
+def test_other_contents_have_no_label(content: bytes) -> None:
+    assert label_of(content) == NO_LABEL

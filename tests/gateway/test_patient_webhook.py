@@ -1,0 +1,88 @@
+"""The hospital's messaging system learns whom something concerns, and nothing else."""
+
+import base64
+import json
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+
+import pytest
+from aiohttp import test_utils, web
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
+from client.builder import AccessClaim
+from gateway.records import patient_webhook
+from gateway.records.patient_webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
+from tests.gateway.following import Consumers, log, soon
+from tests.gateway.gateway_world import World
+
+
+@dataclass
+class Receiver:
+    """Answers with `status`, and keeps (path, body, signature) of each request."""
+
+    url: str = ""
+    status: int = 204
+    received: list[tuple[str, bytes, str]] = field(default_factory=list)
+
+    async def handle(self, request: web.BaseRequest) -> web.Response:
+        self.received.append((request.path, await request.read(), request.headers[SIGNATURE]))
+        return web.Response(status=self.status, headers={"Location": "/elsewhere"})
+
+
+@pytest.fixture
+async def receiver() -> AsyncIterator[Receiver]:
+    made = Receiver()
+    async with test_utils.RawTestServer(made.handle) as server:
+        made.url = str(server.make_url("/hook"))
+        yield made
+
+
+async def test_the_patients_hospital_gets_a_signed_message_without_content(
+    world: World, receiver: Receiver
+) -> None:
+    (record,) = await world.register(b"{}")
+    await log(world, world.b, await world.grant(), records=[record])
+    height, anna = world.height(), world.anna.principal
+    builder = world.builder(world.a.clinician)
+    reader = world.a.clinician.principal
+    builder.log_access(AccessClaim(anna, reader, "TREAT", "author", records=(record,)))
+    assert (await world.finish(builder)).ok
+    for hospital in (world.a, world.b):
+        consumers = Consumers(world, hospital)
+        async with consumers.following(PatientWebhook(hospital.submitter, receiver.url)):
+            await consumers.settled()
+    assert [json.loads(body) for _, body, _ in receiver.received] == [
+        {"height": each, "patients": [anna.hex()]} for each in (height - 1, height)
+    ]
+    key = Ed25519PublicKey.from_public_bytes(world.a.submitter.wallet.signing_key.public)
+    for _, body, signature in receiver.received:
+        key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
+
+
+@pytest.mark.parametrize("status", [307, 500])
+async def test_a_message_is_repeated_until_it_is_accepted_and_goes_nowhere_else(
+    world: World, receiver: Receiver, status: int
+) -> None:
+    await world.register(b"{}")
+    await world.grant()
+    receiver.status = status
+    consumers, webhook = Consumers(world, world.a), PatientWebhook(world.a.submitter, receiver.url)
+    async with consumers.following(webhook):
+        await soon(lambda: webhook.problem == f"the receiver answered {status}")
+        receiver.status = 200
+        await consumers.settled()
+    assert webhook.problem is None
+    assert len(receiver.received) > len(set(receiver.received)) == 1
+
+
+async def test_a_receiver_that_is_gone_ends_nothing_and_old_messages_are_dropped(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.register(b"{}")
+    await world.grant()
+    consumers = Consumers(world, world.a)
+    webhook = PatientWebhook(world.a.submitter, "http://127.0.0.1:1/")
+    async with consumers.following(webhook):
+        await soon(lambda: webhook.problem is not None)
+        monkeypatch.setattr(patient_webhook, "AGE_MS_MAX", -1_000)
+        await consumers.settled()

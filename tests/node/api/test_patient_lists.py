@@ -1,0 +1,154 @@
+"""What a patient's own software needs of the lists: order, periods, contents, names, proxies."""
+
+import re
+from hashlib import sha256
+from typing import Any
+
+import pytest
+
+from chain.document import from_document
+from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
+from client.card_code import card_code
+from client.content import HEADER_BYTES
+from client.wallet import Wallet, card, new_wallet, recipient
+from ledger.schema.care import ErasureApprove
+from ledger.schema.consent import ProxyRevoke
+from node.api import record_lists
+from node.api.documents import ListedRecordDocument
+from node.api.limits import INLINE_BYTES_MAX
+from tests.node.api.conftest import Node
+from tests.node.api.test_consent_reading import HOSPITAL_B, enrolled_at_b, granted, with_a_record
+from tests.node.api.test_events import listening
+
+
+async def commit(node: Node, builder: TransactionBuilder) -> None:
+    assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
+
+
+async def listed(node: Node, name: str, query: str = "", wallet: Wallet | None = None) -> list[Any]:
+    """All of one of the patient's lists, in pages of two."""
+    path = f"/v1/patients/{node.cast.patient.principal.hex()}/{name}?limit=2&{query}"
+    found, after = [], ""
+    while True:
+        document = (await node.get(path + after, wallet or node.cast.patient)).document
+        found += document[name]
+        if document["next"] is None:
+            return found
+        after = f"&after={document['next']}"
+
+
+async def appointed(node: Node, scope: ProxyScope) -> Wallet:
+    proxy = new_wallet("proxy", None, node.solo.consortium.random)
+    builder = node.transactions.builder(node.cast.patient)
+    builder.appoint_proxy(card(proxy), proxy.signing_key, scope, new=True)
+    await commit(node, builder)
+    return proxy
+
+
+async def test_accesses_newest_first_and_within_a_period(node: Node) -> None:
+    _, record = await with_a_record(node)
+    patient, reader = node.cast.patient.principal, node.cast.clinician.principal
+    for pause_s in (1, 30 * 86_400, 3_600, 1):
+        node.clock.now_s += pause_s
+        builder = node.transactions.builder(node.cast.clinician)
+        for _ in range(3):
+            builder.log_access(AccessClaim(patient, reader, "TREAT", "author", records=(record,)))
+        await commit(node, builder)
+    oldest = await listed(node, "accesses")
+    assert len(oldest) == 12
+    assert await listed(node, "accesses", "order=newest") == oldest[::-1]
+    period = f"from={oldest[3]['logged_ms']}&until={oldest[9]['logged_ms']}"
+    assert await listed(node, "accesses", period) == oldest[3:9]
+    assert await listed(node, "accesses", f"{period}&order=newest") == oldest[3:9][::-1]
+    assert await listed(node, "accesses", "from=9&until=3&order=newest") == []
+
+
+async def test_a_consent_names_its_grantee(node: Node) -> None:
+    await with_a_record(node)
+    clinician = await enrolled_at_b(node)
+    for grantee in (HOSPITAL_B, clinician):
+        await granted(node, grantee, Provision())
+    grantees = [each["grantee"] for each in await listed(node, "consents")]
+    assert {(each["organization"], each["clinician"]) for each in grantees} == {
+        ("hospital-b", None),
+        ("hospital-b", clinician.hex()),
+    }
+
+
+async def test_small_contents_come_with_the_list_until_they_are_erased(node: Node) -> None:
+    async def records(content: str) -> dict[bytes, ListedRecordDocument]:
+        found = await listed(node, "records", f"content={content}")
+        return {bytes.fromhex(it["id"]): from_document(ListedRecordDocument, it) for it in found}
+
+    contents = (b'{"resourceType":"Condition"}', bytes(INLINE_BYTES_MAX))
+    registration, (small, large) = node.transactions.register(node.cast.patient, *contents)
+    assert (await node.solo.committed_now(registration)).ok
+    inline, headers, plain = [await records(each) for each in ("inline", "header", "none")]
+    whole, named = inline[small].attachment, inline[small].record.content
+    assert whole is not None
+    assert named is not None
+    assert sha256(whole).digest() == named.ciphertext
+    assert b"Condition" not in whole
+    assert (headers[small].header, headers[small].attachment) == (whole[:HEADER_BYTES], None)
+    assert inline[large] == headers[large] != plain[large]
+
+    builder = node.transactions.builder(node.cast.patient)
+    erasure = builder.request_erasure(node.cast.patient.principal, record=small)
+    await commit(node, builder)
+    builder = node.transactions.builder(node.cast.administrator)
+    builder.add(ErasureApprove(erasure))
+    await commit(node, builder)
+    after = await records("inline")
+    assert (after[small].erased, after[small].header, after[small].attachment) == (True, None, None)
+    assert after[large] == inline[large]
+
+
+@pytest.mark.parametrize("scanned", [1, 100])
+async def test_a_proxy_for_one_category_lists_that_and_no_other(
+    node: Node, monkeypatch: pytest.MonkeyPatch, scanned: int
+) -> None:
+    monkeypatch.setattr(record_lists, "RECORDS_SCAN_MAX", scanned)
+    owner, _ = await with_a_record(node)
+    (other,) = await listed(node, "categories")
+    builder = node.transactions.builder(node.cast.clinician)
+    key = builder.open_category(node.cast.patient.principal, (recipient(node.cast.patient),))
+    records = sorted(builder.put(b"{}", key).hex() for _ in range(3))
+    await commit(node, builder)
+    proxy = await appointed(node, ProxyScope(("read",), (key.name.category,)))
+    query = f"category={key.name.category.hex()}"
+    assert [each["id"] for each in await listed(node, "records", query, proxy)] == records
+    assert await listed(node, "releases", query, proxy) == []
+    for name in ("records", "releases"):
+        for beyond in ("", f"?category={other['category']}"):
+            assert (await node.get(f"/v1/patients/{owner}/{name}{beyond}", proxy)).status == 404
+
+
+async def test_a_proxy_finds_whom_they_act_for_and_others_do_not(node: Node) -> None:
+    owner, _ = await with_a_record(node)
+    proxy = await appointed(node, ProxyScope(("care",)))
+    path = f"/v1/principals/{proxy.principal.hex()}/appointments"
+    (found,) = (await node.get(path, proxy)).document["appointments"]
+    assert (found["patient"], found["appointment"]["powers"]) == (owner, ["care"])
+    for other in (node.cast.patient, node.cast.clinician):
+        assert (await node.get(path, other)).status == 404
+
+
+async def test_a_proxy_hears_alerts_while_appointed(node: Node) -> None:
+    await with_a_record(node)
+    proxy = await appointed(node, ProxyScope(("consent",)))
+    async with listening(node, wallet=proxy) as stream:
+        await granted(node, HOSPITAL_B, Provision())
+        assert [each.kind for each in await stream.take(2)] == ["alert", "block"]
+        builder = node.transactions.builder(node.cast.patient)
+        builder.add(ProxyRevoke(node.cast.patient.principal, proxy.principal))
+        await commit(node, builder)
+        await granted(node, HOSPITAL_B, Provision())
+        assert [each.kind for each in await stream.take(2)] == ["block", "block"]
+
+
+async def test_the_code_of_a_card_names_the_patient_and_their_key(node: Node) -> None:
+    owner, _ = await with_a_record(node)
+    code = (await node.get(f"/v1/principals/{owner}", node.cast.clinician)).document["card_code"]
+    assert re.fullmatch(f"MEDLOCK:{owner.upper()}:[0-9A-F]{{32}}", code)
+    own, other = card(node.cast.patient), card(node.cast.other_patient)
+    assert code == card_code(own.id, own.encryption_key) != card_code(own.id, other.encryption_key)
