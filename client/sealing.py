@@ -3,10 +3,12 @@
 Suite 2 (the default) is ML-KEM-768 + X25519, so that what is stored today remains confidential if
 one of the two is broken later; suite 1 is X25519 alone, which browsers support. Both use
 HKDF-SHA256 and AES-256-GCM. Raw forms: a public key of suite 2 is ML-KEM-768's 1,184 bytes followed
-by X25519's 32; a private one is ML-KEM-768's 64-byte seed followed by X25519's 32 bytes.
+by X25519's 32; a private one is a seed of 32 bytes, which SHAKE-256 expands to ML-KEM-768's 64-byte
+seed and X25519's 32 bytes (X-Wing, draft-connolly-cfrg-xwing-kem, 5.2).
 """
 
 from collections.abc import Callable
+from hashlib import shake_256
 from typing import Annotated, Final, TypeAlias
 
 from cryptography.exceptions import InvalidTag
@@ -35,10 +37,7 @@ _MLKEM_PUBLIC_BYTES: Final = 1_184
 _MLKEM_SEED_BYTES: Final = 64
 _X25519_BYTES: Final = 32
 
-PRIVATE_BYTES: Final = {
-    Suite.X25519: _X25519_BYTES,
-    Suite.ML_KEM_768_X25519: _MLKEM_SEED_BYTES + _X25519_BYTES,
-}
+PRIVATE_BYTES: Final = 32
 SEALED_BYTES_MAX: Final = 2_048
 """A sealed 32-byte key takes 80 bytes in suite 1 and 1,168 in suite 2."""
 
@@ -52,7 +51,7 @@ class PrivateKey(Redacted, frozen=True):
     """A private encryption key in its raw form; its representation does not contain it."""
 
     suite: Unsigned
-    secret: Annotated[bytes, Meta(min_length=32, max_length=96)]
+    secret: Annotated[bytes, Meta(min_length=PRIVATE_BYTES, max_length=PRIVATE_BYTES)]
 
     @property
     def public(self) -> EncryptionKey:
@@ -67,16 +66,15 @@ class PrivateKey(Redacted, frozen=True):
 
 def new_private_key(suite: Suite, random: Random) -> PrivateKey:
     """A fresh key of `suite`."""
-    return PrivateKey(suite.value, random(PRIVATE_BYTES[suite]))
+    return PrivateKey(suite.value, random(PRIVATE_BYTES))
 
 
 def check_private_key(key: PrivateKey, field: str) -> None:
     """Refuses unknown suites and keys of the wrong length (`InvalidMessage`)."""
-    lengths = {suite.value: length for suite, length in PRIVATE_BYTES.items()}
-    if key.suite not in lengths:
+    if key.suite not in {suite.value for suite in Suite}:
         raise InvalidMessage("key.unknown_suite", f"{field}.suite", "suites are 1 and 2")
-    if len(key.secret) != lengths[key.suite]:
-        raise InvalidMessage("key.wrong_length", field, f"{lengths[key.suite]} bytes expected")
+    if len(key.secret) != PRIVATE_BYTES:
+        raise InvalidMessage("key.wrong_length", field, f"{PRIVATE_BYTES} bytes expected")
 
 
 def seal(plaintext: bytes, to: EncryptionKey, info: bytes) -> bytes:
@@ -120,7 +118,8 @@ def _private(key: PrivateKey) -> X25519PrivateKey | MLKEM768X25519PrivateKey:
     return MLKEM768X25519PrivateKey(*_hybrid_parts(key.secret))
 
 
-def _hybrid_parts(secret: bytes) -> tuple[MLKEM768PrivateKey, X25519PrivateKey]:
+def _hybrid_parts(seed: bytes) -> tuple[MLKEM768PrivateKey, X25519PrivateKey]:
+    secret = shake_256(seed).digest(_MLKEM_SEED_BYTES + _X25519_BYTES)
     return (
         MLKEM768PrivateKey.from_seed_bytes(secret[:_MLKEM_SEED_BYTES]),
         X25519PrivateKey.from_private_bytes(secret[_MLKEM_SEED_BYTES:]),

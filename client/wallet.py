@@ -118,7 +118,7 @@ class Wallet(Redacted, frozen=True):
         return msgspec.structs.replace(self, category_keys=kept)
 
 
-_WALLET: Final = Codec[Wallet](Wallet, name="wallet", bytes_max=PLAIN_BYTES_MAX)
+WALLET: Final = Codec[Wallet](Wallet, name="wallet", bytes_max=PLAIN_BYTES_MAX)
 
 
 def new_wallet(
@@ -177,7 +177,7 @@ def show_document(wallet: Wallet) -> dict[str, Any]:
 
 def encrypt_wallet(wallet: Wallet, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
     """The bytes of a wallet file."""
-    return lock(_KIND, _WALLET.encode(wallet), passphrase, limits, random)
+    return lock(_KIND, WALLET.encode(wallet), passphrase, limits, random)
 
 
 def decrypt_wallet(raw: bytes, passphrase: bytes) -> Wallet:
@@ -238,7 +238,7 @@ def _read(path: Path) -> bytes:
 
 def _decode(plain: bytes) -> Wallet:
     try:
-        wallet = _WALLET.decode(plain)
+        wallet = WALLET.decode(plain)
         for index, key in enumerate((*wallet.encryption_keys, *wallet.organization_keys)):
             check_private_key(key, f"wallet.keys[{index}]")
         return wallet  # noqa: TRY300 - the checks belong to it

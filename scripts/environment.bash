@@ -1,5 +1,5 @@
 # Sourced by the other scripts: makes .venv and installs Medlock into it, where that is needed.
-# Needs Python 3.11 or 3.12, and the package index once; no root.
+# Needs Python 3.11 or 3.12, and the package indexes of Python and npm once; no root.
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -26,7 +26,7 @@ find_python() {
 # install EXTRAS: "" or "[dev]". A stamp remembers what is installed, so that a second run is fast.
 install() {
     local wanted python stamp=.venv/.medlock-installed
-    wanted="$(cat pyproject.toml scripts/environment.bash | cksum) $PWD"
+    wanted="$(cat pyproject.toml package-lock.json web/static/index.html scripts/environment.bash | cksum) $PWD"
     if ! fits .venv/bin/python; then
         python="$(find_python)"
         echo "Making .venv with $("$python" --version)" >&2
@@ -37,5 +37,6 @@ install() {
     fi
     echo "Installing Medlock${1:+ with the development tools} into .venv" >&2
     .venv/bin/python -m pip install --quiet --disable-pip-version-check --editable ".$1"
+    .venv/bin/python -m web.libraries ${1:+--dev}
     echo "$wanted $1" >"$stamp"
 }

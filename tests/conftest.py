@@ -10,7 +10,7 @@ import pytest
 
 from tests.samples import EPCIS, FHIR
 
-OVER_NODES = ("tests/network/", "tests/fuzz/test_api.py::")
+OVER_NODES = ("tests/network/", "tests/web/", "tests/fuzz/test_api.py::")
 """Tests over real node processes, by how their ids begin."""
 ASIDE: Final = 5
 """How nice the others are to them."""

@@ -138,7 +138,9 @@ class Checkout:
         self.tools = path / ".venv" / "bin"
         self.tools.mkdir(parents=True)
         (path / "temporary").mkdir()
-        (path / "pyproject.toml").touch()
+        (path / "web" / "static").mkdir(parents=True)
+        for name in ("pyproject.toml", "package-lock.json", "web/static/index.html"):
+            (path / name).touch()
         (path / "scripts").mkdir()
         for name in ("environment.bash", "test"):
             shutil.copy(SCRIPTS / name, path / "scripts")

@@ -62,7 +62,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     app.on_response_prepare.append(add_security_headers)
     app.on_shutdown.append(_end_streams)
     for route in served:
-        app.router.add_route(route.method, route.path, counted(route, endpoint(route)))
+        app.router.add_route(route.method, route.pattern, counted(route, endpoint(route)))
     return app
 
 

@@ -24,6 +24,8 @@ class Parameter:
     schema: Mapping[str, Any]
     description: str
     default: Any = None
+    has_slashes: bool = False
+    """It takes the rest of the path, which may be empty."""
 
 
 def identifier(name: str, bytes_count: int, description: str) -> Parameter:

@@ -49,6 +49,7 @@ from node.api.parameters import block, choice, cursor, identifier, named, number
 from node.api.patient_routes import PATIENT_ROUTES
 from node.api.routing import Answer, Media, Route, answers
 from node.api.supply_routes import SUPPLY_ROUTES
+from node.api.web_routes import WEB_ROUTES
 
 _READ: Final = scoped(Scope.LEDGER_READ)
 _COMMON: Final = scoped(Scope.LEDGER_COMMON)
@@ -99,6 +100,7 @@ def _raw_or(shape: Any, description: str) -> tuple[Answer, ...]:
 
 
 ROUTES: Final = (
+    *WEB_ROUTES,
     Route(
         "POST",
         "/v1/transactions",

@@ -59,6 +59,12 @@ class Route:
     development: bool = False
     interface: Interface | None = None
 
+    @property
+    def pattern(self) -> str:
+        """`path` as aiohttp's router takes it."""
+        is_open = any(each.has_slashes for each in self.parameters)
+        return self.path.removesuffix("}") + ":.*}" if is_open else self.path
+
 
 @dataclass(frozen=True, slots=True)
 class Extension:

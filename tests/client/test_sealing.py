@@ -75,6 +75,6 @@ def test_private_keys_of_a_wrong_shape_are_refused() -> None:
 
 
 def test_a_private_key_never_shows_itself(key: PrivateKey) -> None:
-    canary = PrivateKey(key.suite, SECRET.ljust(PRIVATE_BYTES[Suite(key.suite)], b"C"))
+    canary = PrivateKey(key.suite, SECRET.ljust(PRIVATE_BYTES, b"C"))
     assert "CANARY" not in repr(canary) + str(canary) + repr([canary])
     assert SECRET.hex() not in repr(canary)

@@ -20,7 +20,9 @@ SECTIONS = {
 }
 EXAMPLES = {title: "".join(found) for title, found in SECTIONS.items() if found}
 PRODUCT_FILES_MAX = 4
-LEFT_OUT = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "build", "dist")
+LEFT_OUT = shutil.ignore_patterns(
+    ".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules"
+)
 
 
 def test_each_example_changes_few_files_of_the_product() -> None:

@@ -86,7 +86,9 @@ def made(path: Path) -> Project:
 def source(tmp_path_factory: pytest.TempPathFactory) -> Project:
     """A copy of the repository, without tests and history, that can build."""
     path = tmp_path_factory.mktemp("source") / "medlock"
-    left_out = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "build", "dist", "tests")
+    left_out = shutil.ignore_patterns(
+        ".*", "__pycache__", "*.egg-info", "build", "dist", "tests", "node_modules", "vendor"
+    )
     shutil.copytree(ROOT, path, ignore=left_out)
     project = made(path)
     settings = tomllib.loads((path / "pyproject.toml").read_text("utf-8"))

@@ -27,6 +27,9 @@ SUBMITTERS = {*STAFF, "device", "patient"}
 UNRESTRICTED = {"administrator", "service", "other_administrator"}
 OPERATORS = {"administrator", "service"}
 PUBLIC = {
+    "/v1/network",
+    "/app",
+    "/app/{file}",
     "/healthz",
     "/readyz",
     "/openapi.json",

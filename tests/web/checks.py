@@ -1,0 +1,63 @@
+"""What must hold for every page, in every state."""
+
+from playwright.sync_api import Page, expect
+
+from tests.web.world import ROOT
+
+AXE = ROOT / "node_modules" / "axe-core" / "axe.min.js"
+PHONE = {"width": 375, "height": 740}
+FINDINGS = """async (options) => (await axe.run({...options, resultTypes: ["violations"]}))
+    .violations.flatMap((rule) => rule.nodes.map((node) => `${rule.id}: ${node.html}`))"""
+LANDMARKS = ("banner", "main", "contentinfo")
+
+
+def loaded(page: Page) -> None:
+    """Waits until the page has its first sentence, and nothing is still loading."""
+    expect(page.locator("h1 + .answer")).not_to_be_empty()
+    expect(page.locator("[aria-busy=true], [aria-disabled=true]")).to_have_count(0)
+
+
+def check(page: Page) -> None:
+    """No finding of axe-core on a large light screen or on a dark phone, no sideways scrolling on
+    the phone, and a sensible order for screen readers."""
+    loaded(page)
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE.read_text("utf-8"))
+    assert page.evaluate(FINDINGS, {}) == []
+    size = page.viewport_size
+    page.set_viewport_size(PHONE)
+    page.emulate_media(color_scheme="dark")
+    assert page.evaluate(FINDINGS, {"rules": {"target-size": {"enabled": True}}}) == []
+    width = page.evaluate("document.documentElement.scrollWidth")
+    assert width <= PHONE["width"], f"{page.url} scrolls sideways"
+    page.set_viewport_size(size)
+    page.emulate_media(color_scheme="light")
+    _check_order(page)
+
+
+def _check_order(page: Page) -> None:
+    """In Chromium's accessibility tree: menu, content, footer; the content begins with its question
+    and the answer."""
+    tools = page.context.new_cdp_session(page)  # stays attached: its end would remove passkeys
+    tree = tools.send("Accessibility.getFullAXTree")["nodes"]
+    nodes = {node["nodeId"]: node for node in tree}
+    waiting, order = [tree[0]], []
+    while waiting:
+        node = waiting.pop()
+        waiting += [nodes[child] for child in reversed(node["childIds"]) if child in nodes]
+        if not node["ignored"]:
+            order.append(node["role"]["value"])
+    assert tuple(role for role in order if role in LANDMARKS) == LANDMARKS
+    content = [role for role in order[order.index("main") :] if "Text" not in role]
+    title = content.index("heading")
+    assert content[title + 1] == "paragraph"
+    assert not {"button", "link", "textbox"} & set(content[:title])
+
+
+def pages_kept(page: Page) -> None:
+    """Waits until the service worker has the files that open without a network."""
+    for _ in range(600):
+        if page.evaluate("caches.match('files.json', {ignoreVary: true}).then(Boolean)"):
+            return
+        page.wait_for_timeout(100)
+    raise AssertionError("the pages were not kept")

@@ -1,0 +1,58 @@
+"""Chromium, and one test network for all tests of the pages."""
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Playwright, expect, sync_playwright
+
+from tests.network.zygote import serving
+from tests.web.world import Consortium, Devices, launch
+
+expect.set_options(timeout=30_000)
+pytest.register_assert_rewrite("tests.web.checks")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if "playwright" in getattr(item, "fixturenames", ()):
+        item.add_marker("long")
+
+
+@pytest.fixture(scope="session")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    path = tmp_path_factory.mktemp("bin") / "medlock"
+    with serving(path):
+        yield path
+
+
+@pytest.fixture(scope="session")
+def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+    """Shared: a test brings its own people, and leaves the nodes running and connected."""
+    shared = Consortium(tmp_path_factory.mktemp("pages") / "testnet", program)
+    shared.up()
+    yield shared
+    shared.down()
+
+
+@pytest.fixture(scope="module")
+def playwright() -> Iterator[Playwright]:
+    """Not for the session: while it runs, no asynchronous test can."""
+    if shutil.which("chromium") is None:
+        pytest.skip("chromium is not on the PATH")
+    with sync_playwright() as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def browser(playwright: Playwright) -> Iterator[Browser]:
+    with launch(playwright) as launched:
+        yield launched
+
+
+@pytest.fixture
+def devices(browser: Browser, consortium: Consortium) -> Iterator[Devices]:
+    opened = Devices(browser, consortium)
+    yield opened
+    opened.close()
+    assert not opened.faults(), "\n".join(opened.faults())

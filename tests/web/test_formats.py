@@ -1,0 +1,71 @@
+"""What the pages seal, sign and encode, Python reads, and the other way round."""
+
+import os
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page
+
+from chain.document import to_document
+from chain.keys import Suite
+from client.content import padded_size
+from client.note import open_note
+from client.sealing import new_private_key, open_sealed, seal
+from tests.web.checks import loaded
+from tests.web.world import Consortium, Devices
+
+MODULES = ["actions", "bytes", "demo", "hpke", "node", "notes"]
+
+
+def run(page: Page, body: str, given: Any) -> Any:
+    """Runs the body of a function, in which `lib` has what the modules export."""
+    loaded(page)
+    modules = f"await Promise.all({MODULES}.map((name) => import(`/app/lib/${{name}}.js`)))"
+    return page.evaluate(
+        f"async (given) => {{ const lib = Object.assign({{}}, ...{modules}); {body} }}", given
+    )
+
+
+@pytest.mark.parametrize("suite", Suite)
+def test_one_seed_is_the_same_key_on_both_sides(devices: Devices, suite: Suite) -> None:
+    key = new_private_key(suite, os.urandom)
+    public, opened, sealed = run(
+        devices.open(None),
+        """const key = {suite: given[0], secret: lib.fromHex(given[1])}, info = lib.utf8("info");
+        const to = await lib.encryptionKey(key);
+        return [to, lib.fromUtf8(await lib.open(lib.fromHex(given[2]), key, info)),
+                lib.hex(await lib.seal(lib.utf8("back"), to, info))];""",
+        [key.suite, key.secret.hex(), seal(b"there", key.public, b"info").hex()],
+    )
+    assert (public, opened) == (to_document(key.public), "there")
+    assert open_sealed(bytes.fromhex(sealed), key, b"info") == b"back"
+
+
+def test_padding_is_the_same(devices: Devices) -> None:
+    sizes = [2**bits + more for bits in range(33) for more in (-1, 0, 1, 77)]
+    assert run(devices.open(None), "return given.map(lib.paddedSize)", sizes) == list(
+        map(padded_size, sizes)
+    )
+
+
+def test_an_action_with_a_note_is_committed(devices: Devices, consortium: Consortium) -> None:
+    patient = consortium.new_patient()
+    action, decoded, note, words = run(
+        devices.open("hospital-b", "account/device"),
+        """const session = await lib.demoSession(await lib.askNetwork());
+        const to = [await session.recipient(given), await session.recipient("hospital-b")];
+        const note = await lib.sealNote(session, "Grüße", given, to);
+        const action = {type: "access.request", request: given + lib.randomId(),
+                        categories: [], valid_until_ms: null, purposes: ["TREAT"], note: note.hash};
+        await session.submit([action], {attachments: [note.raw]});
+        return [action, await lib.decodeAction(await lib.encodeAction(action)), lib.hex(note.raw),
+                await lib.openNote(session, note.hash, given)];""",
+        patient,
+    )
+    assert decoded == action
+    keyring = consortium.wallet(f"patient-{patient}").keyring()
+    assert (
+        open_note(bytes.fromhex(note), consortium.network.chain_id, bytes.fromhex(patient), keyring)
+        == words
+        == "Grüße"
+    )

@@ -1,0 +1,79 @@
+/** Signing in: with a wallet that this device keeps, or with a wallet file. */
+
+import { KeptWallet, keptWallets } from "../lib/device.js";
+import { Session } from "../lib/session.js";
+import { Button, Choice, Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import { unlock } from "../lib/wallet-file.js";
+import { dateTime, t } from "../lib/words.js";
+/** @import {Entry} from "../lib/device.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @param {PageProps} props */
+export default function SignIn(props) {
+  return html`<${Page}
+    title=${t("account.sign-in.title")}
+    answer=${t("account.sign-in.answer")}
+    load=${useLoad(keptWallets)}
+  >
+    ${(/** @type {Entry[]} */ entries) => html`
+      ${entries.map((entry) => html`<${FromDevice} entry=${entry} ...${props} />`)}
+      <${FromFile} ...${props} />
+    `}
+  <//>`;
+}
+
+/** @param {PageProps & {entry: Entry}} props */
+function FromDevice({ entry, network, signIn }) {
+  /** @param {{passphrase?: string}} values */
+  async function open({ passphrase }) {
+    const kept = await KeptWallet.unlock(entry, passphrase);
+    signIn(await new Session(network, kept.wallet, kept).start());
+  }
+
+  return html`<section class="card">
+    <h2>${t("account.sign-in.kept")}</h2>
+    <p class="muted">
+      ${t("account.sign-in.since", { kind: t(`kinds.${entry.kind}`), date: dateTime(entry.sinceMs) })}
+    </p>
+    ${entry.passkey && html`<${Button} action=${() => open({})}>${t("account.sign-in.passkey")}<//>`}
+    <${Form} submit=${t("account.sign-in.unlock")} action=${open}>
+      <${Field}
+        label=${t("account.sign-in.passphrase")}
+        name="passphrase"
+        type="password"
+        autocomplete="current-password"
+        required
+      />
+    <//>
+  </section>`;
+}
+
+/** @param {PageProps} props */
+function FromFile({ network, signIn }) {
+  /** @param {{file: File, passphrase: string, keep?: string}} values */
+  async function open({ file, passphrase, keep }) {
+    const { wallet } = await unlock(new Uint8Array(await file.arrayBuffer()), passphrase);
+    // First: an outdated file must not replace the wallet that this device keeps.
+    const session = await new Session(network, wallet).start();
+    signIn(
+      keep
+        ? await new Session(network, wallet, await KeptWallet.create(wallet, passphrase)).start()
+        : session,
+    );
+  }
+
+  return html`<section class="card">
+    <h2>${t("account.sign-in.from_file")}</h2>
+    <${Form} submit=${t("account.sign-in.open")} action=${open}>
+      <${Field} label=${t("account.sign-in.file")} name="file" type="file" required />
+      <${Field}
+        label=${t("account.sign-in.file_passphrase")}
+        name="passphrase"
+        type="password"
+        autocomplete="off"
+        required
+      />
+      <${Choice} label=${t("account.sign-in.keep")} name="keep" />
+    <//>
+  </section>`;
+}

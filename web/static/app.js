@@ -1,0 +1,174 @@
+/** Starts the pages: who is signed in, which page is shown, and the frame around it. */
+
+import { render } from "preact";
+import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
+import { demoSession, takeDemoKey } from "./lib/demo.js";
+import { knownNetwork, nodeCondition } from "./lib/node.js";
+import { Problem } from "./lib/problems.js";
+import { Button, Failure, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
+import { LANGUAGES, language, loadWords, t } from "./lib/words.js";
+import { pagesFor } from "./sections.js";
+/** @import {Network} from "./lib/node.js" */
+/** @import {Session} from "./lib/session.js" */
+/** @import {PageProps} from "./lib/ui.js" */
+
+const SIGN_IN = "account/sign-in";
+const CONDITION_EVERY_MS = 5000;
+/** Automatic logoff (HIPAA §164.312(a)(2)(iii)). */
+const IDLE_MS = 15 * 60_000;
+
+/** @param {{network?: Network, first?: Session | null, failure?: unknown}} props */
+function App({ network, first = null, failure }) {
+  const [session, signIn] = useState(first);
+  const [, setLanguage] = useState(language);
+  const address = useAddress();
+  const [asked, search] = address.slice("#/".length).split("?");
+  const pages = pagesFor(session);
+  const menu = session ? pages.filter((page) => !page.unlisted) : [];
+  const isStart = !asked || asked === SIGN_IN;
+  const page = isStart ? menu[0] : pages.find((each) => each.path === asked);
+  const path = page?.path ?? (session ? null : SIGN_IN);
+  const query = Object.fromEntries(new URLSearchParams(search));
+  useEffect(() => void (session && begin(session)), [session]);
+
+  return html`
+    <${Header} menu=${menu} page=${page} />
+    <main>
+      ${
+        network
+          ? html` <${Condition} />
+              ${!session && failure && html`<${Failure} error=${failure} />`}
+              ${
+                path
+                  ? html`<${Module}
+                      key=${[path, address, language].join()}
+                      ...${{ path, session, network, query, signIn }}
+                    />`
+                  : html`<${Page}
+                      title=${t("app.missing.title")}
+                      answer=${t("app.missing.answer")}
+                    />`
+              }`
+          : html`<${Page} title="Medlock"
+              ><${Failure} error=${failure} retry=${() => location.reload()}
+            /><//>`
+      }
+    </main>
+    <footer class="bar">
+      <p class="muted">
+        ${network && (network.development ? t("app.test_network", network) : t("app.served_by", network))}
+      </p>
+      ${Object.entries(LANGUAGES)
+        .filter(([tag]) => tag !== language)
+        .map(
+          ([tag, name]) =>
+            html`<${Button}
+              kind="link"
+              lang=${tag}
+              action=${() => loadWords(tag).then(() => setLanguage(tag))}
+              >${name}<//
+            >`,
+        )}
+      ${session && html`<${Button} kind="link" action=${() => session.end()}>${t("app.sign_out")}<//>`}
+    </footer>
+  `;
+}
+
+function useAddress() {
+  const [address, setAddress] = useState(location.hash);
+  useLayoutEffect(() => {
+    addEventListener("hashchange", () => {
+      if (takeDemoKey()) return location.reload();
+      setAddress(location.hash);
+      scrollTo(0, 0);
+    });
+  }, []);
+  return address;
+}
+
+/** @param {{menu: ReturnType<typeof pagesFor>, page?: ReturnType<typeof pagesFor>[0]}} props */
+function Header({ menu, page }) {
+  const sections = menu.filter((each, index) => each.section !== menu[index - 1]?.section);
+  const siblings = menu.filter((each) => each.section === page?.section);
+  return html`<header>
+    <button class="skip" onClick=${() => document.querySelector("h1")?.focus()}>
+      ${t("app.skip")}
+    </button>
+    <div class="bar">
+      <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />Medlock</a>
+      ${
+        sections.length > 0 &&
+        html`<nav aria-label=${t("app.sections")}>
+          ${sections.map(({ section, path }) => html`<a href=${href(path)} aria-current=${section === page?.section || undefined}>${t(`${section}.nav`)}</a>`)}
+        </nav>`
+      }
+    </div>
+    ${
+      siblings.length > 1 &&
+      html`<nav aria-label=${t("app.pages")}>
+        ${siblings.map(({ section, name, path }) => html`<a href=${href(path)} aria-current=${path === page?.path ? "page" : undefined}>${t(`${section}.${name}.nav`)}</a>`)}
+      </nav>`
+    }
+  </header>`;
+}
+
+/** Says so while the node is gone or behind. */
+function Condition() {
+  const { data: code } = useLoad(nodeCondition, [], CONDITION_EVERY_MS);
+  return html`<div class="condition no-print" aria-live="polite">
+    ${code && html`<p class="notice warning">${t(`app.condition.${code}`)}</p>`}
+  </div>`;
+}
+
+/** Loads a page's module, and contains its failures. @param {PageProps & {path: string}} props */
+function Module({ path, ...props }) {
+  const [defect] = useErrorBoundary((error) => reportError(error));
+  const load = useLoad(() =>
+    import(`./${path}.js`).catch((cause) => {
+      throw cause instanceof TypeError ? new Problem("node.unreachable", { cause }) : cause;
+    }),
+  );
+  const error = defect ?? load.error;
+  // Browsers remember that an import has failed, until the document is loaded again.
+  if (error) return html`<${Failure} error=${error} retry=${() => location.reload()} />`;
+  return html`<${Loaded} load=${load}>${() => html`<${load.data.default} ...${props} />`}<//>`;
+}
+
+/** What runs for as long as somebody is signed in. @param {Session} session */
+function begin(session) {
+  let activeMs = Date.now();
+  // By the clock, not by a timer: timers stand still while a device sleeps.
+  const endIfIdle = () => Date.now() - activeMs > IDLE_MS && session.end();
+  setInterval(endIfIdle, 1000);
+  for (const type of ["pointerdown", "keydown", "wheel"]) {
+    addEventListener(type, () => endIfIdle() || (activeMs = Date.now()), { passive: true });
+  }
+  if (session.store && !session.wallet.organization) setTimeout(keepPages, 3000);
+}
+
+/** Has the service worker keep the pages, so that they open without a network. */
+async function keepPages() {
+  const workers = navigator.serviceWorker;
+  if (!workers) return; // as in some private windows
+  if (!workers.controller) await workers.register("worker.js").catch(console.warn);
+  (await workers.ready).active?.postMessage("keep");
+}
+
+async function start() {
+  takeDemoKey();
+  /** @type {Network | undefined} */
+  let network;
+  try {
+    if (!isSecureContext) throw new Problem("browser.insecure");
+    await crypto.subtle.generateKey("Ed25519", false, ["sign"]).catch((cause) => {
+      throw new Problem("browser.too_old", { cause });
+    });
+    network = await knownNetwork();
+    return { network, first: await demoSession(network) };
+  } catch (failure) {
+    return { network, failure };
+  }
+}
+
+const [started] = await Promise.all([start(), loadWords()]);
+render(html`<${App} ...${started} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

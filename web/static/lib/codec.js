@@ -1,0 +1,22 @@
+/** Canonical MessagePack, as in `chain/codec.py`: a record is the array of its fields. */
+
+import { Decoder } from "@msgpack/msgpack/dist.esm/Decoder";
+import { Encoder } from "@msgpack/msgpack/dist.esm/Encoder";
+import { concat, equal } from "./bytes.js";
+
+const FORMAT_VERSION = 1;
+const encoder = new Encoder();
+const decoder = new Decoder();
+
+/** Without the format version. @param {unknown} value */
+export const pack = (value) => encoder.encode(value);
+
+/** @param {unknown} value */
+export const encode = (value) => concat([FORMAT_VERSION], pack(value));
+
+/** Throws unless `encode` would write exactly these bytes. @param {Uint8Array} raw @returns {any} */
+export function decode(raw) {
+  const value = decoder.decode(raw.subarray(1));
+  if (!equal(encode(value), raw)) throw new SyntaxError("not canonical");
+  return value;
+}

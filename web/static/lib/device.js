@@ -1,0 +1,128 @@
+/**
+ * Wallets that are kept on this device: each is a wallet file under a passphrase. A passkey with
+ * the PRF extension (WebAuthn 3, 10.1.4) is a second way to the same file's key.
+ */
+
+import { random, utf8 } from "./bytes.js";
+import { decrypt, encrypt } from "./crypto.js";
+import { forgetAnswers, stored } from "./database.js";
+import { Problem } from "./problems.js";
+import { lock, newFileKey, unlock } from "./wallet-file.js";
+/** @import {Bytes} from "./bytes.js" */
+/** @import {FileKey} from "./wallet-file.js" */
+/** @import {Wallet} from "./wallet.js" */
+
+/**
+ * @typedef {object} Entry
+ * @property {string} principal
+ * @property {string} kind
+ * @property {number} sinceMs
+ * @property {Bytes} file
+ * @property {{id: ArrayBuffer, wrapped: Bytes}} [passkey]
+ */
+
+const PURPOSE = utf8("medlock wallet");
+
+/** @returns {Promise<Entry[]>} */
+export const keptWallets = () => stored("wallets", (store) => store.getAll());
+
+/** Removes somebody's wallet and data from this device. @param {string} principal */
+export async function forget(principal) {
+  await forgetAnswers(principal);
+  await stored("wallets", (store) => store.delete(principal));
+}
+
+/** An unlocked wallet of this device. */
+export class KeptWallet {
+  #key;
+
+  /** @param {Entry} entry @param {Wallet} wallet @param {FileKey} key */
+  constructor(entry, wallet, key) {
+    this.entry = entry;
+    this.wallet = wallet;
+    this.#key = key;
+  }
+
+  /** Keeps `wallet` from now on. @param {Wallet} wallet @param {string} passphrase */
+  static async create(wallet, passphrase) {
+    const key = await newFileKey(passphrase);
+    const { principal, kind } = wallet;
+    const kept = new KeptWallet(
+      { principal, kind, sinceMs: Date.now(), file: lock(wallet, key) },
+      wallet,
+      key,
+    );
+    await kept.#update({});
+    navigator.storage?.persist?.(); // else the browser may delete the key when it needs space
+    return kept;
+  }
+
+  /** @param {Entry} entry @param {string} [passphrase] Without it, the passkey is asked. */
+  static async unlock(entry, passphrase) {
+    const { file, passkey } = entry;
+    const secret =
+      passkey && !passphrase
+        ? await decrypt(await passkeySecret(passkey.id), passkey.wrapped, PURPOSE)
+        : String(passphrase);
+    const { wallet, key } = await unlock(file, secret);
+    return new KeptWallet(entry, wallet, key);
+  }
+
+  /** Replaces the wallet, durably. @param {Wallet} wallet */
+  async save(wallet) {
+    await this.#update({ file: lock(wallet, this.#key) });
+    this.wallet = wallet;
+  }
+
+  /** @param {string} name What the browser calls the passkey. */
+  async addPasskey(name) {
+    const { rawId: id } = await credential(
+      navigator.credentials.create({
+        publicKey: {
+          rp: { name: "Medlock" },
+          user: { id: random(16), name, displayName: name },
+          challenge: random(32),
+          pubKeyCredParams: [-8, -7, -257].map((alg) => ({ type: "public-key", alg })),
+          authenticatorSelection: { userVerification: "required", residentKey: "preferred" },
+          extensions: { prf: {} },
+        },
+      }),
+    );
+    await this.#update({
+      passkey: { id, wrapped: await encrypt(await passkeySecret(id), this.#key.secret, PURPOSE) },
+    });
+  }
+
+  /** @param {Partial<Entry>} changes */
+  async #update(changes) {
+    const entry = { ...this.entry, ...changes };
+    await stored("wallets", (store) => store.put(entry));
+    this.entry = entry;
+  }
+}
+
+/** @param {ArrayBuffer} id */
+async function passkeySecret(id) {
+  const passkey = await credential(
+    navigator.credentials.get({
+      publicKey: {
+        challenge: random(32),
+        allowCredentials: [{ type: "public-key", id }],
+        userVerification: "required",
+        extensions: { prf: { eval: { first: PURPOSE } } },
+      },
+    }),
+  );
+  const secret = passkey.getClientExtensionResults().prf?.results?.first;
+  if (!secret) throw new Problem("passkey.unsupported");
+  return new Uint8Array(/** @type {ArrayBuffer} */ (secret));
+}
+
+/** @param {Promise<Credential | null>} asked */
+async function credential(asked) {
+  try {
+    return /** @type {PublicKeyCredential} */ (await asked);
+  } catch (cause) {
+    throw new Problem("passkey.failed", { cause });
+  }
+}

@@ -1,0 +1,157 @@
+/** Seals a key to one principal: HPKE (RFC 9180) in base mode, as in `client/sealing.py`. */
+
+import { sha3_256, shake256 } from "@noble/hashes/sha3.js";
+import { ml_kem768 } from "@noble/post-quantum/ml-kem.js";
+import {
+  base64url,
+  bigEndian,
+  concat,
+  fromBase64url,
+  fromHex,
+  hex,
+  random,
+  utf8,
+} from "./bytes.js";
+import { aesGcm, hmac, publicKey, x25519 } from "./crypto.js";
+import { Problem } from "./problems.js";
+/** @import {Bytes} from "./bytes.js" */
+/** @import {PrivateKey} from "./wallet.js" */
+
+/** @typedef {{suite: number, public: string}} EncryptionKey As in the API's documents. */
+/** @typedef {{id: string, key: EncryptionKey}} Recipient */
+/** @typedef {[recipient: Bytes, suite: number, sealed: Bytes]} Seal */
+
+const X25519_ALONE = 1;
+const POINT_BYTES = 32;
+const ML_KEM_CIPHERTEXT_BYTES = 1088;
+const X_WING_LABEL = fromHex("5c2e2f2f5e5c");
+const DHKEM_ID = [0x00, 0x20];
+const X_WING_ID = [0x64, 0x7a];
+const HKDF_SHA256_AES_256_GCM = [0, 1, 0, 2];
+const EMPTY = new Uint8Array();
+/** What HKDF uses for an empty salt; WebCrypto refuses an empty key. */
+const NO_SALT = new Uint8Array(32);
+
+/** @param {PrivateKey} key @returns {Promise<EncryptionKey>} */
+export async function encryptionKey(key) {
+  const { mlKem, scalar } = expanded(key);
+  const raw = concat(mlKem?.publicKey ?? [], await publicKey("X25519", scalar));
+  return { suite: key.suite, public: base64url(raw) };
+}
+
+/** RFC 9180's `enc ‖ ct`. @param {Bytes} plain @param {EncryptionKey} to @param {Bytes} info */
+export async function seal(plain, to, info) {
+  const raw = fromBase64url(to.public);
+  const theirs = raw.subarray(-POINT_BYTES);
+  const mlKem =
+    to.suite === X25519_ALONE ? null : ml_kem768.encapsulate(raw.subarray(0, -POINT_BYTES));
+  const scalar = random(POINT_BYTES);
+  const point = await publicKey("X25519", scalar);
+  const [key, nonce] = await schedule(
+    mlKem?.sharedSecret,
+    await x25519(scalar, theirs),
+    concat(point, theirs),
+    info,
+  );
+  return concat(mlKem?.cipherText ?? [], point, await aesGcm("encrypt", key, nonce, plain));
+}
+
+/** Undoes `seal`, or throws. @param {Bytes} sealed @param {PrivateKey} ours @param {Bytes} info */
+export async function open(sealed, ours, info) {
+  const { mlKem, scalar } = expanded(ours);
+  const start = mlKem ? ML_KEM_CIPHERTEXT_BYTES : 0;
+  const point = sealed.subarray(start, start + POINT_BYTES);
+  const [key, nonce] = await schedule(
+    mlKem && ml_kem768.decapsulate(sealed.subarray(0, start), mlKem.secretKey),
+    await x25519(scalar, point),
+    concat(point, await publicKey("X25519", scalar)),
+    info,
+  );
+  return aesGcm("decrypt", key, nonce, sealed.subarray(start + POINT_BYTES));
+}
+
+/**
+ * One seal of `secret` for each recipient, in the order of their ids.
+ * @param {Bytes} secret @param {Recipient[]} recipients @param {(recipient: Bytes) => Bytes} info
+ * @returns {Promise<Seal[]>}
+ */
+export function sealToEach(secret, recipients, info) {
+  const distinct = [...new Map(recipients.map(({ id, key }) => [id, key]))];
+  return Promise.all(
+    distinct
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(async ([id, key]) => [
+        fromHex(id),
+        key.suite,
+        await seal(secret, key, info(fromHex(id))),
+      ]),
+  );
+}
+
+/**
+ * The secret in whichever of `seals` a key of `keyring` opens. Throws a `Problem` if none does.
+ * @param {Seal[]} seals @param {[string, PrivateKey][]} keyring
+ * @param {(recipient: Bytes) => Bytes} info
+ */
+export async function openOurs(seals, keyring, info) {
+  let problem = new Problem("key.not_sealed_to_us");
+  for (const [id, key] of keyring) {
+    const ours = seals.find(([recipient, suite]) => hex(recipient) === id && suite === key.suite);
+    try {
+      if (ours) return await open(ours[2], key, info(ours[0]));
+    } catch (cause) {
+      problem = new Problem("sealing.does_not_open", { cause }); // an older key may still fit
+    }
+  }
+  throw problem;
+}
+
+/** @param {PrivateKey} key */
+function expanded({ suite, secret }) {
+  if (suite === X25519_ALONE) return { scalar: secret };
+  const parts = shake256(secret, { dkLen: 96 });
+  return { mlKem: ml_kem768.keygen(parts.subarray(0, 64)), scalar: parts.subarray(64) };
+}
+
+/**
+ * Key and nonce of the only message (RFC 9180, 4.1 and 5.1).
+ * @param {Uint8Array | undefined} mlKemSecret @param {Bytes} curveSecret
+ * @param {Bytes} points The sender's, then the recipient's.
+ * @param {Bytes} info
+ */
+async function schedule(mlKemSecret, curveSecret, points, info) {
+  const kem = labelled(concat(utf8("KEM"), DHKEM_ID));
+  const shared = mlKemSecret
+    ? concat(sha3_256(concat(mlKemSecret, curveSecret, points, X_WING_LABEL)))
+    : await kem.expand(
+        await kem.extract(NO_SALT, "eae_prk", curveSecret),
+        "shared_secret",
+        points,
+        32,
+      );
+  const { extract, expand } = labelled(
+    concat(utf8("HPKE"), mlKemSecret ? X_WING_ID : DHKEM_ID, HKDF_SHA256_AES_256_GCM),
+  );
+  const context = concat(
+    [0],
+    await extract(NO_SALT, "psk_id_hash", EMPTY),
+    await extract(NO_SALT, "info_hash", info),
+  );
+  const secret = await extract(shared, "secret", EMPTY);
+  return Promise.all([
+    expand(secret, "key", context, 32),
+    expand(secret, "base_nonce", context, 12),
+  ]);
+}
+
+/** LabeledExtract, and LabeledExpand to at most 32 bytes (RFC 9180, 4). @param {Bytes} suiteId */
+function labelled(suiteId) {
+  const prefix = concat(utf8("HPKE-v1"), suiteId);
+  return {
+    /** @param {Bytes} salt @param {string} label @param {Bytes} input */
+    extract: (salt, label, input) => hmac(salt, concat(prefix, utf8(label), input)),
+    /** @param {Bytes} key @param {string} label @param {Bytes} info @param {number} size */
+    expand: async (key, label, info, size) =>
+      (await hmac(key, concat(bigEndian(size, 2), prefix, utf8(label), info, [1]))).slice(0, size),
+  };
+}

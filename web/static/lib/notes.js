@@ -1,0 +1,66 @@
+/** Sealed notes: a reason or an answer in words, as in `client/note.py`. */
+
+import { bigEndian, concat, fromBigEndian, fromHex, fromUtf8, hex, random, utf8 } from "./bytes.js";
+import { decode, encode } from "./codec.js";
+import { decrypt, encrypt, sha256 } from "./crypto.js";
+import { openOurs, sealToEach } from "./hpke.js";
+import { Problem } from "./problems.js";
+import { keyring } from "./wallet.js";
+/** @import {Recipient} from "./hpke.js" */
+/** @import {Session} from "./session.js" */
+
+const NOTE_BYTES_MAX = 16384;
+const LENGTH_BYTES = 4;
+
+/** Padmé, as in `client/content.py`. @param {number} size */
+export function paddedSize(size) {
+  const least = Math.max(size, 256);
+  const exponent = least.toString(2).length - 1;
+  const step = 2 ** (exponent - exponent.toString(2).length);
+  return Math.ceil(least / step) * step;
+}
+
+/** @param {Session} session @param {string} patient */
+const contextOf = (session, patient) => [
+  "medlock note",
+  session.network.chain_id,
+  fromHex(patient),
+];
+
+/**
+ * The attachment with `words` about `patient`, and the hash by which an action names it.
+ * @param {Session} session @param {string} words @param {string} patient
+ * @param {Recipient[]} recipients
+ */
+export async function sealNote(session, words, patient, recipients) {
+  const text = utf8(words);
+  if (!text.length || text.length > NOTE_BYTES_MAX) throw new Problem("note.size");
+  const plain = new Uint8Array(paddedSize(LENGTH_BYTES + text.length));
+  plain.set(concat(bigEndian(text.length, LENGTH_BYTES), text));
+  const context = contextOf(session, patient);
+  const secret = random(32);
+  const seals = await sealToEach(secret, recipients, (recipient) => encode([context, recipient]));
+  const raw = encode([1, seals, await encrypt(secret, plain, encode(context))]);
+  return { raw, hash: hex(await sha256(raw)) };
+}
+
+/**
+ * The words of the note with this hash. Throws a `Problem` if it does not open.
+ * @param {Session} session @param {string} hash @param {string} patient
+ */
+export async function openNote(session, hash, patient) {
+  const raw = await session.attachment(hash);
+  const context = contextOf(session, patient);
+  try {
+    const [, seals, text] = decode(raw);
+    const secret = await openOurs(seals, await keyring(session.wallet), (recipient) =>
+      encode([context, recipient]),
+    );
+    const plain = await decrypt(secret, text, encode(context));
+    const end = LENGTH_BYTES + fromBigEndian(plain.subarray(0, LENGTH_BYTES));
+    if (plain.length !== paddedSize(end)) throw new SyntaxError("wrong padding");
+    return fromUtf8(plain.subarray(LENGTH_BYTES, end));
+  } catch (cause) {
+    throw cause instanceof Problem ? cause : new Problem("sealing.does_not_open", { cause });
+  }
+}

@@ -1,0 +1,203 @@
+/** Somebody who is signed in: their wallet, and the API as they may use it. */
+
+import { base64url, fromUtf8, hex, randomId, utf8 } from "./bytes.js";
+import { decrypt, encrypt, hmac, sha256, sign } from "./crypto.js";
+import { stored } from "./database.js";
+import { askNetwork, isUnreachable, request } from "./node.js";
+import { Problem } from "./problems.js";
+import { ownerId } from "./wallet.js";
+/** @import {Action} from "./actions.js" */
+/** @import {Bytes} from "./bytes.js" */
+/** @import {EncryptionKey, Recipient} from "./hpke.js" */
+/** @import {Network} from "./node.js" */
+/** @import {Extras} from "./transactions.js" */
+/** @import {Wallet} from "./wallet.js" */
+
+/** @typedef {{save(wallet: Wallet): Promise<void>}} WalletStore */
+/**
+ * @typedef {RequestInit & {offline?: boolean}} Options With `offline`, a device that keeps the
+ *   wallet also keeps the answer, encrypted, and uses it while the node cannot be reached.
+ */
+/** @typedef {{id: string, owner: string, name: string, role: string, encryption_key: EncryptionKey}} Member */
+
+export class Session {
+  /** @type {Promise<string> | null} */
+  #token = null;
+  #clockAheadMs = 0;
+  /** @type {Member[]} */
+  members = [];
+
+  /**
+   * @param {Network} network @param {Wallet} wallet
+   * @param {WalletStore | null} store Where this device keeps the wallet, if it does.
+   */
+  constructor(network, wallet, store = null) {
+    this.network = network;
+    this.wallet = wallet;
+    this.store = store;
+  }
+
+  /** Signs in. Throws a `Problem` if the network does not know the wallet. */
+  async start() {
+    const { members } = await this.get("/v1/members", { offline: true });
+    this.members = await Promise.all(
+      members.map(async (/** @type {Member} */ each) => ({
+        ...each,
+        owner: await ownerId(each.id),
+      })),
+    );
+    return this;
+  }
+
+  /** Signs out. Loading the document anew leaves no key and no plaintext in it. */
+  async end() {
+    sessionStorage.clear();
+    history.replaceState(null, "", "#/");
+    location.reload();
+  }
+
+  /** An organisation by its id or its owner id. @param {string | null} id */
+  member(id) {
+    return this.members.find((each) => each.id === id || each.owner === id);
+  }
+
+  /** @param {string} id Of an organisation, as for `member`. */
+  nameOf(id) {
+    return this.member(id)?.name ?? id;
+  }
+
+  /** The node's time: the clock of a phone can be wrong. */
+  nowMs() {
+    return Date.now() + this.#clockAheadMs;
+  }
+
+  /**
+   * The node's answer; throws a `Problem` for a refusal. A token that has ended is replaced.
+   * @param {string} path @param {RequestInit} options @returns {Promise<Response>}
+   */
+  async request(path, options = {}, mayRenew = true) {
+    const token = (this.#token ??= this.#newToken());
+    const drop = () => this.#token === token && (this.#token = null);
+    token.catch(drop);
+    const headers = { ...options.headers, Authorization: `Bearer ${await token}` };
+    try {
+      return await request(path, { ...options, headers });
+    } catch (error) {
+      if (!(mayRenew && error instanceof Problem && error.status === 401)) throw error;
+      drop();
+      return this.request(path, options, false);
+    }
+  }
+
+  /** @param {string} path @param {Options} options @returns {Promise<Bytes>} */
+  async bytes(path, { offline, ...options } = {}) {
+    const fetched = async () =>
+      new Uint8Array(await (await this.request(path, options)).arrayBuffer());
+    return offline && this.store ? this.#kept(path, fetched) : fetched();
+  }
+
+  /** A JSON document. @param {string} path @param {Options} [options] */
+  async get(path, options) {
+    return JSON.parse(fromUtf8(await this.bytes(path, options)));
+  }
+
+  /**
+   * The entries under `name` of all pages of a list.
+   * @param {string} path @param {string} name @param {Options} [options] @returns {Promise<any[]>}
+   */
+  async list(path, name, options) {
+    let page = await this.get(path, options);
+    const entries = [...page[name]];
+    while (page.next) {
+      page = await this.get(
+        `${path}${path.includes("?") ? "&" : "?"}after=${encodeURIComponent(page.next)}`,
+        options,
+      );
+      entries.push(...page[name]);
+    }
+    return entries;
+  }
+
+  /** Sends a JSON document, and returns one. @param {string} path @param {unknown} document */
+  post(path, document, headers = {}) {
+    return this.get(path, {
+      method: "POST",
+      headers: { "Content-Type": "application/json", ...headers },
+      body: JSON.stringify(document),
+    });
+  }
+
+  /** An attachment, checked against its hash. @param {string} hash @param {Options} [options] */
+  async attachment(hash, options) {
+    const raw = await this.bytes(`/v1/attachments/${hash}`, options);
+    if (hex(await sha256(raw)) !== hash) throw new Problem("content.tampered");
+    return raw;
+  }
+
+  /**
+   * An organisation or a principal with their present key, to seal to.
+   * @param {string} id @returns {Promise<Recipient>}
+   */
+  async recipient(id) {
+    // Asked anew: the key may have been replaced since the sign-in, because it was stolen.
+    const member = this.member(id) && (await this.start()).member(id);
+    if (member) return { id: member.owner, key: member.encryption_key };
+    return { id, key: (await this.get(`/v1/principals/${id}`)).principal.encryption_key };
+  }
+
+  /**
+   * Signs `actions` as one transaction, and returns the node's answer once it is committed. Throws
+   * a `Problem` if the ledger refuses.
+   * @param {Action[]} actions @param {Extras} extras @returns {Promise<any>}
+   */
+  async submit(actions, extras = {}) {
+    const { submit } = await import("./transactions.js").catch((cause) => {
+      throw new Problem("node.unreachable", { cause });
+    });
+    return submit(this, actions, extras);
+  }
+
+  async #newToken() {
+    const { clock_ms, token_endpoint } = await askNetwork();
+    this.#clockAheadMs = clock_ms - Date.now();
+    const { principal, signingSeed } = this.wallet;
+    const iat = clock_ms / 1000;
+    const claims = {
+      iss: principal,
+      sub: principal,
+      aud: token_endpoint,
+      iat,
+      exp: iat + 120,
+      jti: randomId(),
+    };
+    const signed = [{ alg: "EdDSA", typ: "JWT" }, claims]
+      .map((part) => base64url(utf8(JSON.stringify(part))))
+      .join(".");
+    const body = new URLSearchParams({
+      grant_type: "client_credentials",
+      client_assertion_type: "urn:ietf:params:oauth:client-assertion-type:jwt-bearer",
+      client_assertion: `${signed}.${base64url(await sign(signingSeed, utf8(signed)))}`,
+    });
+    return (await (await request("/auth/token", { method: "POST", body })).json()).access_token;
+  }
+
+  /** @param {string} path @param {() => Promise<Bytes>} fetched */
+  async #kept(path, fetched) {
+    // Lists are not sealed, and tell who treats the patient: so the path is hidden too.
+    const secret = await hmac(this.wallet.signingSeed, utf8(`medlock kept answer ${path}`));
+    const key = [this.wallet.principal, hex(await sha256(secret))];
+    try {
+      const answer = await fetched();
+      const sealed = await encrypt(secret, answer, utf8(path));
+      // A full device must not keep anybody from reading while they are online.
+      await stored("answers", (store) => store.put(sealed, key)).catch(reportError);
+      return answer;
+    } catch (error) {
+      if (error instanceof Problem && error.status === 404)
+        await stored("answers", (store) => store.delete(key));
+      const sealed = isUnreachable(error) && (await stored("answers", (store) => store.get(key)));
+      if (!sealed) throw error;
+      return decrypt(secret, sealed, utf8(path));
+    }
+  }
+}

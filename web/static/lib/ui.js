@@ -1,0 +1,262 @@
+/** What all pages are made of. */
+
+import htm from "htm";
+import { h } from "preact";
+import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { Problem, explain } from "./problems.js";
+import { t } from "./words.js";
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Network} from "./node.js" */
+/** @import {Session} from "./session.js" */
+
+/**
+ * @typedef {object} PageProps What every page is given.
+ * @property {Session} session Null on a public page while nobody is signed in.
+ * @property {Network} network
+ * @property {Record<string, string>} query
+ * @property {(session: Session) => void} signIn Takes a session that has started.
+ */
+/**
+ * @template T
+ * @typedef {{data?: T, error?: unknown, reload: () => Promise<void>}} Load
+ */
+
+export const html = htm.bind(h);
+
+/** The address of a page. @param {string} page Such as "patient/home". @param {Record<string, string>} query */
+export const href = (page, query = {}) =>
+  `#/${page}?${new URLSearchParams(query)}`.replace(/\?$/, "");
+
+/** Has the browser save a file. @param {string} name @param {BlobPart} content */
+export function download(name, content, type = "application/octet-stream") {
+  const url = URL.createObjectURL(new Blob([content], { type }));
+  Object.assign(document.createElement("a"), { href: url, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(url), 60_000);
+}
+
+/** A failure without a code is a defect: developers and tests must hear of it. @param {unknown} error */
+function reported(error) {
+  if (!(error instanceof Problem)) reportError(error);
+  return error;
+}
+
+/**
+ * Runs `load` at once, whenever `inputs` change, and `everyMs` after each end. While it runs again
+ * for the same inputs, what it returned before stays.
+ * @template T
+ * @param {() => Promise<T>} load @param {unknown[]} inputs @returns {Load<T>}
+ */
+export function useLoad(load, inputs = [], everyMs = 0) {
+  const [state, setState] = useState(/** @type {{data?: T, error?: unknown}} */ ({}));
+  const run = useRef(async () => {});
+  useLayoutEffect(() => {
+    let latest = 0;
+    let timer = 0;
+    run.current = async () => {
+      const turn = ++latest;
+      clearTimeout(timer);
+      const outcome = await load().then(
+        (data) => ({ data }),
+        (error) => ({ error: reported(error) }),
+      );
+      if (turn !== latest) return;
+      setState(outcome);
+      if (everyMs) timer = setTimeout(run.current, everyMs);
+    };
+    setState({});
+    run.current();
+    return () => {
+      latest++;
+      clearTimeout(timer);
+      run.current = async () => {};
+    };
+  }, inputs);
+  return { ...state, reload: () => run.current() };
+}
+
+/**
+ * A page: a question, one sentence that answers it, then the rest. With `load`, `answer` and the
+ * only child are functions of what was loaded.
+ * @param {{title: string, answer: any, load?: Load<any>, children?: any}} props
+ */
+export function Page({ title, answer, load, children }) {
+  const heading = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => {
+    document.title = `${title} · Medlock`;
+    // Screen readers learn of a new page by the focus, unless a field has taken it.
+    if (!document.activeElement?.closest("main")) heading.current?.focus({ preventScroll: true });
+  }, [title]);
+  const isLoaded = !load || "data" in load;
+  return html`
+    <h1 tabindex="-1" ref=${heading}>${title}</h1>
+    <p class="answer" aria-live="polite">
+      ${isLoaded && (typeof answer === "function" ? answer(load?.data) : answer)}
+    </p>
+    ${load ? html`<${Loaded} load=${load} children=${children} />` : children}
+  `;
+}
+
+/** Its child, a function, with what was loaded; else why not. @param {{load: Load<any>, children?: any}} props */
+export function Loaded({ load, children }) {
+  if (load.error) return html`<${Failure} error=${load.error} retry=${load.reload} />`;
+  if (!("data" in load)) return html`<p class="muted" aria-busy="true">${t("app.loading")}</p>`;
+  return typeof children === "function" ? children(load.data) : children;
+}
+
+/** What happened, and what to do. @param {{error: unknown, retry?: () => unknown}} props */
+export function Failure({ error, retry }) {
+  const { sentences, details } = explain(error);
+  return html`<div class="notice bad">
+    <p role="alert">${sentences}</p>
+    ${retry && html`<${Button} kind="secondary" action=${retry}>${t("app.retry")}<//>`}
+    <${Details}><code lang="en">${details}</code><//>
+  </div>`;
+}
+
+/** Identifiers, and whatever else few people need. @param {{summary?: string, children: Children}} props */
+export const Details = ({ summary = t("app.details"), children }) =>
+  html`<details>
+    <summary>${summary}</summary>
+    ${children}
+  </details>`;
+
+/** Runs one action at a time, and keeps its failure. */
+function useAction() {
+  const [state, setState] = useState(/** @type {{busy?: boolean, error?: unknown}} */ ({}));
+  /** @param {() => unknown} action */
+  async function run(action) {
+    if (state.busy) return;
+    setState({ busy: true });
+    try {
+      await action();
+      setState({});
+    } catch (error) {
+      setState({ error: reported(error) });
+    }
+  }
+  return { ...state, run };
+}
+
+/**
+ * A button for something that takes time and may fail.
+ * @param {{action: () => unknown, kind?: "secondary" | "danger" | "link", children: Children}} props
+ */
+export function Button({ action, kind, children, ...attributes }) {
+  const { busy, error, run } = useAction();
+  // Not `disabled`, which would take the keyboard's focus away.
+  return html`
+    <button
+      type="button"
+      class=${kind}
+      aria-disabled=${busy}
+      onClick=${() => run(action)}
+      ...${attributes}
+    >
+      ${children}
+    </button>
+    ${error && html`<${Failure} error=${error} />`}
+  `;
+}
+
+/**
+ * A form, with what is wrong with it at its top. `action` gets the values by the fields' names.
+ * @param {{submit: string, action: (values: any, all: FormData) => unknown, kind?: string,
+ *   cancel?: () => void, children?: Children}} props
+ */
+export function Form({ submit, action, kind, cancel, children }) {
+  const { busy, error, run } = useAction();
+  const [invalid, setInvalid] = useState(/** @type {HTMLInputElement[]} */ ([]));
+  const summary = useRef(/** @type {HTMLElement | null} */ (null));
+  useEffect(() => summary.current?.focus(), [error, invalid]);
+
+  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
+  function onSubmit(event) {
+    event.preventDefault();
+    const fields = /** @type {HTMLInputElement[]} */ ([
+      ...event.currentTarget.querySelectorAll("[name]:invalid"),
+    ]);
+    setInvalid(fields.filter((field, index) => field.name !== fields[index - 1]?.name));
+    const all = new FormData(event.currentTarget);
+    if (!fields.length) run(() => action(Object.fromEntries(all), all));
+  }
+
+  return html`<form novalidate onSubmit=${onSubmit}>
+    ${
+      (invalid.length > 0 || error) &&
+      html`<div tabindex="-1" ref=${summary}>
+        ${invalid.length ? html`<${Invalid} fields=${invalid} />` : html`<${Failure} error=${error} />`}
+      </div>`
+    }
+    ${children}
+    <div class="actions">
+      <button class=${kind} aria-disabled=${busy}>${submit}</button>
+      ${cancel && html`<${Button} kind="secondary" action=${cancel}>${t("app.cancel")}<//>`}
+    </div>
+  </form>`;
+}
+
+/** @param {{fields: HTMLInputElement[]}} props */
+function Invalid({ fields }) {
+  /** @param {HTMLInputElement} field */
+  const nameOf = (field) =>
+    (field.type === "radio" ? field.closest("fieldset")?.firstChild : field.labels?.[0])
+      ?.textContent;
+  return html`<div class="notice bad" role="alert">
+    <p>${t("app.invalid")}</p>
+    <ul>
+      ${fields.map((field) => html`<li><${Button} kind="link" action=${() => field.focus()}>${nameOf(field)}<//></li>`)}
+    </ul>
+  </div>`;
+}
+
+/**
+ * An input, a `type="textarea"`, or with `options` (value, label) a list to choose from.
+ * @param {{label: string, hint?: string, type?: string, options?: [string, string][]} & Record<string, any>} props
+ */
+export function Field({ label, hint, type, options, ...attributes }) {
+  const id = useId();
+  const tag = options ? "select" : type === "textarea" ? type : "input";
+  return html`<div class="field">
+    <label for=${id}>${label}</label>
+    ${hint && html`<p class="muted" id="${id}-hint">${hint}</p>`}
+    <${tag}
+      id=${id}
+      type=${tag === "input" ? type : undefined}
+      aria-describedby=${hint && `${id}-hint`}
+      ...${attributes}
+      children=${options?.map(([value, text]) => html`<option value=${value}>${text}</option>`)}
+    />
+  </div>`;
+}
+
+/** One checkbox or radio button. @param {{label: string} & Record<string, any>} props */
+export const Choice = ({ label, ...attributes }) =>
+  html`<label class="choice"><input type="checkbox" ...${attributes} />${label}</label>`;
+
+/**
+ * Radio buttons, of which one must be chosen, or with `several` checkboxes.
+ * @param {{legend: string, name: string, options: [string, string][], chosen?: string[], several?: boolean}} props
+ */
+export const Choices = ({ legend, name, options, chosen = [], several }) =>
+  html`<fieldset>
+    <legend>${legend}</legend>
+    ${options.map(([value, label]) => html`<${Choice} type=${several ? "checkbox" : "radio"} required=${!several} defaultChecked=${chosen.includes(value)} ...${{ name, value, label }} />`)}
+  </fieldset>`;
+
+/** On a phone, each row becomes a list. @param {{titles: string[], rows: Children[][]}} props */
+export const Table = ({ titles, rows }) =>
+  html`<table class="stacked">
+    <thead>
+      <tr>
+        ${titles.map((title) => html`<th scope="col">${title}</th>`)}
+      </tr>
+    </thead>
+    <tbody>
+      ${rows.map(
+        (row) =>
+          html`<tr>
+            ${row.map((cell, index) => html`<td data-title=${titles[index]}><div>${cell}</div></td>`)}
+          </tr>`,
+      )}
+    </tbody>
+  </table>`;

@@ -1,0 +1,84 @@
+/** A wallet: the keys of one principal, as in `client/wallet.py`. */
+
+import { fromHex, hex, random, randomId, utf8 } from "./bytes.js";
+import { decode, encode } from "./codec.js";
+import { sha256 } from "./crypto.js";
+import { Problem } from "./problems.js";
+/** @import {Bytes} from "./bytes.js" */
+
+/** @typedef {{suite: number, secret: Bytes}} PrivateKey */
+/**
+ * @typedef {object} Wallet The newest keys come first.
+ * @property {string | null} organization Null for patients and proxies.
+ * @property {string} principal In hex.
+ * @property {string} kind
+ * @property {Bytes} signingSeed
+ * @property {PrivateKey[]} encryptionKeys
+ * @property {PrivateKey[]} organizationKeys
+ * @property {unknown[]} rest The fields that only commands use.
+ */
+
+/** ML-KEM-768 with X25519. @returns {PrivateKey} */
+export const newPrivateKey = () => ({ suite: 2, secret: random(32) });
+
+/** @param {string} kind @param {string | null} organization @returns {Wallet} */
+export const newWallet = (kind, organization = null, principal = randomId()) => ({
+  organization,
+  principal,
+  kind,
+  signingSeed: random(32),
+  encryptionKeys: [newPrivateKey()],
+  organizationKeys: [],
+  rest: [[]],
+});
+
+/** The id under which an organisation owns, writes and receives. @param {string} member */
+export const ownerId = async (member) =>
+  hex((await sha256(utf8(`organization${member}`))).subarray(0, 16));
+
+/**
+ * Ids of recipients, with the keys that open what is sealed to them.
+ * @param {Wallet} wallet @returns {Promise<[string, PrivateKey][]>}
+ */
+export async function keyring({ principal, organization, encryptionKeys, organizationKeys }) {
+  const owner = organization ? await ownerId(organization) : principal;
+  return [...encryptionKeys, ...organizationKeys].map((key) => [
+    encryptionKeys.includes(key) ? principal : owner,
+    key,
+  ]);
+}
+
+/** Not encrypted. @param {Wallet} wallet */
+export function encodeWallet(wallet) {
+  const keys = [wallet.encryptionKeys, wallet.organizationKeys].map((list) =>
+    list.map(({ suite, secret }) => [suite, secret]),
+  );
+  return encode([
+    wallet.organization,
+    fromHex(wallet.principal),
+    wallet.kind,
+    wallet.signingSeed,
+    ...keys,
+    ...wallet.rest,
+  ]);
+}
+
+/** Throws a `Problem` if it is no wallet. @param {Uint8Array} plain @returns {Wallet} */
+export function decodeWallet(plain) {
+  /** @param {[number, Bytes][]} list */
+  const keys = (list) => list.map(([suite, secret]) => ({ suite, secret }));
+  try {
+    const [organization, id, kind, signingSeed, own, shared, ...rest] = decode(plain);
+    return {
+      organization,
+      principal: hex(id),
+      kind,
+      signingSeed,
+      encryptionKeys: keys(own),
+      organizationKeys: keys(shared),
+      rest,
+    };
+  } catch (cause) {
+    throw new Problem("wallet.malformed", { cause });
+  }
+}

@@ -1,0 +1,81 @@
+/** The words of the pages in the reader's language, and dates and numbers as they write them. */
+
+/** Each has a file in `words/`. */
+export const LANGUAGES = { en: "English", de: "Deutsch" };
+
+export let language = "en";
+let locale = language;
+/** @type {any} */
+let words = {};
+
+/** @param {string} [chosen] Is remembered. Without it: the one chosen before, or the browser's. */
+export async function loadWords(chosen) {
+  const wanted = [chosen ?? localStorage.getItem("language") ?? "", ...navigator.languages];
+  const found = wanted.map((tag) => tag.split("-")[0]).find((tag) => tag in LANGUAGES) ?? "en";
+  words = await (await fetch(`words/${found}.json`)).json();
+  if (chosen) localStorage.setItem("language", chosen);
+  document.documentElement.lang = language = found;
+  // Some systems report tags such as en-US@posix, which Intl refuses.
+  locale = navigator.languages.find((tag) => tag.startsWith(found))?.split("@")[0] ?? found;
+}
+
+/** @param {string} key */
+const lookUp = (key) =>
+  key
+    .split(".")
+    .reduce(
+      (group, part) => (group && Object.hasOwn(group, part) ? group[part] : undefined),
+      words,
+    );
+
+/** Ask this before `t` where others chose a part of the key. @param {string} key */
+export const hasWords = (key) => lookUp(key) !== undefined;
+
+/**
+ * The text under `key`, with `{name}` replaced by `values.name`. Where it has the forms `one`,
+ * `other` and perhaps `zero`, `values.count` chooses.
+ * @param {string} key @param {Record<string, any>} values @returns {string}
+ */
+export function t(key, values = {}) {
+  let text = lookUp(key);
+  if (text?.other)
+    text =
+      (values.count === 0 && text.zero) ||
+      (text[new Intl.PluralRules(locale).select(values.count)] ?? text.other);
+  if (typeof text !== "string") {
+    reportError(new Error(`no words for ${key}`));
+    return key;
+  }
+  return text.replace(/\{(\w+)\}/g, (_, name) =>
+    typeof values[name] === "number" ? number(values[name]) : values[name],
+  );
+}
+
+/** @param {number} value */
+export const number = (value) => value.toLocaleString(locale);
+
+/** "a, b and c". @param {string[]} items */
+export const listed = (items) => new Intl.ListFormat(locale).format(items);
+
+/** @param {number} ms @param {Intl.DateTimeFormatOptions} style */
+export const date = (ms, style = { dateStyle: "long" }) =>
+  new Date(ms).toLocaleString(locale, style);
+
+/** @param {number} ms */
+export const time = (ms) => date(ms, { timeStyle: "short" });
+
+/** @param {number} ms */
+export const dateTime = (ms) => date(ms, { dateStyle: "long", timeStyle: "short" });
+
+/** "in 3 days", "5 minutes ago". @param {number} ms */
+export function relative(ms) {
+  /** @type {[Intl.RelativeTimeFormatUnit, number][]} */
+  const units = [
+    ["day", 86_400_000],
+    ["hour", 3_600_000],
+    ["minute", 60_000],
+  ];
+  const ahead = ms - Date.now();
+  const [unit, size] = units.find(([, size]) => Math.abs(ahead) >= size) ?? ["second", 1000];
+  return new Intl.RelativeTimeFormat(locale).format(Math.round(ahead / size), unit);
+}

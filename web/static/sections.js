@@ -1,0 +1,70 @@
+/**
+ * All pages, and who sees them. The page `a/b` is the module `a/b.js`, and is called `a.b.nav` in
+ * the menu. This is for people's convenience: what they may do, the node and the ledger decide.
+ */
+
+/** @import {Session} from "./lib/session.js" */
+
+/**
+ * @typedef {object} Audience Without a field: whoever is signed in.
+ * @property {string[]} [kinds] Of principals.
+ * @property {string[]} [roles] Of their organisations.
+ * @property {boolean} [public] The page also opens without a session.
+ * @property {boolean} [unlisted] Other pages lead to it, and the menu does not.
+ */
+
+const STAFF = ["administrator", "service", "clinician", "auditor"];
+
+/**
+ * People begin on the first page that they see.
+ * @type {Record<string, Audience & {pages: Record<string, Audience>}>}
+ */
+export const SECTIONS = {
+  patient: {
+    kinds: ["patient", "proxy"],
+    pages: {},
+  },
+  clinician: {
+    kinds: ["clinician"],
+    roles: ["hospital", "clinic"],
+    pages: {},
+  },
+  network: {
+    kinds: ["administrator", "service"],
+    pages: {},
+  },
+  privacy: {
+    kinds: ["auditor", "administrator"],
+    pages: {},
+  },
+  goods: {
+    kinds: STAFF,
+    pages: {},
+  },
+  account: {
+    pages: {
+      device: {},
+      "sign-in": { public: true, unlisted: true },
+    },
+  },
+};
+
+/** The pages that somebody can open. @param {Session | null} session */
+export function pagesFor(session) {
+  const all = Object.entries(SECTIONS).flatMap(([section, { pages, ...common }]) =>
+    Object.entries(pages).map(([name, own]) => ({
+      ...common,
+      ...own,
+      section,
+      name,
+      path: `${section}/${name}`,
+    })),
+  );
+  if (!session) return all.filter((page) => page.public);
+  const { kind, organization } = session.wallet;
+  const role = session.member(organization)?.role ?? "";
+  return all.filter(
+    (page) =>
+      page.public || ((page.kinds?.includes(kind) ?? true) && (page.roles?.includes(role) ?? true)),
+  );
+}
