@@ -27,7 +27,7 @@ from client.intent import Intent, IntentFile, intent_of
 from client.reading import RecordReader
 from client.submission import BundleSubmission, prepare_at, prepare_bundle
 from client.wallet import Wallet, load_wallet, save_wallet, update_wallet
-from client.writing import CategoryTarget, category_target
+from client.writing import CategoryTarget, category_target, event_target
 from ledger.codes import REJECTIONS
 from node.operator.errors import Exit, OperatorError
 from node.operator.keys import RANDOM_PASSPHRASE
@@ -154,6 +154,7 @@ class BundleSubmitter:
                 await self.api.members(),
                 valid_until_ms,
                 os.urandom,
+                own=await self._own_place(wallet) if bundle.patient is None else None,
             )
         new_wallet_path = _destination(self.endpoint, submission, destination.wallet)
         file = IntentFile.beside(
@@ -191,6 +192,15 @@ class BundleSubmitter:
         reader = RecordReader(self.api, wallet, self.network.chain_id)
         chosen = await find_category(self.api, wallet, owner, category)
         return await category_target(self.api, reader, owner, chosen)
+
+    async def _own_place(self, wallet: Wallet) -> CategoryTarget | None:
+        """The category and key for the organisation's own records, if the wallet has written
+        any."""
+        kept = wallet.current_key(wallet.author)
+        if kept is None or wallet.organization is None:
+            return None
+        reader = RecordReader(self.api, wallet, self.network.chain_id)
+        return await event_target(self.api, reader, kept.name.category, await self.api.members())
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
         """Finishes earlier submissions. Returns the result of the one with this `digest`, if there

@@ -15,7 +15,8 @@ from client.epcis.events import Event
 from client.epcis.sameness import EventIdentity, event_identity
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotForUs, Tampered
-from client.event_capture import event_names
+from client.event_capture import event_key as named_under
+from client.event_capture import event_names, standalone
 from client.reading import RecordReader
 from ledger.schema.goods import EVENT, NUMBER, EventEntry, event_key, event_number_key
 
@@ -42,6 +43,20 @@ async def find_event(
             number = await api.value(event_number_key(name, author, binding=each), NUMBER)
             if number is not None:
                 return await api.value(event_key(number.number), EVENT)
+    return None
+
+
+async def find_corrected(
+    api: Api, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
+) -> bytes | None:
+    """If `event` is an error declaration, the ledger's key of the wrong event among those that
+    were captured under one of `keys`."""
+    if event.error_declaration is None:
+        return None
+    event_id, _ = standalone(event)
+    for name in (named_under(event_id, key) for key in keys):
+        if await api.value(event_number_key(name, author, binding=binding), NUMBER) is not None:
+            return name
     return None
 
 

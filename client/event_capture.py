@@ -39,11 +39,16 @@ Facts = Callable[[EventKey, EventContent], SupplyCapture]
 
 @dataclass(frozen=True, slots=True)
 class EventToCapture:
-    """`document` contains the canonical bytes of the event whose eventID is `id`."""
+    """`document` contains the canonical bytes of the event whose eventID is `id`.
+
+    For an error declaration, `corrects` is the ledger's key of the wrong event. That follows from
+    `id` only if no epoch has ended since.
+    """
 
     id: str
     document: bytes
     facts: Facts
+    corrects: bytes | None = None
 
 
 class CapturedEvent(Record, frozen=True):
@@ -118,7 +123,7 @@ def add_event(
     facts = event.facts(event_key(event.id, key), _NO_CONTENT)
     named = own_key(facts)
     content = builder.seal_event(named, event.document, key)
-    builder.add(replace(facts, content=content))
+    builder.add(replace(facts, event=event.corrects or facts.event, content=content))
     return CapturedEvent(event.id, named)
 
 

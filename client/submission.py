@@ -67,7 +67,7 @@ def organization_recipient(member: Organization) -> Recipient:
     return Recipient(organization_owner(member.id), member.encryption_key)
 
 
-def prepare_bundle(
+def prepare_bundle(  # noqa: PLR0913 - the last two are optional
     bundle: Bundle,
     wallet: Wallet,
     network: Network,
@@ -76,13 +76,15 @@ def prepare_bundle(
     random: Random,
     *,
     patient_wallet: Wallet | None = None,
+    own: WriteTarget | None = None,
 ) -> BundleSubmission:
     """The transaction that puts every resource of `bundle`, which has a new patient or none, signed
     by `wallet`.
 
     `members` are the consortium's, with their encryption keys. `patient_wallet` has the keys of the
-    new patient; without it they are created here. Raises `InvalidMessage` if the bundle refers to a
-    patient whom it does not contain.
+    new patient; without it they are created here. `own` is where the organisation's own records go;
+    without it the wallet's key is used. Raises `InvalidMessage` if the bundle refers to a patient
+    whom it does not contain.
     """
     author = _author(wallet, members)
     builder = TransactionBuilder(network, wallet, random)
@@ -98,7 +100,7 @@ def prepare_bundle(
             "about a patient who is not known; put the Patient resource first",
         )
     else:
-        key = _organization_key(builder, wallet, members)
+        key = own.key_in(builder) if own else _organization_key(builder, wallet, members)
     patient = None if created is None else created.principal
     records = tuple(
         PutRecord(builder.put(each.content, key), patient, each.type) for each in bundle.resources

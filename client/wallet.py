@@ -40,23 +40,26 @@ PRIVATE_KEYS_MAX: Final = 64
 CATEGORY_KEYS_MAX: Final = 262_144
 
 _KIND: Final = "medlock-wallet"
+_Seed = Annotated[bytes, Meta(min_length=32, max_length=32)]
 
 
 class Wallet(Redacted, frozen=True):
-    """`organization` is None for a patient's own wallet. The newest keys come first.
+    """`organization` is None for a patient's own wallet. The keys in use come first.
 
     `organization_keys` open what is sealed to the organisation; a gateway's wallet has them.
+    `pending_signing_seeds` wait for the ledger to accept them (`client.key_replacement`).
     """
 
     organization: MemberId | None
     principal: PrincipalId
     kind: PrincipalKind
-    signing_seed: Annotated[bytes, Meta(min_length=32, max_length=32)]
+    signing_seed: _Seed
     encryption_keys: Annotated[
         tuple[PrivateKey, ...], Meta(min_length=1, max_length=PRIVATE_KEYS_MAX)
     ]
     organization_keys: Annotated[tuple[PrivateKey, ...], Meta(max_length=PRIVATE_KEYS_MAX)] = ()
     category_keys: Annotated[tuple[CategoryKey, ...], Meta(max_length=CATEGORY_KEYS_MAX)] = ()
+    pending_signing_seeds: Annotated[tuple[_Seed, ...], Meta(max_length=PRIVATE_KEYS_MAX)] = ()
 
     @property
     def signing_key(self) -> SigningKey:

@@ -4,6 +4,7 @@ A revocation ends an epoch, in its own block; the next writer opens the followin
 those who may still read. These always include the owner and the author.
 """
 
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -16,7 +17,9 @@ from client.reading import RecordReader
 from client.submission import Organization, organization_recipient
 from client.wallet import recipient
 from ledger.ids import organization_owner
+from ledger.schema.identity import REKEYINGS, REKEYINGS_KEY
 from ledger.schema.record import EPOCH, SCOPE, epoch_key, scope_key
+from ledger.scopes import revoked_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,10 +74,10 @@ async def category_target(
 async def event_target(
     api: Api, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
-    """The target for events that the organisations `readers` can open.
+    """The target for events, or the organisation's own records, that `readers` can open.
 
-    Uses the next epoch if the current one is not sealed to all of them, because a member has
-    joined.
+    Uses the next epoch if the current one has ended, or is not sealed to all of them because a
+    member has joined.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]
@@ -86,7 +89,9 @@ async def event_target(
     if current is None:
         return CategoryTarget(owner, category, None, None, recipients)
     key = await _held(reader, current)
-    if key is not None and not await _is_sealed_to(api, current, recipients):
+    if key is not None and (
+        await _is_past(api, current) or not await _is_sealed_to(api, current, recipients)
+    ):
         key = None
     return CategoryTarget(owner, category, current, key, recipients)
 
@@ -108,15 +113,14 @@ async def _current(api: Api, name: CategoryName) -> CategoryName | None:
 
 
 async def _is_past(api: Api, name: CategoryName) -> bool:
-    """True if something was revoked after the epoch was opened (`ledger.scopes`)."""
+    """True if something was revoked, or a member replaced its key, after the epoch was opened
+    (`ledger.scopes`)."""
     scope = await api.value(scope_key(name.owner), SCOPE)
-    if scope is None:
-        return False
-    fresh_after_ms = max(
-        scope.fresh_after_ms,
-        *(each.fresh_after_ms for each in scope.categories if each.category == name.category),
-        0,
-    )
+    fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
+    rekeyings = await api.value(REKEYINGS_KEY, REKEYINGS)
+    if rekeyings is not None:
+        at_ms = await api.signing_ms(time.time_ns() // 1_000_000)
+        fresh_after_ms = max(fresh_after_ms, rekeyings.fresh_after_ms(at_ms))
     if fresh_after_ms == 0:
         return False
     opened = await api.value(epoch_key(name.owner, name.category, name.author, name.epoch), EPOCH)

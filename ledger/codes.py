@@ -121,7 +121,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "category.epoch_not_current": Explanation(
             "The content is sealed under an epoch of the category key that has ended.",
-            "Read the current epoch, or start a new one after a revocation; seal the content "
+            "Read the current epoch, or start a new one if it has ended; seal the content "
             "under its key and submit again.",
         ),
         "category.epoch_out_of_order": Explanation(
@@ -289,8 +289,13 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the id.",
         ),
         "key.in_use": Explanation(
-            "The new signing key is already a key of this principal.",
+            "The new key is already a key of this principal or organisation.",
             "Generate a new key.",
+        ),
+        "key.leased": Explanation(
+            "This principal signs in with the organisation's identity provider, and has no lasting "
+            "key that could be replaced.",
+            "End their sessions at the identity provider: their keys end within five minutes.",
         ),
         "key.not_author": Explanation(
             "Only the author releases a category key: an administrator, clinician or service of "
@@ -303,7 +308,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "key.not_permitted": Explanation(
             "Keys are replaced by their principal, and those of staff also by an administrator of "
-            "the organisation.",
+            "the organisation. Only an administrator replaces the key of the organisation.",
             "Have one of them sign.",
         ),
         "key.overlap_too_long": Explanation(
@@ -321,6 +326,23 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "key.unknown_epoch": Explanation(
             "The author has not opened this epoch of the category.",
             "Read the current epoch.",
+        ),
+        "lease.needs_wallet": Explanation(
+            "Only an administrator with a wallet enrols administrators, replaces their keys, and "
+            "decides who may sign in with the identity provider.",
+            "Have an administrator sign with their wallet.",
+        ),
+        "lease.not_delegated": Explanation(
+            "No administrator has allowed this service to sign in staff of this kind.",
+            "Have an administrator run `medlock gateway allow-sign-in` with this kind.",
+        ),
+        "lease.not_own_service": Explanation(
+            "Only a service of the administrator's organisation can sign in its staff.",
+            "Name the service of the organisation's gateway.",
+        ),
+        "organization.rekey_too_soon": Explanation(
+            "The organisation replaced its key less than an hour ago.",
+            "Wait until the hour is over.",
         ),
         "owner.foreign": Explanation(
             "Staff can write about patients and their own organisation, and patients about "

@@ -17,6 +17,7 @@ from ledger.schema.identity import (
     principal_key,
 )
 from ledger.schema.record import CATEGORY, CategoryEntry, category_key
+from ledger.scopes import note_opening
 
 REGISTRAR_KINDS: Final = ("administrator", "clinician", "service")
 REGISTRAR_ROLES: Final = ("hospital", "clinic")
@@ -37,6 +38,7 @@ def register(request: Request, action: PatientRegister) -> None:
     request.state.write(principal_key(action.patient), PRINCIPAL, entry)
     key = category_key(action.patient, action.category, request.author)
     request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
+    note_opening(request, action.patient, action.category, action.seals)
 
 
 def _check_registrar(request: Request) -> None:

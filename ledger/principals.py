@@ -3,17 +3,21 @@
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.identity import (
     OWNER,
     PRINCIPAL,
     SIGNING_KEYS_MAX,
+    STAFF,
     KeyRotate,
     PrincipalEnrol,
     PrincipalEntry,
+    StaffEntry,
     ValidKey,
     organization_owner_key,
     principal_key,
+    staff_prefix,
 )
 from ledger.state import Overlay
 
@@ -25,14 +29,30 @@ def enrol(request: Request, action: PrincipalEnrol) -> None:
     """An administrator adds a principal to its own organisation."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "principal")
-    check_new(request.state, action.principal, "principal")
+    if action.kind == "administrator":
+        check_lasting(request, "kind")
     entry = PrincipalEntry(
         request.principal.organization,
         action.kind,
         (ValidKey(action.signing_key, None),),
         action.encryption_key,
     )
-    request.state.write(principal_key(action.principal), PRINCIPAL, entry)
+    add_staff(request.state, action.principal, entry)
+
+
+def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
+    """Adds a new principal to the state, and to the list of their organisation's staff."""
+    check_new(state, principal, "principal")
+    state.write(principal_key(principal), PRINCIPAL, entry)
+    listed = staff_prefix(organization_owner(entry.organization)) + principal
+    state.write(listed, STAFF, StaffEntry(entry.kind))
+
+
+def check_lasting(request: Request, field: str) -> None:
+    """Refuses a sender with a leased key: they must not make their power outlast the lease, nor
+    lock out the administrators who can end it."""
+    if request.principal.leased:
+        raise Rejected("lease.needs_wallet", field)
 
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
@@ -51,11 +71,14 @@ def rotate(request: Request, action: KeyRotate) -> None:
         raise Rejected("principal.unknown", "principal")
     if action.principal != request.sender:
         _check_administrator_of(request, entry)
+    if entry.leased:
+        raise Rejected("key.leased", "principal")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     signing_keys = entry.signing_keys
     if action.signing_key is not None:
-        request.require_proof(action.principal, action.signing_key, "signing_key")
+        if action.principal == request.sender:
+            request.require_proof(action.principal, action.signing_key, "signing_key")
         signing_keys = _succeeded(
             signing_keys, action.signing_key, request.block.timestamp_ms, action.overlap_ms
         )
@@ -73,6 +96,8 @@ def _check_administrator_of(request: Request, entry: PrincipalEntry) -> None:
         or entry.kind not in STAFF_KINDS
     ):
         raise Rejected("key.not_permitted", "principal")
+    if entry.kind == "administrator":
+        check_lasting(request, "principal")
 
 
 def _succeeded(

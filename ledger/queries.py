@@ -5,6 +5,7 @@ from typing import Final
 
 from chain.genesis import Parameters
 from chain.validators import ValidatorSet
+from ledger.ids import organization_owner
 from ledger.request import valid_keys
 from ledger.schema.identity import (
     ORGANIZATION,
@@ -19,6 +20,7 @@ from ledger.schema.identity import (
     organization_key,
     organization_owner_key,
     principal_key,
+    staff_prefix,
 )
 from ledger.schema.record import (
     CATEGORY,
@@ -71,6 +73,13 @@ def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
 def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
     """The person, device or service with this id."""
     return decoded(state).read(principal_key(principal), PRINCIPAL)
+
+
+def enrolled_by(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
+    """Up to `limit` of the staff whom `member` has enrolled since genesis, by id, above `after`."""
+    prefix = staff_prefix(organization_owner(member))
+    found = state.scan(prefix, prefix + after if after else b"")
+    return [key[len(prefix) :] for key, _ in islice(found, limit)]
 
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:

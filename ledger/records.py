@@ -94,8 +94,8 @@ def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent
         raise Rejected("category.not_open", "category")
     if category.epoch != action.epoch:
         raise Rejected("category.epoch_not_current", "epoch")
-    if owner != author or request.organization is None:
-        check_fresh(request.state, owner, action.category, author, action.epoch)
+    now_ms = request.block.timestamp_ms
+    check_fresh(request.state, owner, action.category, author, action.epoch, now_ms)
     return RecordContent(action.category, action.epoch, action.ciphertext, action.key_commitment)
 
 

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.rekeying import rekeyings
 from ledger.request import Request
 from ledger.schema.care import TOMBSTONE, tombstone_key
 from ledger.schema.fields import Categories
@@ -57,18 +58,16 @@ def is_record_erased(state: EntryReader, record: bytes) -> bool:
 
 
 def check_fresh(
-    state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int
+    state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
 ) -> None:
-    """Refuses an epoch that a revocation has ended, and a category that is erased."""
+    """Refuses an epoch that has ended at block time `at_ms`, by a revocation or because a member
+    has replaced its key, and a category that is erased."""
+    fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
     scope = state.read(scope_key(owner), SCOPE)
-    if scope is None:
-        return
-    fresh_after_ms = scope.fresh_after_ms
-    for each in scope.categories:
-        if each.category == category:
-            fresh_after_ms = max(fresh_after_ms, each.fresh_after_ms)
-    if is_erased(scope, category):
-        raise Rejected("scope.erased", "category")
+    if scope is not None:
+        if is_erased(scope, category):
+            raise Rejected("scope.erased", "category")
+        fresh_after_ms = max(fresh_after_ms, revoked_ms(scope, category))
     if fresh_after_ms == 0:
         return
     opened = state.read(epoch_key(owner, category, author, epoch), EPOCH)
@@ -76,10 +75,16 @@ def check_fresh(
         raise Rejected("category.epoch_not_current", "epoch")
 
 
+def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
+    """When the patient's epochs of `category` were last ended; 0 for never."""
+    own = [each.fresh_after_ms for each in scope.categories if each.category == category]
+    return max([scope.fresh_after_ms, *own])
+
+
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
-    """Records when epoch 0 was opened, if something was revoked before: an epoch without an entry
-    counts as older than every revocation."""
-    if request.state.read(scope_key(owner), SCOPE) is None:
+    """Records when epoch 0 was opened, if epochs were ended before: an epoch without an entry
+    counts as older than every such end."""
+    if request.state.read(scope_key(owner), SCOPE) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals)
     request.state.write(epoch_key(owner, category, request.author, 0), EPOCH, entry)

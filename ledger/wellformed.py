@@ -13,7 +13,14 @@ from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyA
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import ProductRegister, SupplyCapture
-from ledger.schema.identity import KeyRotate, PatientRegister, PrincipalEnrol
+from ledger.schema.identity import (
+    KeyLease,
+    KeyRotate,
+    LeaseDelegate,
+    OrganizationRekey,
+    PatientRegister,
+    PrincipalEnrol,
+)
 from ledger.schema.quality import RecallAcknowledge, RecallOpen
 from ledger.schema.record import RecordAmend, RecordPut
 from ledger.supply.wellformed import check_capture, check_product, check_totals
@@ -36,6 +43,12 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
                 _check_keys(action.keys, f"{field}.keys")
             check_ordered(action.powers, f"{field}.powers")
             check_ordered(action.categories, f"{field}.categories")
+        case OrganizationRekey():
+            check_encryption_key(action.encryption_key, f"{field}.encryption_key")
+        case KeyLease():
+            check_public_key(action.signing_key, f"{field}.signing_key")
+        case LeaseDelegate():
+            check_ordered(action.kinds, f"{field}.kinds")
         case ConsentGrant():
             _check_consent(action, field)
         case AccessRequest():

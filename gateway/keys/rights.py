@@ -146,10 +146,10 @@ def _versions(state: DecodedState, record: bytes) -> Iterator[RecordEntry]:
         after = page[-1].version
 
 
-def is_past(state: DecodedState, name: CategoryName) -> bool:
-    """True if a revocation has ended this epoch: nothing may be written under it."""
+def is_past(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
+    """True if this epoch has ended: nothing may be written under it."""
     try:
-        check_fresh(state, name.owner, name.category, name.author, name.epoch)
+        check_fresh(state, name.owner, name.category, name.author, name.epoch, at_ms)
     except Rejected as refusal:
         return refusal.code == "category.epoch_not_current"
     return False

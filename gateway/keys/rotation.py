@@ -218,7 +218,7 @@ class KeyRotator:
                 for name in current
                 if name.owner != self._submitter.owner
                 and not is_closed(state, name.owner, name.category)
-                and (anyway or is_past(state, name) or has_lapsed(state, name, at_ms))
+                and (anyway or is_past(state, name, at_ms) or has_lapsed(state, name, at_ms))
             ]
             return overdue, current
 

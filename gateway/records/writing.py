@@ -17,7 +17,7 @@ from client.category import CategoryKey, CategoryName, Recipient
 from client.files import write_whole
 from client.wallet import Wallet, card, encrypt_wallet, new_wallet
 from gateway.keys.keyring import Keyring
-from gateway.keys.rights import current_name, current_names
+from gateway.keys.rights import current_name, current_names, is_past
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.vault import Vault
 from gateway.submitter import COMMIT_S, NoQuorum, Submitter
@@ -118,7 +118,8 @@ class RecordWriter:
         """The key under which `destination` was last written to; None if there is none, or it is
         not available here."""
         found = await self._submitter.backend.in_thread(lambda: self._look(destination))
-        return await self._keyring.find(found) if isinstance(found, CategoryName) else None
+        name = found if isinstance(found, CategoryName) else found.ended
+        return None if name is None else await self._keyring.find(name)
 
     async def renew(self, destination: Destination) -> None:
         """Opens the next epoch of one of the organisation's own categories if a member that may
@@ -287,7 +288,7 @@ class RecordWriter:
                 return found
             builder = self._submitter.builder()
             key = await self._submitter.backend.in_thread(
-                lambda: builder.open_category(destination.owner, found.recipients, found.category)
+                lambda: found.key_in(builder, destination.owner)
             )
             await self._submitter.commit(builder)
             keep = self._vault.keep_keys if destination.category is None else self._vault.keep_found
@@ -301,6 +302,9 @@ class RecordWriter:
         if category is not None:
             name = current_name(state, destination.owner, category, submitter.owner)
             if name is not None:
+                # `KeyRotator` opens the next epochs for patients: it knows who may still read.
+                if name.owner == name.author and is_past(state, name, submitter.next_block_ms()):
+                    return _ToOpen(category, _recipients(state, destination, submitter), name)
                 return name
         return _ToOpen(category, _recipients(state, destination, submitter))
 
@@ -325,10 +329,18 @@ class RecordWriter:
 
 
 class _ToOpen(NamedTuple):
-    """A category to which the organisation has not written yet; None for a new category."""
+    """A category to which the organisation has not written yet (None for a new category), or one of
+    its own whose epoch has `ended`."""
 
     category: bytes | None
     recipients: tuple[Recipient, ...]
+    ended: CategoryName | None = None
+
+    def key_in(self, builder: TransactionBuilder, owner: bytes) -> CategoryKey:
+        """Opens the category, or its next epoch, in the transaction of `builder`."""
+        if self.ended is None:
+            return builder.open_category(owner, self.recipients, self.category)
+        return builder.open_next_epoch(self.ended, self.recipients)
 
 
 def _recipients(

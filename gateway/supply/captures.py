@@ -238,14 +238,33 @@ class Captures:
         destinations = await self._destinations(events)
         for destination in dict.fromkeys(destinations):
             await self._writer.renew(destination)
+        corrected = await self._corrected(events)
 
         def compose(draft: Draft) -> list[CapturedEvent]:
             keys = map(draft.key, destinations)
-            return self._composer.add(draft.builder, list(zip(events, keys, strict=True)))
+            keyed = list(zip(events, keys, strict=True))
+            return self._composer.add(draft.builder, keyed, corrected)
 
         written = await self._writer.write(destinations, compose)
         sender, binding = self._submitter.wallet.principal, self._composer.binding
         await self._events.index([Committed(sender, each.key, binding) for each in written.outcome])
+
+    async def _corrected(self, events: Sequence[EventToDo]) -> dict[EventToDo, bytes]:
+        """For each error declaration that only its parties can open, the ledger's key of the wrong
+        event: that depends on the epoch in which it was captured."""
+
+        async def declares(document: bytes) -> bool:
+            identity = await self._backend.in_thread(lambda: event_identity(document))
+            return bool(identity.declaration)
+
+        ours, found = (self._submitter.member, self._composer.binding), {}
+        for event in events:
+            if event.visibility == "parties" and await declares(event.document):
+                for each in await self._events.existing(event.id):
+                    is_ours = (each.entry.organization, each.entry.binding) == ours
+                    if is_ours and not await declares(each.document):
+                        found[event] = each.entry.event
+        return found
 
     async def _destinations(self, events: Sequence[EventToDo]) -> list[Destination]:
         """Where the documents of `events` are written."""

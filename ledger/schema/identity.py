@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.genesis import NodeEntry, Parameters
+from chain.genesis import MEMBERS_MAX, NodeEntry, Parameters
 from chain.keys import EncryptionKey
 from chain.types import (
     CategoryId,
@@ -22,6 +22,11 @@ from ledger.schema.encoding import entry_codec
 StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"]
 """Kinds that an administrator enrols. Patients are registered, and appoint proxies."""
 
+LeasedKind = Literal["administrator", "auditor", "clinician"]
+"""Kinds of staff who are people, and can sign in with their organisation's identity provider."""
+LeasedKinds = Annotated[tuple[LeasedKind, ...], Meta(max_length=3)]
+"""Distinct and sorted."""
+
 
 class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
     """An administrator enrols a person, a device or a service of its own organisation."""
@@ -35,15 +40,41 @@ class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
 class KeyRotate(Record, frozen=True, tag="key.rotate"):
     """Replaces a principal's signing key, encryption key or both.
 
-    Signed by the principal with a current key, or by an administrator of its organisation. A new
-    signing key co-signs (an approval under the principal's id), which proves possession. The old
-    signing keys stay valid until block time + `overlap_ms`.
+    Signed by the principal with a current key, or by an administrator of its organisation. Who
+    replaces their own signing key co-signs with the new one, so that they cannot lock themselves
+    out. The old signing keys stay valid until block time + `overlap_ms`.
     """
 
     principal: PrincipalId
     signing_key: PublicKey | None
     encryption_key: EncryptionKey | None
     overlap_ms: Milliseconds
+
+
+class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
+    """An administrator replaces the encryption key of their organisation. All epochs of category
+    keys end, now and again at block time + `overlap_ms`."""
+
+    encryption_key: EncryptionKey
+    overlap_ms: Milliseconds
+
+
+class LeaseDelegate(Record, frozen=True, tag="lease.delegate"):
+    """An administrator lets a service lease keys to staff of these `kinds`, and of no others."""
+
+    service: PrincipalId
+    kinds: LeasedKinds
+
+
+class KeyLease(Record, frozen=True, tag="key.lease"):
+    """A service has a signing key of one of the staff count until `valid_until_ms`, but for at
+    most `ledger.leases.LEASE_MS_MAX`. The first lease enrols the principal; one that ends in the
+    past withdraws the key."""
+
+    principal: PrincipalId
+    kind: LeasedKind
+    signing_key: PublicKey
+    valid_until_ms: Milliseconds
 
 
 class PatientRegister(Record, frozen=True, tag="patient.register"):
@@ -60,7 +91,9 @@ class PatientRegister(Record, frozen=True, tag="patient.register"):
     seals: Hash
 
 
-IdentityAction: TypeAlias = PrincipalEnrol | KeyRotate | PatientRegister
+IdentityAction: TypeAlias = (
+    PrincipalEnrol | KeyRotate | OrganizationRekey | LeaseDelegate | KeyLease | PatientRegister
+)
 """Every kind of action of this module."""
 
 
@@ -97,13 +130,57 @@ class ValidKey(Record, frozen=True):
 class PrincipalEntry(Record, frozen=True):
     """A person, device or service. A patient's `organization` is the one that registered them.
 
-    `signing_keys` are oldest first; the last one has no end.
+    `signing_keys` are oldest first; the last one has no end, unless all are leased.
     """
 
     organization: MemberId
     kind: PrincipalKind
     signing_keys: Annotated[tuple[ValidKey, ...], Meta(min_length=1, max_length=SIGNING_KEYS_MAX)]
     encryption_key: EncryptionKey
+
+    @property
+    def leased(self) -> bool:
+        """True for staff who sign in with their organisation's identity provider."""
+        return any(key.valid_until_ms is not None for key in self.signing_keys[-1:])
+
+
+class StaffEntry(Record, frozen=True):
+    """The principal in the key was enrolled by the organisation in the key, after genesis."""
+
+    kind: PrincipalKind
+
+
+class DelegationEntry(Record, frozen=True):
+    """The kinds of staff to whom a service may lease keys."""
+
+    kinds: LeasedKinds
+
+
+class Rekeying(Record, frozen=True):
+    """When a member replaced its encryption key, and when the overlap ends."""
+
+    organization: MemberId
+    replaced_ms: Milliseconds
+    overlap_until_ms: Milliseconds
+
+
+class RekeyingsEntry(Record, frozen=True):
+    """The last `Rekeying` of each member that has made one, oldest first."""
+
+    members: Annotated[tuple[Rekeying, ...], Meta(max_length=MEMBERS_MAX)]
+
+    def of(self, member: str) -> Rekeying | None:
+        """That of `member`."""
+        return next((each for each in self.members if each.organization == member), None)
+
+    def fresh_after_ms(self, at_ms: int) -> int:
+        """At block time `at_ms`, only epochs that were opened after this time are current; 0 if no
+        member has replaced its key."""
+        latest_ms = 0
+        for each in self.members:
+            over = each.overlap_until_ms <= at_ms
+            latest_ms = max(latest_ms, each.overlap_until_ms if over else each.replaced_ms)
+        return latest_ms
 
 
 class SuspensionEntry(Record, frozen=True):
@@ -117,11 +194,17 @@ ORGANIZATION: Final = entry_codec(OrganizationEntry, "organization")
 OWNER: Final = entry_codec(OwnerEntry, "owner")
 PRINCIPAL: Final = entry_codec(PrincipalEntry, "principal")
 SUSPENSION: Final = entry_codec(SuspensionEntry, "suspension")
+STAFF: Final = entry_codec(StaffEntry, "staff")
+DELEGATION: Final = entry_codec(DelegationEntry, "delegation")
+REKEYINGS: Final = entry_codec(RekeyingsEntry, "rekeyings")
+REKEYINGS_KEY: Final = b"rekeyings"
 PARAMETERS_KEY: Final = b"parameters"
 VALIDATORS_KEY: Final = b"validators"
 ORGANIZATION_PREFIX: Final = b"organization/"
 ORGANIZATION_OWNER_PREFIX: Final = b"organization-owner/"
 PRINCIPAL_PREFIX: Final = b"principal/"
+STAFF_PREFIX: Final = b"staff/"
+DELEGATION_PREFIX: Final = b"delegation/"
 SUSPENSION_PREFIX: Final = b"suspension/"
 
 
@@ -138,6 +221,16 @@ def organization_owner_key(owner: bytes) -> bytes:
 def principal_key(principal: bytes) -> bytes:
     """The key of a principal."""
     return PRINCIPAL_PREFIX + principal
+
+
+def staff_prefix(owner: bytes) -> bytes:
+    """The prefix of the keys of an organisation's staff, by its owner id; their ids follow."""
+    return STAFF_PREFIX + owner
+
+
+def delegation_key(service: bytes) -> bytes:
+    """The key that says to whom a service may lease keys."""
+    return DELEGATION_PREFIX + service
 
 
 def suspension_key(subject: bytes) -> bytes:

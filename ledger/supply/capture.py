@@ -24,6 +24,7 @@ from ledger.schema.goods import (
     event_numbers_prefix,
 )
 from ledger.schema.record import CATEGORY, category_key
+from ledger.scopes import check_fresh
 from ledger.supply import (
     attaching,
     commissioning,
@@ -87,6 +88,11 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
         raise Rejected("category.not_open", "content.category")
     if category.epoch != content.epoch:
         raise Rejected("category.epoch_not_current", "content.epoch")
+    author, now_ms = request.author, request.block.timestamp_ms
+    try:
+        check_fresh(request.state, author, content.category, author, content.epoch, now_ms)
+    except Rejected as refusal:
+        raise Rejected(refusal.code, f"content.{refusal.field}") from None
 
 
 def _check_new(context: EventContext) -> None:

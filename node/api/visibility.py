@@ -15,7 +15,7 @@ from ledger.proxies import PROXY_KINDS, covers, in_force
 from ledger.schema.consent import APPOINTMENT, proxy_key
 from ledger.schema.fields import Power
 from ledger.schema.goods import EVENT_NUMBER_PREFIX, EVENT_PREFIX
-from ledger.schema.identity import ORGANIZATION_PREFIX, PRINCIPAL_PREFIX
+from ledger.schema.identity import ORGANIZATION_PREFIX, PRINCIPAL_PREFIX, REKEYINGS_KEY
 from ledger.schema.record import EPOCH_PREFIX, SCOPE_PREFIX
 from ledger.state import decoded
 from node.api.access import Scope
@@ -24,7 +24,13 @@ from node.api.paging import ask
 from node.api.problems import Problem, not_found
 from storage.protocols import StateSnapshot
 
-_COMMON: Final = (EVENT_PREFIX, EVENT_NUMBER_PREFIX, ORGANIZATION_PREFIX, PRINCIPAL_PREFIX)
+_COMMON: Final = (
+    EVENT_PREFIX,
+    EVENT_NUMBER_PREFIX,
+    ORGANIZATION_PREFIX,
+    PRINCIPAL_PREFIX,
+    REKEYINGS_KEY,
+)
 """Entries of the state that all staff may read by key: what their own command line needs."""
 _BY_PATIENT: Final = (EPOCH_PREFIX, SCOPE_PREFIX)
 """The same, for those who may see the patient whose id follows."""

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
+from chain.keys import EncryptionKey
 from chain.transport import transport_certificate
 from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.care import (
@@ -30,7 +31,13 @@ from ledger.schema.consent import (
 from ledger.schema.consortium import NodeAnnounce, ProposalVote
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import PartyRegister, ProductRegister, ProductShare, SupplyCapture
-from ledger.schema.identity import KeyRotate, PrincipalEnrol
+from ledger.schema.identity import (
+    KeyLease,
+    KeyRotate,
+    LeaseDelegate,
+    OrganizationRekey,
+    PrincipalEnrol,
+)
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.schema.supply_fields import LotFacts
@@ -114,6 +121,31 @@ def enrol(_: OddWorld, run: str) -> Story:
     new = f"new {run}"
     enrolled = PrincipalEnrol(person(new), "clinician", key(new).public, ENCRYPTION)
     yield example("hospital-a-admin", enrolled)
+
+
+def rekey(_: OddWorld, __: str) -> Story:
+    yield example("hospital-a-admin", OrganizationRekey(EncryptionKey(1, b"f" * 32), 5_000))
+
+
+def enrolled_service(run: str) -> tuple[str, Step]:
+    """A service, and how hospital A enrols it."""
+    service = f"service {run}"
+    enrolled = PrincipalEnrol(person(service), "service", key(service).public, ENCRYPTION)
+    return service, by("hospital-a-admin", enrolled)
+
+
+def delegate_leases(_: OddWorld, run: str) -> Story:
+    service, step = enrolled_service(run)
+    yield step
+    yield example("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
+
+
+def lease_key(_: OddWorld, run: str) -> Story:
+    service, step = enrolled_service(run)
+    yield step
+    yield by("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
+    new = f"new {run}"
+    yield example(service, KeyLease(person(new), "clinician", key(new).public, 5_000))
 
 
 def register(_: OddWorld, run: str) -> Story:
@@ -669,6 +701,9 @@ Telling: TypeAlias = Callable[[OddWorld, str], Story]
 
 STORIES: Final[tuple[Telling, ...]] = (
     enrol,
+    rekey,
+    delegate_leases,
+    lease_key,
     register,
     merge_patients,
     separate_patients,

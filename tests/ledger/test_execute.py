@@ -13,6 +13,7 @@ import pytest
 from chain.block import OK, Result
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
+from chain.keys import EncryptionKey
 from ledger.actions import Action
 from ledger.execute import BlockContext, admissible, check, execute
 from ledger.ids import access_id
@@ -36,7 +37,13 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import StandingKey
 from ledger.schema.goods import GoodsAction
-from ledger.schema.identity import KeyRotate, PrincipalEnrol
+from ledger.schema.identity import (
+    KeyLease,
+    KeyRotate,
+    LeaseDelegate,
+    OrganizationRekey,
+    PrincipalEnrol,
+)
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.quality import QualityAction
 from ledger.schema.record import RecordAmend, RecordRetract
@@ -194,6 +201,11 @@ def _care_and_erasure(world: World) -> list[list[Prepared]]:
             world.prepared("admin-b", vote("in", "for", ready(world, "regulator"))),
             world.prepared("admin-w", announcement(world, "wholesaler", 1)),
         ],
+        [
+            world.prepared("admin-b", OrganizationRekey(EncryptionKey(1, b"f" * 32), 0)),
+            world.prepared("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))),
+            world.prepared("gateway-b", KeyLease(person("ada"), "clinician", key("ada").public, 0)),
+        ],
     ]
 
 
@@ -225,6 +237,7 @@ def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
         ["ok", "erasure.on_hold", "ok", "ok", "ok", "ok"],
         ["ok", "proposal.concerned", "ok", "ok", "organization.suspended"],
         ["ok", "ok", "validator.not_ready", "ok", "organization.suspended"],
+        ["ok", "ok", "ok"],
         ["ok", "ok"],
         ["ok", "ok", "record.not_separated", "ok", "ok"],
     ]

@@ -151,7 +151,6 @@ def test_a_new_signing_key_must_prove_that_it_is_held(world: World) -> None:
     assert world.submit("doctor-a", rotation("doctor-a")) == missing
     wrong = [("doctor-a", key("another"))]
     assert world.submit("doctor-a", rotation("doctor-a"), approvals=wrong) == missing
-    assert world.submit("admin-a", rotation("doctor-a")) == missing
 
 
 def test_an_administrator_renews_the_keys_of_its_staff_only(world: World) -> None:
@@ -280,3 +279,7 @@ def test_keys_resolve_in_the_state_before_the_block(world: World) -> None:
         "transaction.unknown_sender",
         "transactions[1].sender",
     )
+
+
+def test_an_administrator_replaces_lost_keys_from_a_card_alone(world: World) -> None:
+    assert world.submit("admin-a", rotation("doctor-a")) == OK

@@ -30,7 +30,7 @@ from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnrol
 from ledger.schema.record import CategoryOpen, CategoryRotate
 from tests.ledger.ledger_world import ENCRYPTION, key, person
-from tests.ledger.odd_stories import change_of_mind, founding, log_access_to_a_category
+from tests.ledger.odd_stories import change_of_mind, founding, log_access_to_a_category, rekey
 from tests.ledger.odd_trials import Case, try_all
 from tests.ledger.odd_values import replaced, spots_of
 from tests.ledger.odd_world import A_LITTLE_MS, KINDS, ROLES, OddWorld, Step, Story
@@ -172,7 +172,8 @@ class Teller:
 
 
 async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet) -> None:
-    accepted = [each for each in try_all() if each.outcome == "ok"]
+    # A new key of a member would end the epochs of all other stories, which run at the same time.
+    accepted = [each for each in try_all() if each.outcome == "ok" and each.story is not rekey]
     async with AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
         teller = Teller(network, apis)

@@ -1,0 +1,60 @@
+"""An organisation replaces its encryption key (invariant 18 of docs/ledger.md).
+
+The ledger cannot see to whom a category key is sealed, so all epochs of all authors end: at once,
+and again after the overlap, during which a transaction that was sealed to the old key may still
+arrive. Each author opens the next epoch before their next write.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.request import Request
+from ledger.schema.identity import (
+    ORGANIZATION,
+    REKEYINGS,
+    REKEYINGS_KEY,
+    OrganizationRekey,
+    Rekeying,
+    RekeyingsEntry,
+    organization_key,
+)
+from ledger.state import EntryReader
+
+INTERVAL_MS_MIN: Final = 3_600_000
+"""Between two replacements by one member. Without it, a member could end the epochs in every
+block, and nobody could write."""
+
+_NONE: Final = RekeyingsEntry(())
+
+
+def rekeyings(state: EntryReader) -> RekeyingsEntry:
+    """The last replacement of each member that has made one."""
+    return state.read(REKEYINGS_KEY, REKEYINGS) or _NONE
+
+
+def check_interval(last: Rekeying | None, at_ms: int) -> None:
+    """Refuses a replacement that comes too soon after the member's `last` one."""
+    if last is not None and at_ms < last.replaced_ms + INTERVAL_MS_MIN:
+        raise Rejected("organization.rekey_too_soon", "encryption_key")
+
+
+def rekey(request: Request, action: OrganizationRekey) -> None:
+    """By an administrator, for their own organisation."""
+    if request.principal.kind != "administrator":
+        raise Rejected("key.not_permitted", "encryption_key")
+    if action.overlap_ms > request.parameters.key_overlap_ms_max:
+        raise Rejected("key.overlap_too_long", "overlap_ms")
+    member, now_ms = request.principal.organization, request.block.timestamp_ms
+    entry = request.state.read(organization_key(member), ORGANIZATION)
+    assert entry is not None, "principals belong to members"
+    if action.encryption_key == entry.encryption_key:
+        raise Rejected("key.in_use", "encryption_key")
+    before = rekeyings(request.state)
+    check_interval(before.of(member), now_ms)
+    others = (each for each in before.members if each.organization != member)
+    made = Rekeying(member, now_ms, now_ms + action.overlap_ms)
+    request.state.write(REKEYINGS_KEY, REKEYINGS, RekeyingsEntry((*others, made)))
+    changed = replace(entry, encryption_key=action.encryption_key)
+    request.state.write(organization_key(member), ORGANIZATION, changed)
