@@ -36,6 +36,7 @@ class Parameters(Record, frozen=True):
     """What the consortium agrees on beside its members. Bytes, counts, milliseconds, blocks.
 
     `state_buckets` is a power of 16. `weight` counts the state writes that actions may cause.
+    `recovery_wait_ms` is how long a patient can object before their hospital replaces their keys.
     """
 
     rules_version: Positive = 1
@@ -57,6 +58,7 @@ class Parameters(Record, frozen=True):
     idle_timeout_ms: Positive = 5_000
     censorship_ms: Positive = 5_000
     timestamp_drift_ms_max: Positive = 10_000
+    recovery_wait_ms: Annotated[int, Meta(ge=1, le=1 << 40)] = 259_200_000
 
 
 class GenesisPrincipal(Record, frozen=True):

@@ -72,11 +72,11 @@ async def validity_end_ms(api: Api) -> int:
 @dataclass(frozen=True, slots=True)
 class Destination:
     """Patient and category of the records. Without `patient`, a pseudonym, the hospital's gateway
-    recognises the patient; `wallet` is the file for a new patient's wallet."""
+    recognises the patient; a new one gets a `demo_wallet` only on a test network."""
 
     patient: bytes | None = None
     category: str = GENERAL
-    wallet: Path | None = None
+    demo_wallet: bool = True
 
 
 async def put_bundle(
@@ -85,10 +85,10 @@ async def put_bundle(
     """Submits the bundle in one transaction and waits for the commit. Returns what `record put`
     prints.
 
-    A new patient's wallet is saved to `destination.wallet` (on a test network, beside the other
-    demo wallets) before anything is sent, because the keys exist nowhere else; it is deleted if the
-    ledger rejects the transaction. The author's wallet is updated after the commit. An unfinished
-    submission of the same bundle is finished instead of submitting it twice.
+    A new patient has no keys, except on a test network. There their demo wallet is saved before
+    anything is sent, because the keys exist nowhere else; it is deleted if the ledger rejects the
+    transaction. The author's wallet is updated after the commit. An unfinished submission of the
+    same bundle is finished instead of submitting it twice.
     """
     bundle, destination = read_bundle(raw), destination or Destination()
     async with endpoint.connect() as (api, _):
@@ -155,8 +155,9 @@ class BundleSubmitter:
                 valid_until_ms,
                 os.urandom,
                 own=await self._own_place(wallet) if bundle.patient is None else None,
+                demo_wallet=destination.demo_wallet and self._is_testnet,
             )
-        new_wallet_path = _destination(self.endpoint, submission, destination.wallet)
+        new_wallet_path = _demo_wallet_path(self.endpoint, submission)
         file = IntentFile.beside(
             self.path, self.endpoint.unlocked.passphrase, submission.transaction.id
         )
@@ -164,6 +165,12 @@ class BundleSubmitter:
         file.save(intent, os.urandom)
         _save_patient(self.endpoint, intent)
         return await self.finish(file, intent, sent_before=False)
+
+    @property
+    def _is_testnet(self) -> bool:
+        """A test network's directory may lie around while --api names a node of another network."""
+        testnet = self.endpoint.testnet
+        return testnet is not None and testnet.genesis_hash == self.network.genesis_hash.hex()
 
     async def _recognised(self, bundle: Bundle, claimed: bytes | None) -> bytes | None:
         """The pseudonym of the bundle's patient; None for a new one, and where there is none.
@@ -328,27 +335,11 @@ def _not_yet(transaction_id: bytes) -> OperatorError:
     )
 
 
-def _destination(
-    endpoint: Endpoint, submission: BundleSubmission, patient_wallet: Path | None
-) -> Path | None:
-    """The path for a new patient's wallet, which must not exist; checked before anything is
-    submitted."""
+def _demo_wallet_path(endpoint: Endpoint, submission: BundleSubmission) -> Path | None:
     if submission.patient_wallet is None:
         return None
-    if patient_wallet is not None:
-        path = patient_wallet
-    elif endpoint.testnet is not None:
-        patient = submission.patient_wallet.principal.hex()
-        path = endpoint.testnet.wallets / f"patient-{patient}.wallet"
-    else:
-        raise OperatorError(
-            "E070",
-            "the bundle's patient is new, and no file for the new wallet is given",
-            fix="give --patient-wallet FILE, which is encrypted with the passphrase of --as",
-        )
-    if path.exists():
-        raise OperatorError("E070", f"{path} exists", fix="choose another --patient-wallet")
-    return path
+    assert endpoint.testnet is not None, "only test networks have demo wallets"
+    return endpoint.testnet.wallets / f"patient-{submission.patient_wallet.principal.hex()}.wallet"
 
 
 def _give_up(file: IntentFile, intent: Intent) -> None:

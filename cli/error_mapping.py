@@ -21,6 +21,7 @@ _NOT_READ: Final = "a wallet opens only with its passphrase, and none could be r
 _WHY: Final = {
     "api.url": "a token must never be sent unencrypted to another machine",
     "api.other_address": "a sign-in for one node must not be valid at another",
+    "sheet.mistyped": "the code ends with a checksum, which does not fit the rest",
     "passphrase.none": _NOT_READ,
     "passphrase.unreadable": _NOT_READ,
     "passphrase.empty": _NOT_READ,

@@ -1,19 +1,41 @@
-"""`medlock patient`: finds and repairs records that are mixed up, with the hospital's own node."""
+"""`medlock patient`: gives patients their first keys, and repairs records that are mixed up."""
 
 from typing import Any
 
 import click
 
 from cli.arguments import identifier
+from cli.inviting import enact_together, fingerprint_option
 from cli.output import print_document, table
 from cli.session import Invocation, Session, member_command
+from client.cosigning import Invitation
+from ledger.schema.recovery import PatientActivate
 
 _ROUTES = "/v1/gateway/patients"
 
 
 @click.group()
 def patient() -> None:
-    """Merge two records of one person, or separate two people who share one."""
+    """Give a patient their first keys; merge two records of one person, or separate two people."""
+
+
+@patient.command()
+@click.argument("pseudonym", metavar="PATIENT")
+@fingerprint_option
+@member_command
+def activate(invocation: Invocation, pseudonym: str, expected: str | None) -> None:
+    """Give a patient of your hospital their first keys, after you have checked their identity.
+    Their own device makes the keys, and then opens everything that was written before."""
+    wanted = identifier(pseudonym, 16, "PATIENT")
+    made = invocation.run(
+        lambda session: enact_together(
+            session,
+            Invitation("patient.activate", wanted),
+            lambda card, _: PatientActivate(wanted, card.signing_key, card.encryption_key),
+            expected,
+        )
+    )
+    print_document(made, f"{pseudonym} has keys from height {made['height']} on")
 
 
 @patient.command()

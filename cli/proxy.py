@@ -1,13 +1,12 @@
 """`medlock proxy`: people who act for a patient."""
 
-import dataclasses
 from typing import Any, cast, get_args
 
 import click
 
 from cli.arguments import identifier
 from cli.bundle_submission import ledger_ms
-from cli.connection import find_testnet, unlock_wallet
+from cli.inviting import enact_together, fingerprint_option
 from cli.options import (
     category_option,
     category_words,
@@ -21,10 +20,10 @@ from cli.output import print_document, table
 from cli.session import Invocation, Session, member_command
 from client.api import Listed
 from client.builder import ProxyScope
-from client.wallet import Wallet, card
+from client.cosigning import Invitation
+from client.wallet import Wallet
 from ledger.schema.consent import AppointmentEntry, ProxyRevoke
 from ledger.schema.fields import Power
-from node.operator.errors import OperatorError
 
 
 @click.group()
@@ -33,7 +32,6 @@ def proxy() -> None:
 
 
 @proxy.command()
-@click.argument("proxy_wallet", metavar="WALLET")
 @click.option(
     "--power",
     "powers",
@@ -44,32 +42,22 @@ def proxy() -> None:
 )
 @category_option
 @until_options
-@click.option("--guardian", is_flag=True, help="Let the proxy help to recover a lost key.")
-@click.option(
-    "--proxy-passphrase-fd",
-    type=int,
-    help="Read the passphrase of WALLET from this file descriptor.",
-)
+@click.option("--guardian", is_flag=True, help="Let the proxy object to a recovery of your keys.")
+@fingerprint_option
 @member_command
-def appoint(  # noqa: PLR0913 - one a flag, called by click
+def appoint(
     *,
     invocation: Invocation,
-    proxy_wallet: str,
     powers: tuple[str, ...],
     categories: tuple[str, ...],
     until: str | None,
     days: int | None,
     guardian: bool,
-    proxy_passphrase_fd: int | None,
+    expected: str | None,
 ) -> None:
-    """Appoint the owner of WALLET, a file or a demo wallet's name, as a proxy. The transaction is
-    signed with both wallets. `medlock wallet new FILE --kind proxy` creates a wallet for a proxy.
-    Replaces an earlier appointment of the same proxy."""
+    """Appoint a proxy. This prints a link, with which they co-sign on their own device. Replaces an
+    earlier appointment of the same proxy."""
     until_ms = end_ms(until, days)
-    theirs = dataclasses.replace(
-        invocation.options, wallet=proxy_wallet, passphrase_fd=proxy_passphrase_fd
-    )
-    person = unlock_wallet(theirs, find_testnet(theirs)).wallet
 
     async def act(session: Session) -> dict[str, Any]:
         scope = ProxyScope(
@@ -78,32 +66,18 @@ def appoint(  # noqa: PLR0913 - one a flag, called by click
             valid_until_ms=until_ms,
             guardian=guardian,
         )
-        made = {
-            "proxy": person.principal.hex(),
-            "patient": session.wallet.principal.hex(),
-            "powers": sorted(set(powers)),
-        }
-        return await _appointed(session, person, scope, made)
+        made = await enact_together(
+            session,
+            Invitation("proxy.appoint", session.wallet.principal),
+            lambda card, enrolled: scope.appointment(card, new=not enrolled),
+            expected,
+        )
+        return {"proxy": made.pop("cosigner"), "powers": sorted(set(powers)), **made}
 
     made = invocation.run(act)
     print_document(
         made, f"{made['proxy']} may {', '.join(made['powers'])} from height {made['height']} on"
     )
-
-
-async def _appointed(
-    session: Session, person: Wallet, scope: ProxyScope, made: dict[str, Any]
-) -> dict[str, Any]:
-    """The proxy is new to the ledger, or another patient has appointed them before."""
-    for is_new in (person.kind == "proxy", False):
-        builder = session.builder()
-        builder.appoint_proxy(card(person), person.signing_key, scope, new=is_new)
-        try:
-            return await session.enact(builder, made)
-        except OperatorError as error:
-            if not (is_new and "principal.exists" in error.cause):
-                raise
-    raise AssertionError("the second attempt returns or raises")
 
 
 @proxy.command()

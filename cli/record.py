@@ -29,9 +29,9 @@ def record() -> None:
 @record.command()
 @click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @click.option(
-    "--patient-wallet",
-    type=click.Path(path_type=Path),
-    help="The file for a new patient's wallet (a test network keeps it in wallets/).",
+    "--no-demo-wallet",
+    is_flag=True,
+    help="On a test network, register a new patient without keys, as other networks do.",
 )
 @click.option(
     "--patient", help="The pseudonym of the patient, if the wallet does not know the patient yet."
@@ -48,14 +48,14 @@ def put(
     *,
     options: ConnectionOptions,
     file: Path,
-    patient_wallet: Path | None,
+    no_demo_wallet: bool,
     patient: str | None,
     category: str,
 ) -> None:
     """Seal a FHIR bundle, or one resource, and put it on the chain in one transaction."""
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
     about = None if patient is None else identifier(patient, 16, "--patient")
-    destination = Destination(about, category, patient_wallet)
+    destination = Destination(about, category, demo_wallet=not no_demo_wallet)
     done = asyncio.run(put_bundle(_member(options), raw, destination))
     rows = [(each["type"], each["id"], each["patient"] or "-") for each in done["records"]]
     text = f"transaction {done['transaction']} at height {done['height']}\n"

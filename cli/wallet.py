@@ -52,13 +52,13 @@ def _wallet(command: Callable[..., R]) -> Callable[..., R]:
     return wrapped
 
 
-_PASSPHRASE_FD = click.option(
+passphrase_option = click.option(
     "--passphrase-fd",
     type=int,
     envvar="MEDLOCK_PASSPHRASE_FD",
     help="Read the passphrase from this file descriptor.",
 )
-_DIR = click.option(
+directory_option = click.option(
     "--dir",
     "directory",
     type=click.Path(path_type=Path),
@@ -94,8 +94,8 @@ def wallet() -> None:
     help="Key encapsulation: 2 is ML-KEM-768 with X25519, 1 is X25519 alone, for browsers.",
 )
 @click.option("--asset", help="The asset identifier (GIAI, GRAI) of a measuring device.")
-@_DIR
-@_PASSPHRASE_FD
+@directory_option
+@passphrase_option
 @json_option
 def new(  # noqa: PLR0913 - one a flag, called by click
     *,
@@ -109,8 +109,7 @@ def new(  # noqa: PLR0913 - one a flag, called by click
     passphrase_fd: int | None,
 ) -> None:
     """Create a wallet with new keys, and print its card. An administrator then enrols staff
-    (principal enrol), a hospital registers a patient (record put), and a patient appoints a proxy
-    (proxy appoint)."""
+    (principal enrol). Patients and proxies get their wallets from medlock cosign."""
     if (kind in PROXY_KINDS) != (org is None):
         raise OperatorError(
             "E070", "--org is required, except for patients and proxies, who have none"
@@ -144,8 +143,8 @@ def new(  # noqa: PLR0913 - one a flag, called by click
 @click.option(
     "--card", "only_card", is_flag=True, help="Print only the card, which is meant to be shared."
 )
-@_DIR
-@_PASSPHRASE_FD
+@directory_option
+@passphrase_option
 @json_option
 def show(*, named: str, only_card: bool, directory: Path | None, passphrase_fd: int | None) -> None:
     """Show the public part of a wallet: pseudonym and public keys."""
@@ -167,8 +166,8 @@ def show(*, named: str, only_card: bool, directory: Path | None, passphrase_fd: 
     type=int,
     help="Read the copy's passphrase from this file descriptor (default: ask).",
 )
-@_DIR
-@_PASSPHRASE_FD
+@directory_option
+@passphrase_option
 @json_option
 def export_command(
     *,
@@ -197,8 +196,8 @@ def export_command(
 @click.argument("patient", metavar="PSEUDONYM")
 @click.option("--as", "named", required=True, help="The wallet to delete the keys from.")
 @click.option("--category", help="Delete the keys of this category only: its id.")
-@_DIR
-@_PASSPHRASE_FD
+@directory_option
+@passphrase_option
 @json_option
 def forget(
     *,

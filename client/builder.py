@@ -62,6 +62,7 @@ from ledger.schema.record import (
     RecordPut,
     RecordRetract,
 )
+from ledger.schema.recovery import KeyReseal
 
 NONCE_BYTES: Final = 16
 CATEGORY_BYTES: Final = 16
@@ -120,6 +121,18 @@ class ProxyScope:
     valid_until_ms: int | None = None
     guardian: bool = False
 
+    def appointment(self, proxy: GenesisPrincipal, *, new: bool) -> ProxyAppoint:
+        """The action that appoints `proxy`; `new` if the ledger does not know them yet."""
+        return ProxyAppoint(
+            proxy.id,
+            ProxyKeys(proxy.signing_key, proxy.encryption_key) if new else None,
+            tuple(sorted(set(self.powers))),
+            tuple(sorted(set(self.categories))),
+            self.valid_from_ms,
+            self.valid_until_ms,
+            self.guardian,
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class AccessClaim:
@@ -147,6 +160,8 @@ class TransactionBuilder:
     _attachments: dict[bytes, bytes] = field(default_factory=dict, repr=False)
     _uploaded: dict[bytes, int] = field(default_factory=dict)
     _approvers: dict[bytes, SigningKey] = field(default_factory=dict)
+    _approvals: list[Approval] = field(default_factory=list)
+    _nonce: bytes | None = None
     _references: dict[tuple[bytes, int], bytes] = field(default_factory=dict, repr=False)
     _left_out: dict[bytes, None] = field(default_factory=dict)
 
@@ -214,6 +229,19 @@ class TransactionBuilder:
         self.approve_by(patient.id, patient_key)
         return key
 
+    def register_without_keys(self, patient: bytes, author: Recipient) -> CategoryKey:
+        """As `register_patient`, for a patient whose device has made no keys yet."""
+        key = new_category_key(self._new_category(patient), self.random)
+        seals = self._seal(key, (author,))
+        self._actions.append(PatientRegister(patient, None, None, key.name.category, seals))
+        return key
+
+    def reseal_key(self, key: CategoryKey, patient: Recipient, changed_ms: int) -> None:
+        """Seals `key`, of the sender as author, to the key that its patient has had since
+        `changed_ms`."""
+        name, sealed = key.name, self._seal(key, (patient,))
+        self._actions.append(KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed))
+
     def open_category(
         self, owner: bytes, recipients: tuple[Recipient, ...], category: bytes | None = None
     ) -> CategoryKey:
@@ -254,18 +282,7 @@ class TransactionBuilder:
     ) -> None:
         """Appoints `proxy`, who co-signs with `proxy_key`; `new` if the ledger does not know the
         proxy yet."""
-        keys = ProxyKeys(proxy.signing_key, proxy.encryption_key) if new else None
-        self._actions.append(
-            ProxyAppoint(
-                proxy.id,
-                keys,
-                tuple(sorted(set(scope.powers))),
-                tuple(sorted(set(scope.categories))),
-                scope.valid_from_ms,
-                scope.valid_until_ms,
-                scope.guardian,
-            )
-        )
+        self._actions.append(scope.appointment(proxy, new=new))
         self.approve_by(proxy.id, proxy_key)
 
     def grant_consent(
@@ -459,11 +476,16 @@ class TransactionBuilder:
         """Has `principal` co-sign the whole transaction with `key`."""
         self._approvers[principal] = key
 
+    def add_approval(self, approval: Approval, nonce: bytes) -> None:
+        """Adds a co-signature that was made elsewhere, for the present actions and `nonce`."""
+        self._approvals.append(approval)
+        self._nonce = nonce
+
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
         """The signed transaction; `valid_until_ms` is UTC, at most an hour ahead of the chain."""
         assert self._actions, "a transaction asks for something"
         actions = tuple(ACTION.encode(action) for action in self._actions)
-        nonce = self.random(NONCE_BYTES) if nonce is None else nonce
+        nonce = nonce or self._nonce or self.random(NONCE_BYTES)
         covered = approval_payload(self.network.genesis_hash, self.sender.principal, nonce, actions)
         transaction = Transaction(
             self.sender.principal,
@@ -477,7 +499,8 @@ class TransactionBuilder:
             tuple(
                 Approval(principal, key.public, key.sign_raw(covered))
                 for principal, key in self._approvers.items()
-            ),
+            )
+            + tuple(self._approvals),
         )
         signed = sign_transaction(transaction, self.sender.signing_key, self.network.genesis_hash)
         return BuiltTransaction(signed, tuple(self._attachments.values()), tuple(self._left_out))

@@ -42,10 +42,10 @@ class CategoryKey(Redacted, frozen=True):
 
 class Recipient(Record, frozen=True):
     """Somebody to whom a key is sealed: a principal, or an organisation under its
-    `organization_owner`."""
+    `organization_owner`. A patient who has no `key` yet gets no seal."""
 
     id: PrincipalId
-    key: EncryptionKey
+    key: EncryptionKey | None
 
 
 class SealedKey(Record, frozen=True):
@@ -91,8 +91,8 @@ def new_category_key(name: CategoryName, random: Random) -> CategoryKey:
 def seal_to_each(
     secret: bytes, recipients: Sequence[Recipient], info: Callable[[bytes], bytes]
 ) -> tuple[tuple[SealedKey, ...], tuple[bytes, ...]]:
-    """A seal of `secret` for each recipient with a usable key, and the ids of the others. `info`
-    returns HPKE's `info` for the id of a recipient.
+    """A seal of `secret` for each recipient with a usable key, and the ids of those with an
+    unusable one. `info` returns HPKE's `info` for the id of a recipient.
 
     One unusable key must not keep a secret from everyone else. Raises `InvalidMessage` if nobody
     has a usable one.
@@ -101,6 +101,8 @@ def seal_to_each(
     left_out: list[bytes] = []
     refusal: InvalidMessage | None = None
     for each in recipients:
+        if each.key is None:
+            continue
         try:
             sealed = seal(secret, each.key, info(each.id))
         except InvalidMessage as unusable:
@@ -108,8 +110,8 @@ def seal_to_each(
             refusal = unusable
         else:
             seals.append(SealedKey(each.id, each.key.suite, sealed))
-    if refusal is not None and not seals:
-        raise refusal
+    if not seals:
+        raise refusal or InvalidMessage("seals.count", "recipients", "nobody has a key")
     return tuple(seals), tuple(left_out)
 
 

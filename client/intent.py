@@ -38,7 +38,7 @@ class Intent(Redacted, frozen=True):
 
     `digest` is that of the canonical resources of a bundle, which become `records`, or of a
     document of events, which become `events`; `keys` are added to the author's wallet;
-    `patient` is a new patient's wallet and `place` the path at which to save it.
+    `patient` is a new patient's demo wallet and `place` the path at which to save it.
     """
 
     digest: Hash

@@ -81,7 +81,8 @@ class RecordReader:
         epoch = await self._api.epoch(name.owner, name.category, name.author, name.epoch)
         try:
             key = await self._unsealed(epoch.entry.seals, name)
-        except NotForUs:
+        except (NotForUs, Tampered):
+            # A seal to a key that its owner has lost looks like one that was changed.
             released = await self._released(name)
             if released is None:
                 raise
@@ -90,7 +91,7 @@ class RecordReader:
         return key
 
     async def _released(self, name: CategoryName) -> bytes | None:
-        """The attachment that seals K to this reader, because of an access or a consent."""
+        """The attachment that seals K to this reader, for an access, a consent or new keys."""
         ours = {self.wallet.principal, self.wallet.author}
         async for each in self._api.releases_of(name.owner):
             if (each.category, each.author, each.epoch) == (

@@ -18,7 +18,7 @@ from client.bundle import Bundle
 from client.category import CategoryKey, Recipient
 from client.sealing import Random
 from client.wallet import Wallet, card, new_wallet
-from ledger.ids import organization_owner
+from ledger.ids import OWNER_BYTES, organization_owner
 
 
 class Organization(Protocol):
@@ -53,7 +53,7 @@ class PutRecord(Record, frozen=True):
 class BundleSubmission:
     """`wallet` is the author's, to be saved once the transaction has been committed successfully.
 
-    `patient_wallet` is set for a new patient: the patient's keys, to be handed over.
+    `patient_wallet` is the demo wallet of a new patient, if one was asked for.
     """
 
     transaction: BuiltTransaction
@@ -75,24 +75,26 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
     valid_until_ms: int,
     random: Random,
     *,
-    patient_wallet: Wallet | None = None,
+    demo_wallet: bool = False,
     own: WriteTarget | None = None,
 ) -> BundleSubmission:
     """The transaction that puts every resource of `bundle`, which has a new patient or none, signed
     by `wallet`.
 
-    `members` are the consortium's, with their encryption keys. `patient_wallet` has the keys of the
-    new patient; without it they are created here. `own` is where the organisation's own records go;
+    `members` are the consortium's, with their encryption keys. A new patient has no keys, unless a
+    test network wants a `demo_wallet`. `own` is where the organisation's own records go;
     without it the wallet's key is used. Raises `InvalidMessage` if the bundle refers to a patient
     whom it does not contain.
     """
     author = _author(wallet, members)
     builder = TransactionBuilder(network, wallet, random)
     created: Wallet | None = None
-    if bundle.patient is not None:
-        created = patient_wallet or new_wallet("patient", None, random)
+    if bundle.patient is not None and demo_wallet:
+        created = new_wallet("patient", None, random)
         key = builder.register_patient(card(created), created.signing_key, author)
         created = created.with_category_key(key)
+    elif bundle.patient is not None:
+        key = builder.register_without_keys(random(OWNER_BYTES), author)
     elif bundle.subject is not None:
         raise InvalidMessage(
             "bundle.unknown_patient",
@@ -101,7 +103,7 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
         )
     else:
         key = own.key_in(builder) if own else _organization_key(builder, wallet, members)
-    patient = None if created is None else created.principal
+    patient = None if bundle.patient is None else key.name.owner
     records = tuple(
         PutRecord(builder.put(each.content, key), patient, each.type) for each in bundle.resources
     )

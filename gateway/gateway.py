@@ -20,12 +20,15 @@ from gateway.follower import BlockConsumer, CursorStore, Follower
 from gateway.keys.cursors import Cursors
 from gateway.keys.key_release import KeyReleaser
 from gateway.keys.keyring import Keyring
+from gateway.keys.recoveries import complete_recoveries
+from gateway.keys.resealing import KeyResealer
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.sealed_file import FileKeys
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
 from gateway.records.catalogue import Catalogue
 from gateway.records.catalogue_follower import LAG_S, CatalogueUpdater
 from gateway.records.deferred import DeferredAccesses
+from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
 from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog, LocalLogBroken
@@ -33,7 +36,7 @@ from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
 from gateway.records.reading import AuditedReader
 from gateway.records.staff_names import STAFF_FILE, ReaderIntroducer, StaffNames
-from gateway.records.writing import WALLETS_FOLDER, PatientWallets, RecordWriter
+from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.supply.supply import FOLDER as EPCIS_FOLDER
@@ -53,8 +56,8 @@ INDEXED_POLL_S: Final = 0.01
 
 @dataclass(frozen=True, slots=True)
 class GatewaySettings:
-    """What an operator decides. `patient_wallets` is where wallets of new patients are left
-    (DIR/patients where None); `patient_systems` issue the numbers that identify patients;
+    """What an operator decides. `patient_wallets` is where a test network leaves demo wallets of
+    new patients; `patient_systems` issue the numbers that identify patients;
     `patient_webhook` is told that something concerns a patient."""
 
     patient_wallets: Path | None = None
@@ -74,7 +77,7 @@ class Gateway:
         submitter: Submitter,
         vault: Vault,
         local_log: LocalLog,
-        wallets: PatientWallets,
+        wallets: DemoWallets | None,
         folder: Path,
         settings: GatewaySettings = DEFAULT_SETTINGS,
     ) -> None:
@@ -97,6 +100,7 @@ class Gateway:
             KeyReleaser(submitter, self.keyring),
             self.key_rotator,
             self.key_rotator.expiry,
+            KeyResealer(submitter, self.keyring, self.key_rotator),
             self.eraser,
             ReaderIntroducer(submitter, self.staff_names),
         ]
@@ -145,12 +149,12 @@ class Gateway:
             local_log = LocalLog(directory / GATEWAY_FOLDER, vault.derive(LOCAL_LOG_KEY))
             opened.callback(local_log.close)
             vault.keep_wallet(wallet)
-            wallets = settings.patient_wallets or directory / WALLETS_FOLDER
+            wallets = settings.patient_wallets
             gateway = Gateway(
                 submitter,
                 vault,
                 local_log,
-                PatientWallets(wallets, passphrase, submitter),
+                None if wallets is None else DemoWallets(wallets, passphrase, random),
                 directory / GATEWAY_FOLDER,
                 settings,
             )
@@ -184,6 +188,7 @@ class Gateway:
                 tasks.create_task(follower.run())
             tasks.create_task(self.key_rotator.begin())
             tasks.create_task(self.deferred.run())
+            tasks.create_task(complete_recoveries(self.submitter))
             tasks.create_task(self.supply.run())
 
     async def indexed(self) -> None:

@@ -5,6 +5,7 @@ from typing import Final
 
 from chain.errors import Rejected
 from chain.types import PrincipalKind
+from ledger import key_changes
 from ledger.accesses import rests_on
 from ledger.decision import Actor, Target, target_of
 from ledger.ids import organization_owner, owner_of
@@ -15,7 +16,6 @@ from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry, access_k
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
-    RELEASE,
     CategoryEntry,
     CategoryOpen,
     CategoryRotate,
@@ -100,10 +100,12 @@ def release(request: Request, action: KeyRelease) -> None:
     if access.organization is not None:
         reader = organization_owner(access.organization)
     place = release_key(patient, action.category, request.author, action.epoch, reader)
-    if request.state.read(place, RELEASE) is not None:
+    if key_changes.is_released(request.state, place, reader):
         raise Rejected("key.released_already", "access")
     entry = ReleaseEntry(action.sealed, action.access, None, request.block.timestamp_ms)
-    request.state.write(place, RELEASE, entry)
+    key_changes.write_release(request, patient, place, entry)
+    if access.basis == "proxy":
+        key_changes.record_holder(request, reader, patient)
 
 
 def _still_rests(request: Request, action: KeyRelease, access: AccessEntry) -> bool:

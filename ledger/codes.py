@@ -9,6 +9,7 @@ from typing import Final
 
 from ledger.explanation import Explanation
 from ledger.governance_codes import GOVERNANCE_REJECTIONS
+from ledger.recovery_codes import RECOVERY_REJECTIONS
 from ledger.supply.codes import SUPPLY_REJECTIONS
 from ledger.supply.quality_codes import QUALITY_REJECTIONS
 
@@ -492,6 +493,7 @@ REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             {
                 **_RECORDS_AND_CARE,
                 **GOVERNANCE_REJECTIONS,
+                **RECOVERY_REJECTIONS,
                 **SUPPLY_REJECTIONS,
                 **QUALITY_REJECTIONS,
             }.items()

@@ -28,11 +28,14 @@ def register(request: Request, action: PatientRegister) -> None:
     """Adds a patient and a first category, whose author is the organisation that registers."""
     _check_registrar(request)
     check_new(request.state, action.patient, "patient")
-    request.require_proof(action.patient, action.signing_key, "signing_key")
+    if (action.signing_key is None) != (action.encryption_key is None):
+        raise Rejected("patient.incomplete_keys", "signing_key")
+    if action.signing_key is not None:
+        request.require_proof(action.patient, action.signing_key, "signing_key")
     entry = PrincipalEntry(
         request.principal.organization,
         "patient",
-        (ValidKey(action.signing_key, None),),
+        () if action.signing_key is None else (ValidKey(action.signing_key, None),),
         action.encryption_key,
     )
     request.state.write(principal_key(action.patient), PRINCIPAL, entry)

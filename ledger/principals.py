@@ -3,6 +3,7 @@
 from typing import Final
 
 from chain.errors import Rejected
+from ledger import key_changes
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.identity import (
@@ -85,10 +86,14 @@ def rotate(request: Request, action: KeyRotate) -> None:
     encryption_key = action.encryption_key or entry.encryption_key
     renewed = PrincipalEntry(entry.organization, entry.kind, signing_keys, encryption_key)
     request.state.write(key, PRINCIPAL, renewed)
+    if entry.kind not in STAFF_KINDS:
+        key_changes.check_not_just_recovered(request, action.principal)
+        if action.encryption_key is not None:
+            key_changes.record_change(request, action.principal, entry.kind)
 
 
 def _check_administrator_of(request: Request, entry: PrincipalEntry) -> None:
-    """Only keys of staff: nobody except the patient replaces a patient's keys."""
+    """Only keys of staff: a hospital replaces a patient's keys only by a recovery."""
     administrator = request.principal
     if (
         administrator.kind != "administrator"

@@ -23,6 +23,7 @@ from ledger.schema.identity import (
 )
 from ledger.schema.quality import RecallAcknowledge, RecallOpen
 from ledger.schema.record import RecordAmend, RecordPut
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.supply.wellformed import check_capture, check_product, check_totals
 
 Ordered = TypeVar("Ordered", bytes, str)
@@ -36,7 +37,9 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
     match action:
         case RecordPut() | RecordAmend():
             pass  # by far the most frequent kinds: matched first, and nothing to check
-        case PrincipalEnrol() | PatientRegister() | KeyRotate():
+        case (
+            PrincipalEnrol() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
+        ):
             _check_keys(action, field)
         case ProxyAppoint():
             if action.keys is not None:
@@ -73,9 +76,16 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
 
 
 def _check_keys(
-    action: PrincipalEnrol | PatientRegister | KeyRotate | ProxyKeys, field: str
+    action: PrincipalEnrol
+    | PatientRegister
+    | KeyRotate
+    | ProxyKeys
+    | PatientActivate
+    | RecoveryOpen,
+    field: str,
 ) -> None:
-    if action.signing_key is None and action.encryption_key is None:
+    is_empty = action.signing_key is None and action.encryption_key is None
+    if is_empty and not isinstance(action, PatientRegister):
         raise InvalidMessage("key.nothing_new", f"{field}.signing_key", "rotates no key")
     if action.signing_key is not None:
         check_public_key(action.signing_key, f"{field}.signing_key")

@@ -30,6 +30,8 @@ from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testne
 
 CHAIN_ID: Final = "medlock-testnet"
 DIAL_CAP_S: Final = 1
+PARAMETERS: Final = {"recovery_wait_ms": 60_000}
+"""Nobody waits three days to try a recovery."""
 PATIENT_SYSTEMS: Final = (
     "urn:example:hospital-a:mrn",
     "urn:example:hospital-b:mrn",
@@ -75,7 +77,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
     )
     p2p = {node.name: node.p2p for node in nodes}
     cards = [each.card((p2p.get(each.id, ""),)) for each in organizations]
-    genesis = make_genesis(cards, CHAIN_ID, None, {}, time.time_ns() // 1_000_000)
+    genesis = make_genesis(cards, CHAIN_ID, None, PARAMETERS, time.time_ns() // 1_000_000)
     testnet = Testnet(
         path,
         CHAIN_ID,

@@ -22,6 +22,7 @@ from ledger.decision import (
     target_of,
 )
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
+from ledger.key_changes import is_released
 from ledger.schema.consent import (
     ACCESS,
     CONSENT,
@@ -83,10 +84,9 @@ def needed_epochs(
     missing = [
         epoch
         for epoch in range(current.epoch + 1)
-        if state.read(
-            release_key(patient, content.category, content.author, epoch, reader), RELEASE
+        if not is_released(
+            state, release_key(patient, content.category, content.author, epoch, reader), reader
         )
-        is None
     ]
     if not missing:
         return ()
@@ -99,7 +99,7 @@ def needed_epochs(
             return ()
         needed = {current.epoch}
         if missing != [current.epoch]:
-            needed |= _epochs_in_use(state, patient, content)
+            needed |= epochs_in_use(state, patient, content)
     return tuple(epoch for epoch in missing if epoch in needed)
 
 
@@ -123,7 +123,7 @@ def _epochs_of_records(
     return found
 
 
-def _epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent) -> set[int]:
+def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent) -> set[int]:
     """Epochs whose key seals a version of a record."""
     found: set[int] = set()
     after = b""
@@ -183,6 +183,11 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 
 def released_keys(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
+    """The releases of a key to others than its patient, whose right to it never ends."""
+    return [each for each in all_releases(state, name) if each.reader != name.owner]
+
+
+def all_releases(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
     """All releases of a key, of every epoch up to that of `name`."""
     prefix = RELEASE_PREFIX + name.owner + name.category + name.author
     end = len(prefix) + _EPOCH_BYTES

@@ -125,8 +125,9 @@ class KeyRotator:
             if sealed_to is None or name.owner in sealed_to:
                 continue
             patient = queries.principal(state, name.owner)
-            if patient is not None and not is_closed(state, name.owner, name.category):
-                seal(b"", patient.encryption_key, b"")  # Raises if the key is still unusable.
+            key = None if patient is None else patient.encryption_key
+            if key is not None and not is_closed(state, name.owner, name.category):
+                seal(b"", key, b"")  # Raises if the key is still unusable.
                 found.append(name)
         return found
 

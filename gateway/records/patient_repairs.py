@@ -202,12 +202,12 @@ class PatientRepairs:
     async def _separated(self, patient: bytes, other: bytes | None, actor: bytes) -> bytes:
         """The pseudonym of the other person, once the chain says that the two are two."""
         if other is None:
-            wallet = self._writer.new_patient()
-            separation = PatientSeparate(patient, wallet.principal, actor)
+            new = self._writer.new_patient()
+            separation = PatientSeparate(patient, new.principal, actor)
             await self._writer.write(
-                [], lambda draft: draft.builder.add(separation), patients=[wallet]
+                [], lambda draft: draft.builder.add(separation), patients=[new]
             )
-            return wallet.principal
+            return new.principal
         state = DecodedState(self._submitter.backend.store.state)
         if not are_separated(state, patient, other):
             builder = self._submitter.builder()

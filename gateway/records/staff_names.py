@@ -2,7 +2,8 @@
 
 The names are in a file that the operator writes, and nowhere else: the chain knows people by random
 ids. When somebody of our organisation has read a patient's data for the first time, their name is
-sealed to the patient, and to those who act for the patient.
+sealed to the patient, and to those who act for the patient; and again when the patient has new
+keys.
 """
 
 import asyncio
@@ -17,12 +18,14 @@ from chain.errors import Rejected
 from client.category import Recipient
 from client.files import read_bounded
 from gateway.follower import FollowedBlock
+from gateway.keys.resealing import KEY_CHANGES, with_new_keys
 from gateway.submitter import Submitter
 from ledger import patient_queries, queries
 from ledger.actions import Action
 from ledger.ids import access_id, owner_of
+from ledger.key_changes import changed_ms
 from ledger.proxies import in_force
-from ledger.schema.consent import AccessLog, ReaderIntroduce
+from ledger.schema.consent import ACCESS, ACCESS_PREFIX, AccessLog, ReaderIntroduce
 from ledger.scopes import is_erased, scope_of
 from ledger.state import DecodedState, decoded
 
@@ -96,15 +99,15 @@ class ReaderIntroducer:
     """A `gateway.follower.BlockConsumer`."""
 
     name = "introduce"
-    kinds: frozenset[type[Action]] = frozenset({AccessLog})
+    kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog}
 
     def __init__(self, submitter: Submitter, staff: StaffNames) -> None:
         self._submitter = submitter
         self._staff = staff
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if an access was logged."""
-        return any(isinstance(each.action, AccessLog) for each in block.actions)
+        """True if an access was logged, or keys have changed."""
+        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Names the readers of our organisation to patients who do not know them."""
@@ -125,19 +128,21 @@ class ReaderIntroducer:
         self, state: DecodedState, block: FollowedBlock, names: Mapping[bytes, str]
     ) -> Iterator[_Introduction]:
         seen: set[tuple[bytes, bytes]] = set()
-        for each in block.actions:
-            if not isinstance(each.action, AccessLog) or each.action.actor not in names:
+        for access, actor in _accesses(state, block):
+            if actor not in names:
                 continue
-            access = access_id(each.action.access, block.timestamp_ms)
-            patient, actor = owner_of(access), each.action.actor
+            patient = owner_of(access)
             entry = patient_queries.access(state, access)
             assert entry is not None, "a committed access stands in the state"
             if entry.organization != self._submitter.member or (patient, actor) in seen:
                 continue
             seen.add((patient, actor))
             known = patient_queries.reader(state, patient, actor)
-            if known is None and not is_erased(scope_of(state, patient), None):
-                yield _Introduction(access, names[actor], self._readers(state, patient))
+            if known is not None and known.introduced_ms > changed_ms(state, patient):
+                continue
+            readers = self._readers(state, patient)
+            if any(each.key for each in readers) and not is_erased(scope_of(state, patient), None):
+                yield _Introduction(access, names[actor], readers)
 
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
         """The patient, and those who act for them now."""
@@ -166,3 +171,13 @@ class ReaderIntroducer:
             _LOG.info("the ledger refused to name a reader: %s", refusal.code)
             return False
         return True
+
+
+def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
+    """(Access, actor) of those that `block` logs, and of all of a patient who has new keys."""
+    for each in block.actions:
+        if isinstance(each.action, AccessLog):
+            yield access_id(each.action.access, block.timestamp_ms), each.action.actor
+    for patient in with_new_keys(block):
+        for key, raw in state.scan(ACCESS_PREFIX + patient):
+            yield key.removeprefix(ACCESS_PREFIX), ACCESS.decode(raw).actor

@@ -8,30 +8,27 @@ transaction is committed, the content is sealed again, once. Must not know FHIR.
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from chain.errors import Rejected
 from client.builder import TransactionBuilder
 from client.category import CategoryKey, CategoryName, Recipient
-from client.files import write_whole
-from client.wallet import Wallet, card, encrypt_wallet, new_wallet
+from client.wallet import Wallet, card, new_wallet
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import current_name, current_names, is_past
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.vault import Vault
+from gateway.records.demo_wallets import DemoWallets
 from gateway.submitter import COMMIT_S, NoQuorum, Submitter
 from ledger import queries
 from ledger.decision import target_of
-from ledger.ids import EVENT_CATEGORY, emergency_summary, organization_owner, owner_of
+from ledger.ids import EVENT_CATEGORY, OWNER_BYTES, emergency_summary, organization_owner, owner_of
 from ledger.state import DecodedState, decoded
 from node.backend import Committed
-from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """The ledger's refusals if the chain has moved on since the keys were chosen."""
-WALLETS_FOLDER: Final = "patients"
 
 T = TypeVar("T")
 
@@ -44,6 +41,13 @@ class Destination(NamedTuple):
     owner: bytes
     category: bytes | None = None
     readers: tuple[str, ...] | None = None
+
+
+class NewPatient(NamedTuple):
+    """The pseudonym of somebody who is not registered yet."""
+
+    principal: bytes
+    demo_wallet: Wallet | None
 
 
 class Written(NamedTuple, Generic[T]):
@@ -62,9 +66,13 @@ class Draft:
         self._keys = keys
         self.fresh: list[CategoryKey] = []
 
-    def register(self, patient: Wallet, author: Recipient) -> None:
+    def register(self, patient: NewPatient, author: Recipient) -> None:
         """Registers a new patient with a general category, which can be written to at once."""
-        key = self.builder.register_patient(card(patient), patient.signing_key, author)
+        wallet = patient.demo_wallet
+        if wallet is None:
+            key = self.builder.register_without_keys(patient.principal, author)
+        else:
+            key = self.builder.register_patient(card(wallet), wallet.signing_key, author)
         self.fresh.append(key)
         self._keys[Destination(patient.principal)] = key
 
@@ -95,7 +103,7 @@ class RecordWriter:
         vault: Vault,
         keyring: Keyring,
         key_rotator: KeyRotator,
-        wallets: "PatientWallets",
+        wallets: DemoWallets | None,
     ) -> None:
         self._submitter = submitter
         self._vault = vault
@@ -166,16 +174,13 @@ class RecordWriter:
 
         return await self._submitter.backend.in_thread(look)
 
-    def new_patient(self) -> Wallet:
-        """The wallet of a patient who is about to be registered. Its keys exist nowhere else:
-        `write` saves it before anything is sent."""
-        return new_wallet("patient", None, self._submitter.random)
-
-    async def register_patient(self) -> Wallet:
-        """Registers a new patient without any record; returns the patient's wallet."""
-        patient = self.new_patient()
-        await self.write([], lambda draft: None, patients=[patient])  # noqa: ARG005 - nothing more
-        return patient
+    def new_patient(self, *, demo_wallet: bool = True) -> NewPatient:
+        """A patient who is about to be registered. Only on a test network they get a
+        `demo_wallet`, which `write` saves before anything is sent."""
+        if self._wallets is None or not demo_wallet:
+            return NewPatient(self._submitter.random(OWNER_BYTES), None)
+        wallet = new_wallet("patient", None, self._submitter.random)
+        return NewPatient(wallet.principal, wallet)
 
     async def put(self, owner: bytes, content: bytes) -> Written[bytes]:
         """A new record in the general category of `owner`; `outcome` is its id."""
@@ -204,7 +209,7 @@ class RecordWriter:
         destinations: Sequence[Destination],
         compose: Callable[[Draft], T],
         *,
-        patients: Sequence[Wallet] = (),
+        patients: Sequence[NewPatient] = (),
         timeout_s: float = COMMIT_S,
     ) -> Written[T]:
         """Commits one transaction: registers `patients`, then adds what `compose`, called in a
@@ -215,23 +220,26 @@ class RecordWriter:
         `Busy` and `NoQuorum`; after a `NoQuorum` with `submitted`, the transaction may still be
         committed.
         """
-        backend = self._submitter.backend
-        await backend.in_thread(lambda: self._wallets.keep(patients))
+        backend, folder = self._submitter.backend, self._wallets
+        wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
+        if folder is None or not wallets:
+            return await self._write(destinations, compose, patients, timeout_s)
+        await backend.in_thread(lambda: folder.keep(wallets))
         try:
             return await self._write(destinations, compose, patients, timeout_s)
         except NoQuorum as nobody:
             if not nobody.submitted:
-                await backend.in_thread(lambda: self._wallets.discard(patients))
+                await backend.in_thread(lambda: folder.discard(wallets))
             raise
         except Exception:
-            await backend.in_thread(lambda: self._wallets.discard(patients))
+            await backend.in_thread(lambda: folder.discard(wallets))
             raise
 
     async def _write(
         self,
         destinations: Sequence[Destination],
         compose: Callable[[Draft], T],
-        patients: Sequence[Wallet],
+        patients: Sequence[NewPatient],
         timeout_s: float,
     ) -> Written[T]:
         try:
@@ -246,7 +254,7 @@ class RecordWriter:
         self,
         destinations: Sequence[Destination],
         compose: Callable[[Draft], T],
-        patients: Sequence[Wallet],
+        patients: Sequence[NewPatient],
         timeout_s: float,
     ) -> Written[T]:
         submitter, backend = self._submitter, self._submitter.backend
@@ -358,35 +366,3 @@ def _recipients(
     if patient is None or patient.kind != "patient":
         raise Rejected("owner.unknown", "record")
     return (Recipient(owner, patient.encryption_key), submitter.recipient)
-
-
-class PatientWallets:
-    """Stores the wallets of patients registered here until they are handed over. Blocks."""
-
-    def __init__(self, folder: Path, keys_passphrase: bytes, submitter: Submitter) -> None:
-        """A file `passphrase` in `folder` encrypts them; without it, the node's own passphrase
-        does."""
-        self._folder = folder
-        self._keys_passphrase = keys_passphrase
-        self._random = submitter.random
-
-    def path(self, patient: bytes) -> Path:
-        """The wallet file of `patient`."""
-        return self._folder / f"patient-{patient.hex()}.wallet"
-
-    def keep(self, patients: Sequence[Wallet]) -> None:
-        """Saves the wallets, on disk at return. Raises `OperatorError` and `OSError`."""
-        if not patients:
-            return
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        passphrase = self._keys_passphrase
-        if (self._folder / PASSPHRASE).exists():
-            passphrase = find_passphrase(self._folder)
-        for patient in patients:
-            raw = encrypt_wallet(patient, passphrase, RANDOM_PASSPHRASE, self._random)
-            write_whole(self.path(patient.principal), raw)
-
-    def discard(self, patients: Sequence[Wallet]) -> None:
-        """Deletes the wallets of patients who were not registered."""
-        for patient in patients:
-            self.path(patient.principal).unlink(missing_ok=True)

@@ -49,7 +49,8 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
 
     With `keys` the proxy is new to the ledger; otherwise it is another patient or somebody's proxy
     already. `powers` and `categories` are the scope; no categories means all. Without a start it
-    begins with the block, without an end it lasts until revoked. No rule reads `guardian` yet.
+    begins with the block, without an end it lasts until revoked. A `guardian` may object to a
+    recovery.
     """
 
     proxy: PrincipalId

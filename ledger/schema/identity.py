@@ -78,15 +78,16 @@ class KeyLease(Record, frozen=True, tag="key.lease"):
 
 
 class PatientRegister(Record, frozen=True, tag="patient.register"):
-    """A hospital or clinic registers a patient under a random id; the patient's key co-signs.
+    """A hospital or clinic registers a patient under a random id: with both keys, and then the
+    patient co-signs, or with none until `patient.activate`.
 
     `category` becomes the patient's general category, epoch 0, with the registering organisation
     as an author; `seals` is the attachment in which its key is sealed.
     """
 
     patient: PrincipalId
-    signing_key: PublicKey
-    encryption_key: EncryptionKey
+    signing_key: PublicKey | None
+    encryption_key: EncryptionKey | None
     category: CategoryId
     seals: Hash
 
@@ -129,14 +130,15 @@ class ValidKey(Record, frozen=True):
 
 class PrincipalEntry(Record, frozen=True):
     """A person, device or service. A patient's `organization` is the one that registered them.
+    A patient has no keys until their own device has made some.
 
     `signing_keys` are oldest first; the last one has no end, unless all are leased.
     """
 
     organization: MemberId
     kind: PrincipalKind
-    signing_keys: Annotated[tuple[ValidKey, ...], Meta(min_length=1, max_length=SIGNING_KEYS_MAX)]
-    encryption_key: EncryptionKey
+    signing_keys: Annotated[tuple[ValidKey, ...], Meta(max_length=SIGNING_KEYS_MAX)]
+    encryption_key: EncryptionKey | None
 
     @property
     def leased(self) -> bool:

@@ -151,7 +151,7 @@ class EpochEntry(Record, frozen=True):
 
 class ReleaseEntry(Record, frozen=True):
     """A category key sealed to a reader, in answer to `access` or with `consent` (a standing
-    key)."""
+    key); with neither, resealed to the patient's new key."""
 
     sealed: Hash
     access: AccessId | None

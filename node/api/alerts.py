@@ -36,6 +36,13 @@ from ledger.schema.consent import (
     ConsentGrant,
     ConsentRevoke,
 )
+from ledger.schema.recovery import (
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
 from ledger.state import StateReader
 from ledger.supply.evidence import evidence_in
 from node.api.goods import GOODS, Told, happened_in
@@ -44,6 +51,13 @@ from node.containment import in_short, is_local
 _LOG: Final = logging.getLogger("medlock.api")
 SURGE: Final = "emergency.surge"
 """The organisation has opened unusually many emergencies in a short time."""
+_ABOUT_KEYS: Final = (
+    PatientActivate,
+    RecoveryOpen,
+    RecoveryCancel,
+    RecoveryOverrule,
+    RecoveryComplete,
+)
 ALERTING: Final[tuple[type[Action], ...]] = (
     AccessLog,
     AccessRequest,
@@ -59,6 +73,7 @@ ALERTING: Final[tuple[type[Action], ...]] = (
     ErasureAttest,
     HoldPlace,
     HoldRelease,
+    *_ABOUT_KEYS,
 )
 
 
@@ -155,6 +170,8 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[Told]:
 
 def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
     """The id of what an action of `ALERTING` is about; it begins with the patient's."""
+    if isinstance(action, _ABOUT_KEYS):
+        return action.patient
     match action:
         case AccessLog(access=access):
             return access_id(access, timestamp_ms)

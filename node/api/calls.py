@@ -22,6 +22,7 @@ from node.api.access import Caller, Party, Scope
 from node.api.addresses import Network
 from node.api.assertions import OnceOnly
 from node.api.body_memory import BodyMemory
+from node.api.cosignings import Cosignings
 from node.api.limits import (
     BODY_MEMORY_BYTES_MAX,
     CALLER_REQUESTS_MAX,
@@ -80,6 +81,7 @@ class Api:
     metrics: ApiMetrics
     tokens: Tokens = field(default_factory=Tokens)
     assertions: OnceOnly = field(default_factory=OnceOnly)
+    cosignings: Cosignings = field(default_factory=Cosignings)
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
     streams: Slots = field(default_factory=lambda: Slots(EVENT_STREAMS_MAX))
@@ -111,6 +113,7 @@ class Api:
         yield streams._replace(share=EVENT_STREAMS_CALLER_MAX)
         yield self.body_memory.budget.occupancy("request bodies", callers)
         yield self.assertions.budget.occupancy("used assertions", callers)
+        yield self.cosignings.occupancy()
         yield Occupancy("tokens", Filler.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
 
     def base_url(self, request: web.Request) -> str:

@@ -77,7 +77,8 @@ async def principal(call: Call) -> web.Response:
         is_open or found.kind not in PROXY_KINDS or await may_see(call, wanted)
     ):
         raise not_found("principal", "path.id")
-    code = card_code(wanted, found.encryption_key) if found.kind in PROXY_KINDS else None
+    key = found.encryption_key
+    code = card_code(wanted, key) if key is not None and found.kind in PROXY_KINDS else None
     return call.reply(PrincipalDocument(wanted, found, code))
 
 

@@ -89,3 +89,7 @@ TOKEN_LIFE_S: Final = 300
 SCOPES_MAX: Final = 64
 """Scopes of one token request; what is asked for beyond them is not granted."""
 TOKENS_MAX: Final = 16_384
+
+# Co-signing
+COSIGNING_LIFE_MS: Final = 600_000
+COSIGNINGS_MAX: Final = 1_024

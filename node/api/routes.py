@@ -18,6 +18,7 @@ from node.api.access import PUBLIC, Scope, scoped
 from node.api.batch import NDJSON
 from node.api.bodies import FORM
 from node.api.calls import CHAIN_BYTES, JSON, MSGPACK
+from node.api.cosigning_routes import COSIGNING_ROUTES
 from node.api.documents import (
     Accepted,
     BlockDocument,
@@ -47,6 +48,7 @@ from node.api.limits import (
 )
 from node.api.parameters import block, choice, cursor, identifier, named, number, state_key
 from node.api.patient_routes import PATIENT_ROUTES
+from node.api.recovery_routes import RECOVERY_ROUTES
 from node.api.routing import Answer, Media, Route, answers
 from node.api.supply_routes import SUPPLY_ROUTES
 from node.api.web_routes import WEB_ROUTES
@@ -233,6 +235,8 @@ ROUTES: Final = (
         problems=(404,),
     ),
     *PATIENT_ROUTES,
+    *RECOVERY_ROUTES,
+    *COSIGNING_ROUTES,
     *DUTY_ROUTES,
     *SUPPLY_ROUTES,
     Route(

@@ -295,7 +295,10 @@ class NodeConfig:
     gateway_patient_wallets: Annotated[
         Path | None,
         Setting(
-            "gateway.patient_wallets", _path, "where wallets of new patients wait to be handed over"
+            "gateway.patient_wallets",
+            _path,
+            "makes demo wallets for new patients in this folder",
+            development=True,
         ),
     ] = None
     gateway_patient_systems: Annotated[

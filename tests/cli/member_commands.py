@@ -20,8 +20,10 @@ import pytest
 from chain.genesis import Genesis, Member, NodeEntry, Parameters
 from chain.keys import Suite
 from chain.transport import transport_certificate
+from cli import inviting
 from client.builder import TransactionBuilder
 from client.category import CategoryName, Recipient, open_category_key
+from client.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.encrypted_file import KdfLimits
 from client.sealing import new_private_key
 from client.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
@@ -262,6 +264,25 @@ class MemberCommands:
         path = self.path / name
         path.write_text(text, "utf-8")
         return path
+
+    @contextmanager
+    def cosigning(self, name: str) -> Iterator[tuple[str, str]]:
+        """While a command waits for another device, the wallet `name` takes its steps at the node.
+        Gives the option with its fingerprint."""
+        wallet = load_wallet(self.path / "wallets" / f"{name}.wallet", b"secret")
+
+        class Answered(CosigningApi):
+            async def read(self) -> Cosigning:
+                await self.post("card", card(wallet))
+                found = await super().read()
+                if found.draft is not None:
+                    signature = wallet.signing_key.sign_raw(signed_bytes(found, found.draft))
+                    await self.post("signature", Cosignature(signature))
+                return await super().read()
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(inviting, "CosigningApi", Answered)
+            yield "--fingerprint", fingerprint(card(wallet))
 
     def id_of(self, wallet: str) -> str:
         path = self.path / "wallets" / f"{wallet}.wallet"

@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +17,11 @@ from cli.connection import Endpoint, UnlockedWallet
 from client.intent import Intent, IntentFile
 from client.wallet import Wallet, load_wallet, save_wallet
 from client.wire import SUBMISSION
+from ledger import queries
 from ledger.prepare import prepare
 from ledger.schema.identity import principal_key
 from node.operator.errors import OperatorError
+from testnet import state
 from tests.client.client_world import (
     FAST,
     Consortium,
@@ -47,6 +50,10 @@ class Clinic:
             FAST,
         )
         self.timeout_s = 5.0
+        network = consortium.network
+        testnet = state.Testnet(path, network.chain_id, network.genesis_hash.hex(), None, 0, (), ())
+        testnet.wallets.mkdir()
+        self.testnet: state.Testnet | None = testnet
 
     @property
     def wallet(self) -> Wallet:
@@ -62,13 +69,12 @@ class Clinic:
         return list({key.name.owner: None for key in self.wallet.category_keys})
 
     def wallets(self) -> list[Path]:
-        return sorted(self.path.glob("patient-*"))
+        return sorted(self.path.rglob("patient-*"))
 
-    async def put(self, patient: str = "ana", to: str = "patient-1") -> dict[str, Any]:
+    async def put(self, patient: str = "ana") -> dict[str, Any]:
         unlocked = UnlockedWallet(self.wallet, self.file, PASSPHRASE)
-        endpoint = Endpoint(self.node.base, unlocked, None, None, self.timeout_s)
-        where = bundle_submission.Destination(wallet=self.path / to)
-        return await bundle_submission.put_bundle(endpoint, bundle(patient), where)
+        endpoint = Endpoint(self.node.base, unlocked, self.testnet, None, self.timeout_s)
+        return await bundle_submission.put_bundle(endpoint, bundle(patient))
 
     async def refused(self, **options: str) -> OperatorError:
         with pytest.raises(OperatorError) as caught:
@@ -161,14 +167,13 @@ async def test_what_committed_after_the_timeout_is_found_by_its_id(clinic: Clini
     assert clinic.patients() == [], "not before the ledger has said ok"
     assert commit(clinic, raw).ok
     clinic.node.requests.clear()
-    printed = await clinic.put(to="patient-2")
+    printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
     assert not any("POST /v1" in each for each in clinic.node.requests)
     (patient,) = clinic.patients()
     assert [each["patient"] for each in printed["records"]] == [patient.hex()] * 2
     assert intent.patient is not None
-    assert load_wallet(clinic.path / "patient-1", PASSPHRASE) == intent.patient
-    assert clinic.wallets() == [clinic.path / "patient-1"]
+    assert [load_wallet(each, PASSPHRASE) for each in clinic.wallets()] == [intent.patient]
     assert clinic.left_open == []
     assert len(clinic.node.ledger.committed) == 1
 
@@ -288,6 +293,18 @@ async def test_another_bundle_of_the_same_patient_waits_for_the_first(clinic: Cl
     assert len(clinic.wallets()) == 1
 
 
+@pytest.mark.parametrize("has_another_testnet", [False, True])
+async def test_outside_a_test_network_the_hospital_makes_no_keys_for_a_patient(
+    clinic: Clinic, has_another_testnet: bool
+) -> None:
+    assert clinic.testnet is not None
+    clinic.testnet = replace(clinic.testnet, genesis_hash="00") if has_another_testnet else None
+    await clinic.put()
+    entry = queries.principal(clinic.node.ledger, clinic.patients()[0])
+    assert entry is not None
+    assert (entry.signing_keys, entry.encryption_key, clinic.wallets()) == ((), None, [])
+
+
 async def test_a_refusal_leaves_nothing_behind(clinic: Clinic) -> None:
     assert (await refusal(clinic, 422, "record.exists")).code == "E033"
     assert (clinic.left_open, clinic.wallets()) == ([], [])
@@ -317,15 +334,16 @@ async def test_what_the_chain_rejects_is_given_up_and_put_afresh(clinic: Clinic)
     assert intent.patient is not None
     someone = ledger.entries[principal_key(clinic.wallet.principal)]
     ledger.entries[principal_key(intent.patient.principal)] = someone
-    printed = await clinic.put(to="patient-2")
+    printed = await clinic.put()
     assert len(printed["records"]) == 2
-    assert clinic.wallets() == [clinic.path / "patient-2"], "the first one's patient never was"
+    second = f"patient-{printed['records'][0]['patient']}"
+    assert [each.stem for each in clinic.wallets()] == [second], "the first one's patient never was"
     assert clinic.left_open == []
 
 
 async def test_a_crash_before_the_patients_wallet_was_written_loses_no_key(clinic: Clinic) -> None:
     raw = await stall(clinic)
-    (clinic.path / "patient-1").unlink()
+    clinic.wallets()[0].unlink()
     assert commit(clinic, raw).ok
     await clinic.put()
     (intent_wallet,) = clinic.wallets()

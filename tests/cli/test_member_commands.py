@@ -186,7 +186,8 @@ def test_where_the_chain_is_ahead_what_is_in_force_is_judged_by_its_time(
 ) -> None:
     cli.permit("--days", "30")
     cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy", "--suite", "1")
-    cli.ok(*("proxy", "appoint", "aunt", "--power", "read", "--days", "30", "--as", cli.patient))
+    with cli.cosigning("aunt") as aunt:
+        cli.ok("proxy", "appoint", *aunt, "--power", "read", "--days", "30", "--as", cli.patient)
     right = bundle_submission.now_ms
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: right() - 3_600_000)
     (consent,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
@@ -537,10 +538,11 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
     cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy", "--suite", "1")
     about = ("--patient", cli.pseudonym, "--as", "aunt")
     assert cli.run("record", "list", *about, "--json").code != 0, "nobody knows her yet"
-    made = cli.ok(
-        *("proxy", "appoint", "aunt", "--power", "read", "--power", "consent"),
-        *("--days", "30", "--as", cli.patient),
-    )
+    with cli.cosigning("aunt") as aunt:
+        made = cli.ok(
+            *("proxy", "appoint", *aunt, "--power", "read", "--power", "consent"),
+            *("--days", "30", "--as", cli.patient),
+        )
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
     assert (listed["id"], listed["powers"]) == (made["proxy"], ["consent", "read"])
     assert listed["status"] == "in force"
@@ -553,7 +555,8 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
     beyond = cli.refused("erasure", "request", *about)
     assert "proxy.beyond_scope" in beyond["cause"]
     # Appointed anew, she is known already.
-    cli.ok("proxy", "appoint", "aunt", "--power", "care", "--as", cli.patient)
+    with cli.cosigning("aunt") as aunt:
+        cli.ok("proxy", "appoint", *aunt, "--power", "care", "--as", cli.patient)
     assert cli.refused("consent", "revoke", consent, "--as", "aunt")["code"] == "E033"
     cli.ok("proxy", "revoke", made["proxy"], *about)
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
@@ -667,7 +670,7 @@ BAD: tuple[tuple[str, ...], ...] = (
     ("erasure", "status", "00"),
     ("hold", "release", "00"),
     ("proxy", "appoint", "nobody", "--power", "read"),
-    ("proxy", "appoint", "hospital-a", "--power", "fly"),
+    ("proxy", "appoint", "--power", "fly"),
     ("proxy", "revoke", "00"),
     ("principal", "enrol", "/nowhere/card.json"),
     ("principal", "show", "00"),
@@ -711,8 +714,10 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
 
 
 def test_the_ledgers_no_is_told_with_its_rule(cli: PatientCommands) -> None:
-    itself = ("proxy", "appoint", cli.patient, "--power", "read")
-    for arguments, code in (*REFUSED, (itself, "proxy.self_appointed")):
+    with cli.cosigning(cli.patient) as own:
+        itself = cli.refused("proxy", "appoint", *own, "--power", "read", "--as", cli.patient)
+    assert "proxy.self_appointed" in itself["cause"]
+    for arguments, code in REFUSED:
         refused = cli.refused(*arguments, "--as", cli.patient)
         assert (refused["code"], refused["exit_code"]) == ("E033", 1)
         assert code in refused["cause"]

@@ -34,7 +34,13 @@ def prepare(
 ) -> BundleSubmission:
     bundle = read_bundle(json.dumps(document).encode())
     return prepare_bundle(
-        bundle, wallet, consortium.network, consortium.members, VALID_UNTIL_MS, rng
+        bundle,
+        wallet,
+        consortium.network,
+        consortium.members,
+        VALID_UNTIL_MS,
+        rng,
+        demo_wallet=True,
     )
 
 

@@ -41,6 +41,7 @@ def put(
         consortium.members,
         VALID_UNTIL_MS,
         rng,
+        demo_wallet=True,
     )
     transaction = submission.transaction
     assert ledger.commit(transaction.raw, transaction.attachments).ok

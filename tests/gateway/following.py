@@ -12,8 +12,9 @@ from gateway.failures import Failures
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.key_release import KeyReleaser
 from gateway.keys.rotation import KeyRotator
+from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
-from gateway.records.writing import PatientWallets, RecordWriter
+from gateway.records.writing import RecordWriter
 from ledger import patient_queries
 from ledger.ids import access_id
 from tests.gateway.gateway_world import SOON_S, Hospital, World
@@ -45,7 +46,9 @@ class Consumers:
         self.key_releaser = KeyReleaser(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
         self.eraser = Eraser(self.world.solo, submitter, [vault.forget])
-        wallets = PatientWallets(self.hospital.directory.parent / "patients", b"secret", submitter)
+        wallets = DemoWallets(
+            self.hospital.directory.parent / "patients", b"secret", submitter.random
+        )
         self.writer = RecordWriter(submitter, vault, keyring, self.key_rotator, wallets)
 
     @asynccontextmanager

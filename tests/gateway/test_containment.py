@@ -13,7 +13,7 @@ from client.wallet import card, new_wallet
 from gateway import failures
 from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.gateway import Gateway
-from gateway.records.writing import PatientWallets
+from gateway.records.demo_wallets import DemoWallets
 from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consent import ConsentRevoke
@@ -32,7 +32,7 @@ UNUSABLE = EncryptionKey(1, bytes(32))
 async def running(world: World) -> AsyncIterator[Gateway]:
     """Hospital A's whole gateway; fails if it ends by itself."""
     hospital = world.a
-    wallets = PatientWallets(world.path / "patients", b"secret", hospital.submitter)
+    wallets = DemoWallets(world.path / "patients", b"secret", hospital.submitter.random)
     gateway = Gateway(
         hospital.submitter, hospital.vault, hospital.local_log, wallets, hospital.directory
     )

@@ -43,18 +43,19 @@ async def test_a_new_patient_is_registered_with_records_and_the_wallet_is_saved(
     for record in written.outcome:
         assert queries.record(state, record) is not None
     kept = load_wallet(patients(consumers) / f"patient-{patient.principal.hex()}.wallet", b"secret")
-    assert kept == patient
+    assert kept == patient.demo_wallet
     name = consumers.world.name(written.outcome[0])
-    assert consumers.hospital.vault.category_key(name) == opens(consumers.world, patient, name)
+    assert consumers.hospital.vault.category_key(name) == opens(consumers.world, kept, name)
     assert (await consumers.writer.key_for(patient.principal)).name == name
 
 
 async def test_a_folder_with_a_passphrase_of_its_own_uses_that(consumers: Consumers) -> None:
     patients(consumers).mkdir()
     write_whole(patients(consumers) / "passphrase", b"another\n")
-    patient = await consumers.writer.register_patient()
+    patient = consumers.writer.new_patient()
+    await consumers.writer.write([], lambda _: None, patients=[patient])
     path = patients(consumers) / f"patient-{patient.principal.hex()}.wallet"
-    assert load_wallet(path, b"another") == patient
+    assert load_wallet(path, b"another") == patient.demo_wallet
 
 
 async def test_what_is_refused_leaves_no_wallet_and_what_may_still_come_does(
@@ -67,7 +68,7 @@ async def test_what_is_refused_leaves_no_wallet_and_what_may_still_come_does(
     assert list(patients(consumers).iterdir()) == []
     consumers.world.solo.is_ready = False
     with pytest.raises(NoQuorum):
-        await consumers.writer.register_patient()
+        await consumers.writer.write([], lambda _: None, patients=[patient])
     assert list(patients(consumers).iterdir()) == []
     consumers.world.solo.is_ready, consumers.world.solo.autocommit = True, False
     with pytest.raises(NoQuorum):

@@ -40,6 +40,14 @@ from ledger.schema.identity import (
 )
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.recovery import (
+    KeyReseal,
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
 from ledger.schema.supply_fields import LotFacts
 from tests.ledger.consent_world import (
     access,
@@ -170,6 +178,57 @@ def rotate_keys(_: OddWorld, run: str) -> Story:
     yield step
     new = key(f"next {run}")
     yield example(patient, KeyRotate(person(patient), new.public, ENCRYPTION, 5_000), principal=new)
+
+
+def activate_patient(_: OddWorld, run: str) -> Story:
+    patient = f"anna {run}"
+    yield by(
+        "hospital-a-nurse", replace(registration(patient), signing_key=None, encryption_key=None)
+    )
+    first = PatientActivate(person(patient), key(patient).public, ENCRYPTION)
+    yield example("hospital-a-nurse", first, patient=key(patient))
+
+
+def recovery(patient: str) -> Step:
+    """How hospital A announces the keys of a patient's new phone."""
+    announced = RecoveryOpen(person(patient), key("new phone").public, ENCRYPTION)
+    return by("hospital-a-nurse", announced, patient=key("new phone"))
+
+
+def open_recovery(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)._replace(is_example=True)
+
+
+def cancel_recovery(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)
+    yield example(patient, RecoveryCancel(person(patient)))
+
+
+def overrule_objection(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)
+    yield by(patient, RecoveryCancel(person(patient)))
+    yield example("regulator-auditor", RecoveryOverrule(person(patient), key("new phone").public))
+
+
+def complete_recovery(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)
+    yield example(patient, RecoveryComplete(person(patient), key("new phone").public))
+
+
+def reseal_key(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
+    resealed = KeyReseal(person(patient), changed_ms, GENERAL, 0, digest("resealed"))
+    yield example("hospital-a-service", resealed)
 
 
 def open_category(_: OddWorld, run: str) -> Story:
@@ -710,6 +769,12 @@ STORIES: Final[tuple[Telling, ...]] = (
     move_record,
     rotate_encryption_key,
     rotate_keys,
+    activate_patient,
+    open_recovery,
+    cancel_recovery,
+    overrule_objection,
+    complete_recovery,
+    reseal_key,
     open_category,
     put_record,
     amend_record,

@@ -42,11 +42,20 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     OrganizationRekey,
+    PatientRegister,
     PrincipalEnrol,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.quality import QualityAction
 from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.recovery import (
+    KeyReseal,
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
 from ledger.state import DecodedState
 from tests.ledger.consent_world import (
     HOSPITAL_A,
@@ -113,6 +122,7 @@ def a_year_of_care(world: World) -> list[list[Prepared]]:
         ],
         [world.prepared("doctor-a", RecordRetract(RECORD, 3))],
         *_consents_and_accesses(world),
+        *_lost_phone(world),
         *_care_and_erasure(world),
         *_who_is_who(world),
     ]
@@ -132,6 +142,30 @@ def _who_is_who(world: World) -> list[list[Prepared]]:
             world.prepared("doctor-a", RecordMove(old, 1, new)),
             world.prepared("gateway-a", PatientSeparate(bert, carl, doctor)),
             world.prepared("doctor-a", RecordMove(old, 1, new)),
+        ],
+    ]
+
+
+def _lost_phone(world: World) -> list[list[Prepared]]:
+    dora, old, new = person("dora"), key("dora"), key("dora's new phone")
+    return [
+        [
+            world.prepared("doctor-a", PatientRegister(dora, None, None, GENERAL, digest("dora"))),
+            world.prepared(
+                "doctor-a", PatientActivate(dora, old.public, ENCRYPTION), approvals=[("dora", old)]
+            ),
+            world.prepared(
+                "doctor-a", RecoveryOpen(dora, new.public, ENCRYPTION), approvals=[("dora", new)]
+            ),
+        ],
+        [
+            world.prepared(
+                "gateway-a", KeyReseal(dora, START_MS + 8 * BLOCK_MS, GENERAL, 0, digest("again"))
+            ),
+            world.prepared("dora", RecoveryCancel(dora)),
+            world.prepared("auditor-r", RecoveryOverrule(dora, new.public)),
+            world.prepared("gateway-a", RecoveryComplete(dora, new.public)),
+            world.prepared("dora", RecoveryComplete(dora, new.public)),
         ],
     ]
 
@@ -233,6 +267,8 @@ def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
         ["ok", "ok", "ok", "ok", "proxy.not_appointed"],
         ["ok"],
         ["ok", "ok", "ok", "ok"],
+        ["ok", "ok", "ok"],
+        ["ok", "ok", "ok", "recovery.not_due", "ok"],
         ["ok", "ok", "ok", "ok", "ok"],
         ["ok", "erasure.on_hold", "ok", "ok", "ok", "ok"],
         ["ok", "proposal.concerned", "ok", "ok", "organization.suspended"],

@@ -137,6 +137,10 @@ GROWING = {
     },
     "node/api/problems.py": {"Problem.headers": CALL, "Problem.extra": CALL},
     "node/api/registered_keys.py": {"RegisteredKeys._last": SETTINGS},
+    "node/api/cosignings.py": {
+        "Cosignings._parties": "co-signings",
+        "Cosignings._shares": "co-signings",
+    },
     "node/api/tokens.py": {"Tokens._grants": "tokens", "Tokens._shares": "tokens"},
     "node/blocks/engine.py": {
         "Engine._inputs": "results",

@@ -241,6 +241,10 @@ async def queries(callers: Callers, table: Table) -> None:
     await posts(callers, "/epcis/queries", query, table.limit + MORE)
 
 
+async def cosignings(callers: Callers, table: Table) -> None:
+    await posts(callers, "/v1/cosignings", lambda _: invitation(callers), table.limit + MORE)
+
+
 async def subscriptions(callers: Callers, table: Table) -> None:
     await callers.ask("POST", "/epcis/queries", 201, json={"name": "all", "query": {}})
     path = "/epcis/queries/all/subscriptions"
@@ -306,6 +310,10 @@ async def names_a_query(callers: Callers, number: int) -> None:
     await callers.ask("POST", "/epcis/queries", 201, json=query(1_000 + number))
 
 
+async def invites(callers: Callers, _: int) -> None:
+    await callers.ask("POST", "/v1/cosignings", 201, json=invitation(callers))
+
+
 async def subscribes(callers: Callers, number: int) -> None:
     name = f"subscribed-{number}"
     await callers.ask("POST", "/epcis/queries", 201, json={"name": name, "query": {}})
@@ -320,6 +328,10 @@ async def reads(callers: Callers, _: int) -> None:
 # What they send.
 
 SUBSCRIPTION: Final = {"dest": "http://127.0.0.1:1/", "stream": True}
+
+
+def invitation(callers: Callers) -> Any:
+    return {"purpose": "recovery.open", "patient": callers.patients[0][:32]}
 
 
 def captured(number: int) -> Any:
@@ -356,6 +368,7 @@ FILLERS: Final = {
     "connections without a token": Filler(silent_connections, asks_for_health),
     "uploads": Filler(uploads, uploads_something),
     "named queries": Filler(queries, names_a_query),
+    "co-signings": Filler(cosignings, invites),
     "subscriptions": Filler(subscriptions, subscribes),
     "accesses to log": Filler(searches, reads),
     "capture jobs": Filler(captures, captures_an_event, needs_quorum=False),

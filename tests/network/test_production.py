@@ -8,7 +8,12 @@ from node.operator.config import SETTINGS, variable
 from tests.network.world import medlock
 
 pytestmark = pytest.mark.network
-VALUES = {"clock_offset_ms": "11000", "p2p.latency_ms": "20", "storage.quota_bytes": "1000000"}
+VALUES = {
+    "clock_offset_ms": "11000",
+    "p2p.latency_ms": "20",
+    "storage.quota_bytes": "1000000",
+    "gateway.patient_wallets": '"wallets"',
+}
 SWITCHES = {setting.toml: name for name, setting in SETTINGS.items() if setting.development}
 
 

@@ -85,7 +85,9 @@ class Composer:
         self._exchange = exchange
         self._gateway = exchange.gateway
         self._entries = tuple(map(_without_ours, entries))
-        self._patients = PatientEntries(self._gateway, self._entries)
+        self._patients = PatientEntries(
+            self._gateway, self._entries, demo_wallets=exchange.prefer.demo_wallet
+        )
 
     async def carry_out(self) -> list[StepResult]:
         """Commits what the entries ask for; returns the results in the order of the bundle.
@@ -329,9 +331,7 @@ class Composer:
                 draft.builder.add(request)
 
         async with gateway.catalogue.being_written([each.record for each in changes]):
-            written = await gateway.writer.write(
-                destinations, compose, patients=self._patients.wallets
-            )
+            written = await gateway.writer.write(destinations, compose, patients=self._patients.new)
             updated_ms = await self._exchange.in_thread(
                 lambda: _time_of(self._exchange, written.committed.height)
             )

@@ -30,10 +30,11 @@ Back = Literal["minimal", "representation", "OperationOutcome"]
 @dataclass(frozen=True, slots=True)
 class Prefer:
     """The `Prefer` header. `back` is None if the client does not say; `lenient`: unknown search
-    parameters are ignored."""
+    parameters are ignored; without `demo_wallet`, not even a test network makes patients' keys."""
 
     back: Back | None
     lenient: bool
+    demo_wallet: bool
 
 
 def check_format(request: web.Request) -> None:
@@ -71,7 +72,11 @@ def prefer_of(request: web.Request) -> Prefer:
     back = named.get("return")
     known = {word.lower(): word for word in get_args(Back)}
     chosen = None if back is None else known.get(back.lower())
-    return Prefer(cast("Back | None", chosen), named.get("handling", "").lower() == "lenient")
+    return Prefer(
+        cast("Back | None", chosen),
+        named.get("handling", "").lower() == "lenient",
+        "no-demo-wallet" not in named,
+    )
 
 
 def purpose_of(request: web.Request) -> Purpose:

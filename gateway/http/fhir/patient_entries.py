@@ -8,7 +8,6 @@ somebody else; an update or a conditional create that finds somebody else's Pati
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from client.wallet import Wallet
 from gateway.fhir.bundles import Entry
 from gateway.fhir.demographics import Demographics, demographics_of
 from gateway.fhir.identity import to_record
@@ -19,6 +18,7 @@ from gateway.fhir.references import conditional
 from gateway.fhir.search.query import decode_pairs
 from gateway.gateway import Gateway
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
+from gateway.records.writing import NewPatient
 from node.backend import Busy
 
 _KNOWN_NUMBER: Final = (
@@ -36,10 +36,11 @@ _FOUND_ANOTHER: Final = (
 
 
 class PatientEntries:
-    """For one transaction. `wallets` are those of patients who are new to the hospital."""
+    """For one transaction. `new` are the patients who are new to the hospital."""
 
-    def __init__(self, gateway: Gateway, entries: Sequence[Entry]) -> None:
-        self.wallets: list[Wallet] = []
+    def __init__(self, gateway: Gateway, entries: Sequence[Entry], *, demo_wallets: bool) -> None:
+        self.new: list[NewPatient] = []
+        self._demo_wallets = demo_wallets
         self._gateway = gateway
         self._at_ms = gateway.submitter.next_block_ms()
         self._people = {
@@ -57,7 +58,7 @@ class PatientEntries:
 
     def assign(self, entry: Entry) -> bytes:
         """The pseudonym of the Patient that `entry` creates: the existing one if the hospital knows
-        the patient, else that of a new wallet."""
+        the patient, else a new one."""
         person = self._people[entry.index]
         before = [(patient, self._people[index]) for index, patient in self._pseudonyms.items()]
         try:
@@ -65,9 +66,8 @@ class PatientEntries:
         except AnotherPerson as other:
             raise _conflict(entry, other, *_KNOWN_NUMBER) from None
         if patient is None:
-            wallet = self._gateway.writer.new_patient()
-            self.wallets.append(wallet)
-            patient = wallet.principal
+            self.new.append(self._gateway.writer.new_patient(demo_wallet=self._demo_wallets))
+            patient = self.new[-1].principal
         self._pseudonyms[entry.index] = patient
         return patient
 
@@ -77,7 +77,7 @@ class PatientEntries:
 
     def is_new(self, patient: bytes) -> bool:
         """True for a patient whom this transaction registers."""
-        return any(each.principal == patient for each in self.wallets)
+        return any(each.principal == patient for each in self.new)
 
     def check_update(self, step: Step, record: bytes, version: int) -> None:
         """Checks that the new version of the Patient in `record` is about the same person as its

@@ -20,8 +20,8 @@ from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
+from gateway.records.demo_wallets import DemoWallets
 from gateway.records.local_log import LocalLog
-from gateway.records.writing import PatientWallets
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings
 from ledger import patient_queries
@@ -180,6 +180,7 @@ class World:
         return pseudonym, self.wallet(pseudonym)
 
     def wallet(self, pseudonym: bytes) -> Wallet:
+        assert self.a.gateway.wallets is not None
         return load_wallet(self.a.gateway.wallets.path(pseudonym), SECRET)
 
     async def grant(self, patient: Wallet, **provision: Any) -> bytes:
@@ -282,7 +283,7 @@ def open_gateway(
     folder = path / member / "gateway"
     vault = Vault(folder, b"vault key of".ljust(32, b"."), submitter.owner, submitter.random)
     log = LocalLog(folder, vault.derive(b"local log"))
-    wallets = PatientWallets(path / member / "patients", SECRET, submitter)
+    wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
     settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis)
     gateway = Gateway(submitter, vault, log, wallets, folder, settings)
     gateway.catalogue.load()

@@ -40,6 +40,7 @@ TELLING = {
     "erasure list": ("--patient", "{patient}"),
     "erasure status": ("{erasure}",),
     "hold list": ("--patient", "{patient}"),
+    "recovery show": ("--patient", "{patient}"),
     "proxy list": ("--patient", "{patient}"),
 }
 """Commands that tell what the ledger has about a patient, to those who may know of them."""
@@ -50,6 +51,8 @@ WRITING = {
     *("careplan propose", "careplan respond", "careplan revise"),
     *("erasure approve", "erasure request", "hold place", "hold release"),
     *("proxy appoint", "proxy revoke"),
+    *("patient activate", "cosign", "recovery sheet", "recovery restore"),
+    *("recovery open", "recovery cancel", "recovery complete", "recovery overrule"),
 }
 ELSEWHERE = {"patient duplicates", "access disputes"}
 """Who is who: `test_repairs`. What privacy officers have to judge: `test_duty_reading`."""

@@ -194,7 +194,7 @@ class History:
         if self.records and self.chance.random() < 0.3:
             claimed = bytes.fromhex(self.chance.choice(list(self.records))[:32])
         raw = json.dumps(person.resource(self.chance)).encode()
-        where = Destination(claimed, wallet=self.path / f"patient-{next(self.files)}.wallet")
+        where = Destination(claimed)
         try:
             done = await submitter.put(read_bundle(raw), where)
         except ApiError as refusal:

@@ -26,6 +26,7 @@ from tests.node.api.test_consent_reading import with_a_record
 
 ABOUT_PATIENTS = {"patients", "records", "consents", "careplans"}
 ABOUT_OTHER_THINGS = {
+    "cosignings",
     "genesis",
     *("transactions", "receipts", "blocks", "state", "attachments", "members", "proposals"),
     *("principals", "events", "status", "time", "readiness", "evidence", "consensus", "peers"),

@@ -18,7 +18,7 @@ import { Problem } from "./problems.js";
 /** @import {PrivateKey} from "./wallet.js" */
 
 /** @typedef {{suite: number, public: string}} EncryptionKey As in the API's documents. */
-/** @typedef {{id: string, key: EncryptionKey}} Recipient */
+/** @typedef {{id: string, key: EncryptionKey | null}} Recipient A patient may have no key yet. */
 /** @typedef {[recipient: Bytes, suite: number, sealed: Bytes]} Seal */
 
 const X25519_ALONE = 1;
@@ -76,7 +76,7 @@ export async function open(sealed, ours, info) {
  * @returns {Promise<Seal[]>}
  */
 export function sealToEach(secret, recipients, info) {
-  const distinct = [...new Map(recipients.map(({ id, key }) => [id, key]))];
+  const distinct = [...new Map(recipients.flatMap(({ id, key }) => (key ? [[id, key]] : [])))];
   return Promise.all(
     distinct
       .sort(([a], [b]) => (a < b ? -1 : 1))

@@ -1,0 +1,141 @@
+"""Gives a patient who has new keys everything that our organisation has written about them.
+
+Each epoch that has records is sealed to the new encryption key. No private key of the patient is
+involved, and nobody learns anything that they did not know (ADR 0040).
+"""
+
+import logging
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from chain.errors import Rejected
+from client.category import CategoryKey, CategoryName, Recipient
+from client.errors import Tampered
+from gateway.follower import FollowedBlock
+from gateway.keys.keyring import Keyring
+from gateway.keys.rights import all_releases, current_names, epochs_in_use, is_closed
+from gateway.keys.rotation import KeyRotator
+from gateway.submitter import Submitter
+from ledger import key_changes, queries
+from ledger.actions import Action
+from ledger.schema.consent import AccessedContent
+from ledger.schema.identity import KeyRotate
+from ledger.schema.record import release_key
+from ledger.schema.recovery import PatientActivate, RecoveryComplete
+from ledger.state import decoded
+from node.backend import Busy
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+TRANSACTION_RESEALS_MAX: Final = 64
+KEY_CHANGES: Final[frozenset[type[Action]]] = frozenset(
+    {KeyRotate, PatientActivate, RecoveryComplete}
+)
+
+
+def with_new_keys(block: FollowedBlock) -> list[bytes]:
+    """The principals who got a new encryption key in `block`."""
+    found: dict[bytes, None] = {}
+    for _, _, _, action in block.actions:
+        if isinstance(action, PatientActivate | RecoveryComplete):
+            found[action.patient] = None
+        elif isinstance(action, KeyRotate) and action.encryption_key is not None:
+            found[action.principal] = None
+    return list(found)
+
+
+class _Due(NamedTuple):
+    """The epochs that are not sealed to the key that a patient has had since `changed_ms`."""
+
+    patient: Recipient
+    changed_ms: int
+    names: list[CategoryName]
+
+
+class KeyResealer:
+    """A `gateway.follower.BlockConsumer`."""
+
+    name = "reseal"
+    kinds = KEY_CHANGES
+
+    def __init__(self, submitter: Submitter, keyring: Keyring, rotator: KeyRotator) -> None:
+        self._submitter = submitter
+        self._keyring = keyring
+        self._rotator = rotator
+
+    def wants(self, block: FollowedBlock) -> bool:
+        """True if somebody got a new encryption key."""
+        return bool(with_new_keys(block))
+
+    async def consume(self, block: FollowedBlock) -> None:
+        """Opens the next epochs for each of these patients, and reseals the earlier ones. Fails, to
+        be retried, if we lack one of the keys; the others are resealed all the same."""
+        in_thread = self._submitter.backend.in_thread
+        for patient in with_new_keys(block):
+            current = await in_thread(partial(self._current, patient))
+            if not current:
+                continue
+            if await in_thread(partial(self._is_untouched, patient, current)):
+                # Also epochs that the ledger takes for fresh: one that was under way during the
+                # change is sealed to the old key.
+                await self._rotator.rotate(current, anyway=True)
+            due = await in_thread(partial(self._due, patient, current))
+            keys = [key for name in due.names if (key := await self._find(name)) is not None]
+            for start in range(0, len(keys), TRANSACTION_RESEALS_MAX):
+                await self._reseal(due, keys[start : start + TRANSACTION_RESEALS_MAX])
+            if len(keys) < len(due.names):
+                raise LookupError("a category key of ours is missing, and cannot be resealed")
+
+    def _current(self, patient: bytes) -> list[CategoryName]:
+        state = decoded(self._submitter.backend.store.state)
+        names = current_names(state, patient, self._submitter.owner)
+        return [each for each in names if not is_closed(state, patient, each.category)]
+
+    def _due(self, patient: bytes, current: Sequence[CategoryName]) -> _Due:
+        with self._submitter.backend.store.snapshot() as snapshot:
+            state, author = decoded(snapshot), self._submitter.owner
+            entry = queries.principal(state, patient)
+            assert entry is not None, "whoever has changed their keys is known"
+            names = [
+                CategoryName(patient, category, author, epoch)
+                for category in (each.category for each in current)
+                for epoch in sorted(
+                    epochs_in_use(state, patient, AccessedContent(category, author))
+                )
+                if not key_changes.is_released(
+                    state, release_key(patient, category, author, epoch, patient), patient
+                )
+            ]
+            changed_ms = key_changes.changed_ms(state, patient)
+            return _Due(Recipient(patient, entry.encryption_key), changed_ms, names)
+
+    def _is_untouched(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
+        """False if something was resealed since the change: the rotation came before that."""
+        state = decoded(self._submitter.backend.store.state)
+        changed_ms = key_changes.changed_ms(state, patient)
+        return not any(
+            each.reader == patient and each.entry.released_ms > changed_ms
+            for name in current
+            for each in all_releases(state, name)
+        )
+
+    async def _find(self, name: CategoryName) -> CategoryKey | None:
+        try:
+            return await self._keyring.find(name)
+        except Tampered:
+            return None
+
+    async def _reseal(self, due: _Due, keys: Sequence[CategoryKey]) -> None:
+        builder = self._submitter.builder()
+
+        def seal() -> None:
+            for key in keys:
+                builder.reseal_key(key, due.patient, due.changed_ms)
+
+        await self._submitter.backend.in_thread(seal)
+        try:
+            committed = await self._submitter.commit(builder)
+        except Rejected as refusal:
+            # The state has moved on, by another change of keys or an erasure: look again.
+            raise Busy(refusal.code, "the ledger refused to reseal keys") from None
+        _LOG.info("resealed %d keys at height %d", len(keys), committed.height)

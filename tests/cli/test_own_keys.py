@@ -1,0 +1,118 @@
+"""Patients and proxies make their keys on their own machines, by commands."""
+
+import json
+import os
+import random
+import subprocess
+import sys
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from msgspec.structs import replace
+
+from cli.cosign import take_part
+from client.cosigning import Draft
+from client.errors import WalletError
+from client.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallet import card, new_wallet, save_wallet
+from ledger.schema.recovery import PatientActivate
+from node.operator.errors import OperatorError
+from tests.cli import test_member_commands
+from tests.cli.member_commands import FAST
+from tests.cli.test_member_commands import PatientCommands
+
+cli = test_member_commands.cli
+ROOT = Path(__file__).parents[2]
+DESK = ("--as", "hospital-a-doctor")
+
+
+@pytest.fixture
+def home(
+    tmp_path_factory: pytest.TempPathFactory, cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
+) -> Path:
+    """A patient's own machine."""
+    monkeypatch.setenv("MEDLOCK_PASSPHRASE_FILE", str(cli.file("own passphrase", "own")))
+    (cli.path / "own passphrase").chmod(0o600)
+    return tmp_path_factory.mktemp("home")
+
+
+def started(*arguments: object) -> "subprocess.Popen[str]":
+    command = [sys.executable, "-m", "cli", *map(str, arguments)]
+    pipe = subprocess.PIPE
+    return subprocess.Popen(command, cwd=ROOT, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
+
+
+def last_word(process: "subprocess.Popen[str]", of: str) -> str:
+    assert process.stderr is not None
+    return next(line for line in process.stderr if of in line).split()[-1]
+
+
+def test_two_people_at_two_terminals_give_a_patient_their_first_keys(
+    cli: PatientCommands, home: Path
+) -> None:
+    before = set(cli.path.rglob("*.wallet"))
+    bundle = cli.file("new.json", json.dumps({"resourceType": "Patient", "id": "new"}))
+    put = cli.ok("record", "put", bundle, "--no-demo-wallet", "--as", "hospital-a")
+    patient = put["records"][0]["patient"]
+    with started("patient", "activate", patient, *DESK) as desk:
+        try:
+            with started("cosign", last_word(desk, "http"), home / "own.wallet") as own:
+                assert desk.stdin is not None
+                print(last_word(own, "fingerprint").lower(), file=desk.stdin, flush=True)
+                assert "count from" in own.communicate("y\n", timeout=60)[0]
+            assert desk.wait(60) == 0
+        finally:
+            desk.kill()
+    assert len(cli.ok("record", "list", "--as", home / "own.wallet")["records"]) == 1
+    assert set(cli.path.rglob("*.wallet")) == before
+    assert "patient.has_keys" in cli.refused("patient", "activate", patient, *DESK)["cause"]
+
+
+def test_a_recovery_is_seen_objected_to_overruled_and_completed(cli: PatientCommands) -> None:
+    phone = replace(new_wallet("patient", None, os.urandom), principal=bytes.fromhex(cli.pseudonym))
+    save_wallet(cli.path / "wallets" / "phone.wallet", phone, b"secret", os.urandom, FAST)
+    old, about = ("--as", cli.patient), ("--patient", cli.pseudonym)
+    with cli.cosigning("phone"):
+        wrong = cli.refused("recovery", "open", cli.pseudonym, "--fingerprint", "AAAA", *DESK)
+    assert wrong["code"] == "E050"
+    assert cli.output("recovery", "show", *old) == "no recovery\n"
+    with cli.cosigning("phone") as option:
+        cli.ok("recovery", "open", cli.pseudonym, *option, *DESK)
+    assert option[1] in cli.output("recovery", "show", *old)
+    assert "recovery.not_due" in cli.refused("recovery", "complete", *about, *DESK)["cause"]
+    assert cli.refused("recovery", "show", *about, "--as", "hospital-b-auditor")["code"] == "E034"
+    cli.ok("recovery", "cancel", *old)
+    cli.ok("recovery", "overrule", *about, "--as", "hospital-b-auditor")
+    cli.refused("record", "list", "--as", "phone")
+    cli.ok("recovery", "complete", *old)
+    cli.refused("record", "list", *old)
+    assert cli.ok("recovery", "show", "--as", "phone")["recovery"]["status"] == "completed"
+
+
+def test_a_sheet_restores_a_wallet_that_opens_the_record(cli: PatientCommands, home: Path) -> None:
+    assert cli.refused("recovery", "sheet", *DESK)["code"] == "E070"
+    with started("recovery", "restore", home / "again.wallet") as restoring:
+        restoring.communicate(cli.output("recovery", "sheet", "--as", cli.patient), timeout=60)
+    assert "Observation" in cli.output("record", "get", cli.record, "--as", home / "again.wallet")
+
+
+def test_a_sheet_forgives_case_and_look_alikes_and_notices_typing_errors() -> None:
+    wallet = new_wallet("proxy", None, random.Random(1).randbytes)
+    code = sheet_code(wallet).replace(" ", "")
+    assert wallet_of_sheet(code.replace("O", "0").replace("I", "1").lower()) == wallet
+    mistyped = [code[:at] + "AB"[each == "A"] + code[at + 1 :] for at, each in enumerate(code)]
+    for each in (*mistyped, "", "ä", code[:-8], code + "AAAA"):
+        with pytest.raises(WalletError):
+            wallet_of_sheet(each)
+
+
+async def test_a_draft_with_another_encryption_key_is_not_signed() -> None:
+    wallet, spy = (new_wallet("patient", None, os.urandom) for _ in range(2))
+    action = PatientActivate(wallet.principal, wallet.signing_key.public, card(spy).encryption_key)
+    remote = AsyncMock()
+    remote.wait_for.return_value = Draft(bytes(16), action)
+    opened = Mock(purpose="patient.activate", patient=wallet.principal)
+    with pytest.raises(OperatorError, match="something else"):
+        await take_part(remote, opened, wallet, ask=False)
+    remote.post.assert_awaited_once_with("card", card(wallet))

@@ -1,0 +1,171 @@
+"""A patient's first keys, recoveries, and what follows from a new encryption key."""
+
+import pytest
+from msgspec.structs import replace
+
+from chain.keys import EncryptionKey
+from ledger import patient_queries, queries, recoveries
+from ledger.schema.care import ErasureApprove
+from ledger.schema.consent import ProxyRevoke
+from ledger.schema.identity import KeyRotate
+from ledger.schema.recovery import (
+    HELD_PATIENTS_MAX,
+    KeyReseal,
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
+from tests.ledger.consent_world import ANNA, access, appointment, erasure, logged, release
+from tests.ledger.ledger_world import (
+    BLOCK_MS,
+    GENERAL,
+    World,
+    digest,
+    key,
+    person,
+    put,
+    record_of,
+    registration,
+)
+
+NEW, NEXT = key("new phone"), EncryptionKey(1, b"n" * 32)
+SIGNS = [("anna", NEW)]
+ACTIVATE, OPEN = PatientActivate(ANNA, NEW.public, NEXT), RecoveryOpen(ANNA, NEW.public, NEXT)
+CANCEL, COMPLETE = RecoveryCancel(ANNA), RecoveryComplete(ANNA, NEW.public)
+OVERRULE = RecoveryOverrule(ANNA, NEW.public)
+KEYLESS = replace(registration("anna"), signing_key=None, encryption_key=None)
+
+
+@pytest.fixture
+def waiting(world: World) -> World:
+    world.register("anna")
+    assert world.submit("doctor-a", OPEN, approvals=SIGNS).ok
+    return world
+
+
+def keys(world: World) -> tuple[bytes, ...]:
+    return queries.sender_keys(world.state, ANNA, world.next_block.timestamp_ms)
+
+
+def due(world: World) -> int:
+    return len(recoveries.due(world.state, "hospital-a", world.next_block.timestamp_ms, 10))
+
+
+def epoch_ended(world: World, patient: str = "anna") -> bool:
+    code = world.submit("doctor-a", put(record_of(patient, str(world.height)))).code
+    assert code in {"ok", "category.epoch_not_current"}
+    return code != "ok"
+
+
+def test_a_patient_without_keys_has_records_and_gets_keys_once(world: World) -> None:
+    half = replace(KEYLESS, encryption_key=NEXT)
+    assert world.submit("doctor-a", half).code == "patient.incomplete_keys"
+    assert world.submit("doctor-a", KEYLESS).ok
+    assert (keys(world), epoch_ended(world)) == ((), False)
+    assert world.submit("doctor-a", OPEN, approvals=SIGNS).code == "patient.has_no_keys"
+    assert world.submit("doctor-a", ACTIVATE).code == "approval.missing"
+    assert world.submit("doctor-a", ACTIVATE, approvals=SIGNS).ok
+    assert (keys(world), epoch_ended(world)) == ((NEW.public,), True)
+    assert world.submit("doctor-a", ACTIVATE, approvals=SIGNS).code == "patient.has_keys"
+
+
+@pytest.mark.parametrize("sender", ["doctor-b", "admin-r", "auditor-a", "sensor-a", "bert"])
+def test_only_the_patients_hospital_gives_keys(waiting: World, sender: str) -> None:
+    waiting.register("bert")
+    waiting.pass_time(waiting.parameters.recovery_wait_ms)
+    for action in (ACTIVATE, OPEN, COMPLETE):
+        assert waiting.submit(sender, action, approvals=SIGNS).code == "recovery.not_hospital"
+    assert waiting.submit(sender, CANCEL).code == "recovery.not_party"
+
+
+def test_new_keys_count_after_the_waiting_time_and_not_before(waiting: World) -> None:
+    waiting.pass_time(waiting.parameters.recovery_wait_ms - 2 * BLOCK_MS)
+    assert due(waiting) == 0
+    assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
+    assert (keys(waiting), due(waiting)) == ((key("anna").public,), 1)
+    assert waiting.submit("gateway-a", COMPLETE).ok
+    assert (keys(waiting), due(waiting), epoch_ended(waiting)) == ((NEW.public,), 0, True)
+
+
+def test_other_keys_need_their_proof_and_a_waiting_time_of_their_own(waiting: World) -> None:
+    waiting.pass_time(waiting.parameters.recovery_wait_ms)
+    other = replace(OPEN, signing_key=key("other").public)
+    assert waiting.submit("doctor-a", other, approvals=SIGNS).code == "approval.missing"
+    assert waiting.submit("doctor-a", other, approvals=[("anna", key("other"))]).ok
+    assert due(waiting) == 0
+    assert waiting.submit("anna", COMPLETE).code == "recovery.other_keys"
+
+
+@pytest.mark.parametrize("sender", ["anna", "nurse-a"])
+def test_a_cancelled_recovery_never_completes(waiting: World, sender: str) -> None:
+    assert waiting.submit(sender, CANCEL).ok
+    waiting.pass_time(waiting.parameters.recovery_wait_ms)
+    assert due(waiting) == 0
+    assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_waiting"
+
+
+def test_of_proxies_only_a_present_guardian_objects(waiting: World) -> None:
+    signs, guardian = [("carol", key("carol"))], replace(appointment("carol"), guardian=True)
+    assert waiting.submit("anna", appointment("carol", new=True), approvals=signs).ok
+    assert waiting.submit("carol", CANCEL).code == "recovery.not_party"
+    assert waiting.submit("anna", guardian, ProxyRevoke(ANNA, person("carol")), approvals=signs).ok
+    assert waiting.submit("carol", CANCEL).code == "recovery.not_party"
+    assert waiting.submit("anna", guardian, approvals=signs).ok
+    assert waiting.submit("carol", CANCEL).ok
+
+
+def test_a_thiefs_objection_is_overruled_from_outside(waiting: World) -> None:
+    assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
+    assert waiting.submit("anna", CANCEL).ok
+    waiting.pass_time(waiting.parameters.recovery_wait_ms)
+    for sender in ("auditor-a", "doctor-b"):
+        assert waiting.submit(sender, OVERRULE).code == "recovery.not_judge"
+    assert waiting.submit("auditor-b", OVERRULE).ok
+    assert waiting.submit("anna", CANCEL).code == "recovery.overruled"
+    assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
+    waiting.pass_time(waiting.parameters.recovery_wait_ms)
+    assert waiting.submit("gateway-a", COMPLETE).ok
+
+
+def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: World) -> None:
+    waiting.pass_time(waiting.parameters.recovery_wait_ms)
+    back = KeyRotate(ANNA, key("thief").public, None, 0)
+    stolen = waiting.prepared("anna", back, approvals=[("anna", key("thief"))])
+    done = waiting.commit(waiting.prepared("gateway-a", COMPLETE), stolen)
+    assert [each.code for each in done.results] == ["ok", "key.just_recovered"]
+
+
+def test_an_epoch_is_resealed_once_for_each_key_and_all_seals_are_erased(world: World) -> None:
+    world.register("anna")
+    reseal = KeyReseal(ANNA, 0, GENERAL, 0, digest("none"))
+    assert world.submit("gateway-a", reseal).code == "key.not_present"
+    for sealed in ("first", "second"):
+        assert world.submit("anna", KeyRotate(ANNA, None, NEXT, 0)).ok
+        late, reseal = reseal, replace(reseal, changed_ms=world.timestamp_ms, sealed=digest(sealed))
+        assert world.submit("gateway-a", late).code == "key.not_present"
+        assert world.submit("gateway-b", reseal).code == "key.unknown_epoch"
+        assert world.submit("sensor-a", reseal).code == "key.not_author"
+        assert world.submit("gateway-a", reseal).ok
+        assert world.submit("gateway-a", reseal).code == "key.released_already"
+    assert world.submit("anna", erasure()).ok
+    assert world.submit("admin-a", ErasureApprove(erasure().erasure)).ok
+    assert all(patient_queries.is_erased(world.state, digest(it)) for it in ("first", "second"))
+
+
+def test_a_proxys_new_key_ends_the_epochs_of_however_many_patients(world: World) -> None:
+    patients = [f"patient {number}" for number in range(HELD_PATIENTS_MAX + 1)]
+    for patient in patients:
+        world.register(patient)
+        appointed = appointment("carol", new=patient == patients[0])
+        assert world.submit(patient, appointed, approvals=[("carol", key("carol"))]).ok
+        read = access("read", actor="carol", patient=patient, basis="proxy")
+        assert world.submit("carol", read).ok
+        released = release(logged(world, read))
+        assert world.submit("gateway-a", released).ok
+    assert world.submit("gateway-a", released).code == "key.released_already"
+    assert not epoch_ended(world, patients[1])
+    assert world.submit("carol", KeyRotate(person("carol"), None, NEXT, 0)).ok
+    assert all(epoch_ended(world, each) for each in patients)
+    assert world.submit("gateway-a", released).ok
