@@ -11,16 +11,9 @@ from cli.session import Invocation, Session, member_command
 from cli.supply_documents import opened_steps
 from cli.supply_words import amount_words, ledger_name, revealed, scanned
 from client.errors import ApiError
+from client.supply_text import HOLDS, expiry_words
 from node.operator.errors import OperatorError
 
-HOLDS: Final = {
-    "recalled": "it is recalled",
-    "expired": "it is expired",
-    "suspect": "it is reported as suspect",
-    "excursion": "it was outside its temperature range, and its manufacturer has not released it",
-    "quarantined": "it is in quarantine",
-}
-"""Why goods are blocked, as text."""
 ALERTS: Final = {
     "recall.held": "you hold recalled goods",
     "recall.incoming": "recalled goods are on their way to you",
@@ -40,7 +33,6 @@ ALERTS: Final = {
 }
 """Alerts of an organisation, as text."""
 MILLI: Final = 1_000
-DAY_MS: Final = 86_400_000
 THINGS_SHOWN_MAX: Final = 3
 """How many items of an attempt are printed; the JSON output has all of them."""
 NOT_OPENED: Final = "its document is not readable with this wallet, or was erased"
@@ -207,15 +199,6 @@ def _holder_cells(each: dict[str, Any]) -> tuple[str, ...]:
 
 def _held_words(each: dict[str, Any]) -> str:
     return ", ".join(each["holds"]) or "-"
-
-
-def expiry_words(expires_ms: int | None) -> str:
-    """The expiry as on a label: a date, if it is the end of a day."""
-    if expires_ms is None:
-        return "no expiry date"
-    if expires_ms % DAY_MS == 0:
-        return f"good until the end of {moment(expires_ms - DAY_MS).partition('T')[0]}"
-    return f"good until {moment(expires_ms)}"
 
 
 def _content_words(each: dict[str, Any]) -> str:

@@ -21,6 +21,13 @@ class SupplyApi:
         """Where an item is, who has it, and whether it may be moved; if not, why."""
         return await self._api.get_document(f"/v1/items/{_named(epc)}")
 
+    async def verdict(self, epc: str, lot: str | None, expires_ms: int | None) -> dict[str, Any]:
+        """Whether a pack with this lot and expiry on its label may be dispensed, why not, and what
+        to do next."""
+        given = {"code": epc, "lot": lot, "expires_ms": expires_ms}
+        query = {name: str(value) for name, value in given.items() if value is not None}
+        return await self._api.get_document("/v1/supply/verdict", query)
+
     async def trace(self, epc: str, after: int = 0) -> dict[str, Any]:
         """The history of an item or a lot, after the event number `after`."""
         query = {"after": str(after)} if after else None

@@ -45,7 +45,8 @@ class Voter:
     """One validator as seen from here; times are of the shell's monotonic clock, in seconds.
 
     `view` is the highest that any of its messages for this height showed; `vote` its last vote for
-    this height and `vote_view` that vote's view; `height` and `phase` are from its last Status.
+    this height and `vote_view` that vote's view; `height` and `phase` are from its last Status,
+    and so are the validators that it `hears` directly, while it is connected.
     """
 
     member: str
@@ -57,6 +58,7 @@ class Voter:
     phase: Phase | None
     vote: VoteName | None
     vote_view: int | None
+    hears: tuple[str, ...] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +160,9 @@ def _voter(member: str, state: HeightState, peers: Peers) -> Voter:
     status = peers.status(member)
     is_me = member == state.me
     vote, vote_view = _last_vote(member, state.ballots)
+    hears = status.heard if status is not None and peers.is_connected(member) else None
+    if is_me:
+        hears = tuple(each for each in peers.connected if each in state.tip.validators)
     return Voter(
         member=member,
         connected=is_me or peers.is_connected(member),
@@ -168,6 +173,7 @@ def _voter(member: str, state: HeightState, peers: Peers) -> Voter:
         phase=status.phase if status is not None else None,
         vote=vote,
         vote_view=vote_view,
+        hears=hears,
     )
 
 

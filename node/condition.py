@@ -41,11 +41,13 @@ UNACCEPTED_MIN: Final = 2
 
 
 class Reason(Value, frozen=True):
-    """`code` is stable; `cause` and `fix` are sentences for a person."""
+    """`code` is stable; `cause` and `fix` are sentences for a person; `values` are the numbers
+    in `cause`, for those who translate it."""
 
     code: Code
     cause: str
     fix: str
+    values: dict[str, float] = msgspec.field(default_factory=dict)
 
     def document(self) -> dict[str, Any]:
         """For the API and `--json`."""
@@ -140,6 +142,7 @@ def _out_of_step(facts: Facts, behind_s: float) -> Iterator[Reason]:
             f"{facts.in_reach} validators are connected, this node included; {facts.quorum} are "
             "needed",
             "medlock peers says who is unreachable, and why",
+            {"in_reach": facts.in_reach, "quorum": facts.quorum},
         )
     elif facts.behind_s is not None and facts.behind_s >= behind_s:
         yield Reason(
@@ -156,6 +159,7 @@ def _at_odds(facts: Facts) -> Iterator[Reason]:
             "transactions.stalled",
             f"transactions wait here, and no block has come for {facts.stalled_s:.0f} s",
             "medlock why-stalled says which votes are missing",
+            {"seconds": round(facts.stalled_s)},
         )
     if abs(facts.clock_ms) > facts.clock_ms_max:
         side = "behind" if facts.clock_ms > 0 else "ahead of"
@@ -164,6 +168,7 @@ def _at_odds(facts: Facts) -> Iterator[Reason]:
             f"this node's clock is {abs(facts.clock_ms) / 1_000:.0f} s {side} the others', and "
             f"{facts.clock_ms_max / 1_000:g} s are allowed: they refuse its blocks, and it theirs",
             "set the clock of this machine, and keep it right with NTP",
+            {"seconds": round(abs(facts.clock_ms) / 1_000), "allowed": facts.clock_ms_max / 1_000},
         )
     if facts.refused is not None and facts.refused.ago_s < RECENT_S:
         yield Reason(
@@ -171,6 +176,7 @@ def _at_odds(facts: Facts) -> Iterator[Reason]:
             f"this node refused the block of height {facts.refused.height} "
             f"({facts.refused.code}), and a quorum decided it",
             "compare its clock and its version with those of the others; its log has the details",
+            {"height": facts.refused.height},
         )
     unaccepted = facts.unaccepted
     if (
@@ -182,6 +188,7 @@ def _at_odds(facts: Facts) -> Iterator[Reason]:
             "proposals.not_accepted",
             f"the last {unaccepted.blocks} blocks that this node proposed were not accepted",
             "the logs of the other nodes say why: look for proposals that they refused",
+            {"blocks": unaccepted.blocks},
         )
 
 
@@ -194,4 +201,5 @@ def _lacking(facts: Facts) -> Iterator[Reason]:
             f"{missing} {what} still to be fetched",
             "wait; if the number does not fall, no connected node has them: medlock peers says who "
             "is unreachable",
+            {"count": missing},
         )

@@ -14,7 +14,9 @@ from gateway.http.epcis.routes import EPCIS_ROUTES
 from gateway.http.fhir import exchange, refusals
 from gateway.http.fhir.routes import FHIR_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
+from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
+from node.api.dispatch import API
 from node.api.routing import Extension
 
 
@@ -23,13 +25,21 @@ def extension_of(gateway: Gateway) -> Extension:
 
     def attach(app: web.Application) -> None:
         app[GATEWAY] = gateway
+        app[API].serial_key = gateway.supply.products.key
 
     async def reindex() -> Mapping[str, int]:
         records = await gateway.catalogue.rebuild()
         return {"records": records, "events": await gateway.supply.events.rebuild()}
 
     return Extension(
-        (*FHIR_ROUTES, *EPCIS_ROUTES, *PATIENT_ROUTES, *RECORD_ROUTES, *ACCESS_ROUTES),
+        (
+            *FHIR_ROUTES,
+            *EPCIS_ROUTES,
+            *PATIENT_ROUTES,
+            *RECORD_ROUTES,
+            *RECALL_ROUTES,
+            *ACCESS_ROUTES,
+        ),
         {
             exchange.BASE: refusals.respond,
             epcis_exchange.BASE: epcis_refusals.respond,

@@ -330,7 +330,7 @@ class Events:
             return found + self._numbers(behind)
 
         numbers = await self._backend.in_thread(look)
-        return await self._open(list(dict.fromkeys(numbers)))
+        return await self.open(list(dict.fromkeys(numbers)))
 
     def bound(self) -> int:
         """See `Index.bound`."""
@@ -398,7 +398,7 @@ class Events:
         found: list[str] = []
         for start in range(0, min(len(numbers), LOOKED_AT_MAX), OPENED_AT_ONCE):
             part = numbers[start : start + OPENED_AT_ONCE]
-            for each in await self._open(part):
+            for each in await self.open(part):
                 for at, written in enumerate(self._first_here(each)):
                     if each.number == number and at < skipped:
                         continue
@@ -432,7 +432,7 @@ class Events:
     ) -> list[tuple[Candidate, Opened]]:
         """Opens `candidates`, and returns those that match `query`."""
         by_number = {each.position.number: each for each in candidates}
-        opened = await self._open(list(by_number))
+        opened = await self.open(list(by_number))
         criteria = query.criteria
 
         def look() -> list[tuple[Candidate, Opened]]:
@@ -445,7 +445,7 @@ class Events:
 
         return await self._backend.in_thread(look)
 
-    async def _open(self, numbers: Sequence[int]) -> list[Opened]:
+    async def open(self, numbers: Sequence[int]) -> list[Opened]:
         """Opens these events, as far as possible."""
         entries = await self._backend.in_thread(lambda: self._entries(numbers))
         keys = await self._keys_of(entries.values())

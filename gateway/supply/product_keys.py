@@ -52,6 +52,10 @@ class ProductKeys:
                 found[gtin] = None
         return found
 
+    def key(self, gtin: str) -> bytes | None:
+        """The key of one product; None if it has none, or we cannot open it. Raises `Busy`."""
+        return self._hidden((gtin,)).get(gtin)
+
     def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:
         state = decoded(self._submitter.backend.store.state)
         found: dict[str, bytes | None] = {}

@@ -65,7 +65,7 @@ class Supply:
         """Reads the files in `folder`. Blocks."""
         keys = FileKeys(vault.derive(_FILES_KEY))
         self._submitter = submitter
-        self._products = ProductKeys(submitter)
+        self.products = ProductKeys(submitter)
         self.visibility = settings.visibility
         self.token_key = vault.derive(_TOKENS_KEY)
         self.events = Events(submitter, keyring, disk, folder, keys, self._differs)
@@ -78,7 +78,7 @@ class Supply:
         else:
             vault.rewind(EventIndexer.name)
         composer = Composer(
-            submitter, self._products, binding=settings.binding
+            submitter, self.products, binding=settings.binding
         )  # The suffix of these files is part of the disk format.
         jobs = EncryptedMap(disk, folder / "jobs.shelf", keys, submitter.random)
         self.captures = Captures(submitter, writer, self.events, composer, jobs)
@@ -117,7 +117,7 @@ class Supply:
         try:
             (event,) = parse_document(document).events
             parties = parties_of(self._submitter.backend.store.state, event)
-            hidden = self._products.readable(event)
+            hidden = self.products.readable(event)
             return bool(compare(document, entry, key, parties, hidden).differs)
         except (InvalidMessage, ValueError):
             return True

@@ -235,6 +235,7 @@ QUARANTINE_PREFIX: Final = b"quarantine/"
 EXCURSION_PREFIX: Final = b"excursion/"
 EVENT_EXCURSION_PREFIX: Final = b"event-excursion/"
 SUSPECT_PREFIX: Final = b"suspect/"
+SUSPECT_HOLD_PREFIX: Final = b"suspect-hold/"
 SUSPICION_PREFIX: Final = b"suspicion/"
 VERIFICATION_PREFIX: Final = b"verification/"
 VERIFICATION_OPEN_PREFIX: Final = b"verification-open/"
@@ -293,6 +294,11 @@ def suspect_key(report: bytes) -> bytes:
 def verification_key(verification: bytes) -> bytes:
     """The key of a question to a manufacturer."""
     return VERIFICATION_PREFIX + verification
+
+
+def suspect_hold_key(item: str) -> bytes:
+    """The key of the latest report that held an item, a lot or a product."""
+    return SUSPECT_HOLD_PREFIX + item.encode()
 
 
 def suspicion_key(item: str) -> bytes:

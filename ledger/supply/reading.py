@@ -32,12 +32,14 @@ from ledger.schema.quality import (
     EXCURSION,
     QUARANTINE,
     RECALL,
+    SUSPECT,
     VERIFICATION,
     VERIFICATION_PREFIX,
     VerificationEntry,
     excursion_key,
     quarantines_prefix,
     recall_key,
+    suspect_hold_key,
     verification_key,
 )
 from ledger.schema.supply_fields import Hold
@@ -45,6 +47,7 @@ from ledger.state import DecodedState, EntryReader, StateReader, decoded
 from ledger.supply.conditions import word_against
 from ledger.supply.custody import ORDER, Custody, custody_of, gtin_of, holds_on, in_force, item_of
 from ledger.supply.histories import latest
+from ledger.supply.quality_queries import is_open
 
 EVENTS_SHOWN: Final = 16
 QUARANTINES_SHOWN_MAX: Final = 16
@@ -52,9 +55,9 @@ QUARANTINES_SHOWN_MAX: Final = 16
 
 
 class Reason(NamedTuple):
-    """A hold on `subject`. `reason` is that of a quarantine, or the word with which an event of the
-    custodian holds the item; `source` is the recalled lot or product from which it was made. Fields
-    that do not apply are None."""
+    """A hold on `subject`. `reason` is that of a quarantine or a report, or the word with which an
+    event of the custodian holds the item; `source` is the recalled lot or product from which it was
+    made. Fields that do not apply are None."""
 
     hold: Hold
     subject: str
@@ -157,7 +160,7 @@ def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) 
 
 def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
     if holds & HELD_SUSPECT:
-        yield Reason("suspect", subject)
+        yield _reported(state, subject)
     if holds & HELD_EXCURSION:
         entry = state.read(excursion_key(subject), EXCURSION)
         custodian, since_ms = (None, None) if entry is None else (entry.custodian, entry.since_ms)
@@ -174,6 +177,14 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
             yield said
         elif not placed:
             yield Reason("quarantined", subject)
+
+
+def _reported(state: DecodedState, subject: str) -> Reason:
+    """The report that holds `subject`; without details if it was about a container around it."""
+    report = state.read(suspect_hold_key(subject), SUSPECT)
+    if report is None or not is_open(state, report):
+        return Reason("suspect", subject)
+    return Reason("suspect", subject, report.organization, report.reported_ms, report.reason)
 
 
 def _said_against(state: DecodedState, item: str) -> Reason | None:

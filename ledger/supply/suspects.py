@@ -21,6 +21,7 @@ from ledger.schema.quality import (
     SuspectEntry,
     SuspectReport,
     SuspicionEntry,
+    suspect_hold_key,
     suspect_key,
     suspicion_key,
 )
@@ -51,24 +52,29 @@ def report(request: Request, action: SuspectReport) -> None:
     if request.state.read(suspect_key(action.report), SUSPECT) is not None:
         raise Rejected("suspect.exists", "report")
     check_serial(request.state, action.item, "item")
-    _keep(request, action.report, organization, action.item, action.reason, action.note)
+    entry = _keep(request, action.report, organization, action.item, action.reason, action.note)
     if is_class(action.item):
-        _hold_class(request, action.item, organization)
+        maker = maker_of_class(request.state, action.item)
+        if maker is not None and (organization == maker or is_regulator(request)):
+            _hold(request, entry)
+        else:
+            hold_amount(request.state, action.item, organization, held=True)
         return
     found = custody_of(request.state, action.item)
     if found is None or found.status != "active":
         return
     maker = maker_of_item(request.state, action.item, found.entry)
     if organization in {found.custodian, maker} or is_regulator(request):
-        place_hold(request.state, action.item, HELD_SUSPECT)
+        _hold(request, entry)
 
 
-def _hold_class(request: Request, item_class: str, organization: str) -> None:
-    maker = maker_of_class(request.state, item_class)
-    if maker is not None and (organization == maker or is_regulator(request)):
-        change_holds(request, item_class, bit=HELD_SUSPECT, held=True)
+def _hold(request: Request, report: SuspectEntry) -> None:
+    """Holds what a report is about. Whoever scans it is told the reason."""
+    if is_class(report.item):
+        change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:
-        hold_amount(request.state, item_class, organization, held=True)
+        place_hold(request.state, report.item, HELD_SUSPECT)
+    request.state.write(suspect_hold_key(report.item), SUSPECT, report)
 
 
 def doubt(
@@ -76,13 +82,10 @@ def doubt(
 ) -> None:
     """Adds the verdict of a manufacturer to the reports, and holds the item."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
-    _keep(request, report, maker, item, reason, None)
-    if is_class(item):
-        change_holds(request, item, bit=HELD_SUSPECT, held=True)
-        return
+    entry = _keep(request, report, maker, item, reason, None)
     found = custody_of(request.state, item)
-    if found is not None and found.status == "active":
-        place_hold(request.state, item, HELD_SUSPECT)
+    if is_class(item) or (found is not None and found.status == "active"):
+        _hold(request, entry)
 
 
 def clear(request: Request, item: str) -> None:
@@ -120,8 +123,9 @@ def _keep(
     item: str,
     reason: SuspectReason,
     note: bytes | None,
-) -> None:
+) -> SuspectEntry:
     now_ms = request.block.timestamp_ms
     cleared = suspicions_cleared(request, item)
     entry = SuspectEntry(organization, item, reason, now_ms, cleared, note)
     request.state.write(suspect_key(report), SUSPECT, entry)
+    return entry

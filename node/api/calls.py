@@ -96,6 +96,8 @@ class Api:
     docs: Page | None = None
     reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
     """Makes the indexes of the node's gateway anew, where it has one."""
+    serial_key: Callable[[str], bytes | None] = lambda _: None
+    """The key for the hidden serial numbers of a GTIN, if the node's gateway has it. Blocks."""
     refuse_writes: Callable[[], None] = lambda: None
     """Raises `Busy` while there is no room for what clients upload."""
     registered: RegisteredKeys | None = None

@@ -1,10 +1,20 @@
 """Reading the chain, and the state with proofs: blocks, headers, single keys."""
 
+from collections import Counter
+
 from aiohttp import web
 
+from chain.block import Header
 from chain.transaction import SIGNED
 from node.api.calls import Call
-from node.api.documents import BlockDocument, BlockPage, BlockSummary, BlockTransaction, StateEntry
+from node.api.documents import (
+    BlockDocument,
+    BlockPage,
+    BlockSummary,
+    BlockTransaction,
+    RejectionCount,
+    StateEntry,
+)
 from node.api.paging import known
 from node.api.problems import not_found
 from node.api.visibility import check_key
@@ -19,13 +29,20 @@ async def block(call: Call) -> web.Response:
 
 
 async def blocks(call: Call) -> web.Response:
-    """Headers in order of height."""
-    first: int = call.arguments["from"]
+    """Summaries of blocks, the oldest or the newest first."""
+    start: int | None = call.arguments["from"]
     limit: int = call.arguments["limit"]
-    headers = await call.backend.in_thread(lambda: call.backend.store.headers(first, limit + 1))
-    page = tuple(BlockSummary(header.hash, header) for header in headers[:limit])
-    following = headers[limit].height if len(headers) > limit else None
-    return call.reply(BlockPage(page, following))
+    store = call.backend.store
+
+    def read() -> BlockPage:
+        if call.arguments["order"] == "newest":
+            headers = _headers_down(store, start, limit + 1)
+        else:
+            headers = store.headers(start or 0, limit + 1)
+        following = headers[limit].height if len(headers) > limit else None
+        return BlockPage(tuple(_summary(store, each) for each in headers[:limit]), following)
+
+    return call.reply(await call.backend.in_thread(read))
 
 
 async def genesis(call: Call) -> web.Response:
@@ -68,6 +85,27 @@ def _block(store: Store, wanted: int | bytes | None) -> BlockDocument | None:
             for each, result in zip(signed, results, strict=True)
         ),
         store.lineage_steps(height + 1)[-1].validators if changes else None,
+    )
+
+
+def _headers_down(store: Store, start: int | None, limit: int) -> list[Header]:
+    """Up to `limit` headers from `start`, or from the tip, towards genesis."""
+    tip = store.tip()
+    assert tip is not None, "a running node has a genesis block"
+    end = 1 + (tip.header.height if start is None else min(start, tip.header.height))
+    return store.headers(max(0, end - limit), min(end, limit))[::-1]
+
+
+def _summary(store: Store, header: Header) -> BlockSummary:
+    certificate, results = store.certificate(header.height), store.results(header.height) or ()
+    rejected = Counter(each.code for each in results if not each.ok)
+    return BlockSummary(
+        header.hash,
+        header,
+        None if certificate is None else certificate.view,
+        () if certificate is None else tuple(each.validator for each in certificate.seals),
+        len(results),
+        tuple(RejectionCount(*each) for each in rejected.most_common()),
     )
 
 

@@ -152,11 +152,26 @@ class BlockTransaction(Record, frozen=True):
     transaction: SignedTransaction
 
 
+class RejectionCount(Record, frozen=True):
+    """How many transactions of a block the rule `code` rejected."""
+
+    code: str
+    count: Unsigned
+
+
 class BlockSummary(Record, frozen=True):
-    """A header under its hash."""
+    """A header under its hash, and the number of `transactions`, the `rejected` ones included.
+
+    `view` and `signers` are those of this node's certificate; genesis has none. A certificate needs
+    only a quorum, so a validator that is not among the signers may well have voted.
+    """
 
     hash: Hash
     header: Header
+    view: Unsigned | None
+    signers: tuple[MemberId, ...]
+    transactions: Unsigned
+    rejected: tuple[RejectionCount, ...]
 
 
 class BlockDocument(Record, frozen=True):

@@ -100,6 +100,7 @@ SCHEMA: Final[dict[str, Any]] = {
                     "code": {"type": "string"},
                     "cause": {"type": "string"},
                     "fix": {"type": "string"},
+                    "values": {"type": "object"},
                 },
             },
         },

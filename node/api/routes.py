@@ -82,6 +82,27 @@ _STATUS_SCHEMA: Final[dict[str, Any]] = {
         "version",
     ],
 }
+_CONSENSUS_SCHEMA: Final[dict[str, Any]] = {
+    "type": "object",
+    "properties": {
+        "height": {"type": "integer", "description": "of the newest block, as in /v1/status"},
+        "next_height": {"type": "integer", "description": "of the block that is being decided"},
+        "validators": {
+            "type": "array",
+            "description": "each with the `height` of its newest block, its last `vote`, and the "
+            "validators that it `hears` directly, by its own word (null while it is out of reach)",
+        },
+        "explanation": {"type": "array", "description": "sentences in English"},
+        "statements": {
+            "type": "array",
+            "description": "the same sentences for translation, each as `code` and `values`",
+        },
+        "reasons": {
+            "type": "array",
+            "description": "why this node cannot do its work: `code`, `cause`, `fix`, `values`",
+        },
+    },
+}
 _TOKEN_FORM: Final[dict[str, Any]] = {
     "type": "object",
     "properties": {
@@ -168,13 +189,14 @@ ROUTES: Final = (
         "GET",
         "/v1/blocks",
         "listBlocks",
-        "Headers in order of height",
+        "Blocks by height: header, view, signers, and the numbers of transactions and rejections",
         chain_reads.blocks,
         _COMMON,
         answers(BlockPage),
         (
-            number("from", 0, 2**63 - 1, "the first height", 0),
-            number("limit", 1, BLOCKS_PAGE_MAX, "headers on a page", 20),
+            choice("order", ("oldest", "newest"), "oldest", "which blocks come first"),
+            number("from", 0, 2**63 - 1, "the first height; by default that of genesis or the tip"),
+            number("limit", 1, BLOCKS_PAGE_MAX, "blocks on a page", 20),
         ),
     ),
     Route(
@@ -338,7 +360,7 @@ ROUTES: Final = (
         "What this node is voting on",
         operations.consensus,
         _OPERATE,
-        answers(_OBJECT),
+        answers(_CONSENSUS_SCHEMA),
     ),
     Route(
         "GET",
@@ -356,7 +378,7 @@ ROUTES: Final = (
         "Which votes are missing, and why",
         operations.why_stalled,
         _OPERATE,
-        answers(_OBJECT),
+        answers(_CONSENSUS_SCHEMA),
     ),
     Route(
         "POST",

@@ -24,6 +24,7 @@ from ledger.schema.supply_fields import (
 )
 from ledger.supply.alerts import SupplyAlertKind
 from ledger.supply.trace import Trace
+from node.api.verdict import Finding, Step
 
 
 class EventDocument(Record, frozen=True):
@@ -42,9 +43,9 @@ class ShipmentDocument(Record, frozen=True):
 
 class ReasonDocument(Record, frozen=True):
     """Why something is held. `subject` is the item itself, a container around it, its lot or its
-    product; `reason` that of a quarantine, or the word with which an event of the custodian holds
-    the item; `source` the recalled lot or product from which it was made. Members that do not apply
-    are null."""
+    product; `reason` that of a quarantine or a report, or the word with which an event of the
+    custodian holds the item; `source` the recalled lot or product from which it was made. Members
+    that do not apply are null."""
 
     hold: Hold
     subject: str
@@ -81,6 +82,35 @@ class ItemDocument(Record, frozen=True):
     events: tuple[EventDocument, ...]
     height: Height
     timestamp_ms: Milliseconds
+
+
+class StepDocument(Record, frozen=True):
+    """What to do: a stable `code`, and what it `says` in English."""
+
+    code: Step
+    says: str
+
+
+class VerdictDocument(Record, frozen=True):
+    """Whether the caller's organisation may dispense `item`, after block `height`.
+
+    It is `dispensable` if there are no `findings`; `reasons` explain those that are holds. `id`
+    (the name for other routes), `lot` and `expires_ms` are according to the ledger, null if it has
+    none. `not_compared` is what the code lacked: "lot", "expiry". `current` is false while this
+    node is cut off or catching up: it may not know of a recall then.
+    """
+
+    item: str
+    dispensable: bool
+    findings: tuple[Finding, ...]
+    reasons: tuple[ReasonDocument, ...]
+    next_step: StepDocument
+    not_compared: tuple[str, ...]
+    id: Item | None
+    lot: str | None
+    expires_ms: Milliseconds | None
+    height: Height
+    current: bool
 
 
 class TraceDocument(Record, frozen=True):

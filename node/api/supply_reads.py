@@ -13,6 +13,7 @@ from aiohttp import web
 
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
+from client.scanned import Scanned, scan
 from ledger.actions import decode_action
 from ledger.ids import organization_owner
 from ledger.queries import members, organization
@@ -27,6 +28,7 @@ from ledger.supply.outcomes import all_outcomes
 from ledger.supply.recalled import covered, progress_of
 from ledger.supply.stocks import Stock, stocks
 from ledger.supply.trace import ActionAt, trace
+from node.api.access import Scope
 from node.api.calls import Call
 from node.api.paging import ask, known, page
 from node.api.problems import Problem
@@ -51,11 +53,14 @@ from node.api.supply_documents import (
     RecallProgressDocument,
     ShipmentDocument,
     ShipmentPage,
+    StepDocument,
     SupplyAlertDocument,
     TraceDocument,
+    VerdictDocument,
     VerificationDocument,
     VerificationPage,
 )
+from node.api.verdict import STEPS, Examiner, not_compared, year_of
 from storage.protocols import StateSnapshot, Store
 
 ALERTS_LISTED_MAX: Final = 200
@@ -81,6 +86,41 @@ async def item(call: Call) -> web.Response:
         return None if found is None else _item(name, found, state)
 
     return call.reply(known(await ask(call, read), "item", "path.epc"))
+
+
+async def verdict(call: Call) -> web.Response:
+    """Whether the caller's organisation may dispense a pack, why not, and what to do next."""
+    given = call.arguments
+    code = scan(given["code"], year_of(int(call.api.clock() * 1_000)), "query.code")
+    label = Scanned(
+        code.identifier, code.lot or given["lot"] or None, code.expires_ms or given["expires_ms"]
+    )
+    is_current = call.backend.can_commit()
+
+    def serial_key(gtin: str) -> bytes | None:
+        # Only the gateway's own staff have this scope; they can query the serial numbers anyway.
+        return call.api.serial_key(gtin) if call.may(Scope.EPCIS_QUERY) else None
+
+    def read(state: StateSnapshot) -> VerdictDocument:
+        now_ms = call.api.next_block_ms(state.header)
+        examiner = Examiner(state, call.authenticated.member, now_ms, serial_key)
+        found = examiner.examine(label)
+        step = examiner.next_step(label, found)
+        return VerdictDocument(
+            label.name,
+            not found.findings,
+            found.findings,
+            tuple(ReasonDocument(*each) for each in found.reasons),
+            StepDocument(step, STEPS[step]),
+            not_compared(label),
+            found.name,
+            found.lot,
+            found.expires_ms,
+            state.header.height,
+            is_current,
+        )
+
+    return call.reply(await ask(call, read))
 
 
 async def item_trace(call: Call) -> web.Response:
@@ -238,10 +278,14 @@ async def recall(call: Call) -> web.Response:
 
 async def dispensings(call: Call) -> web.Response:
     """The events by which an organisation gave goods of a recall to patients."""
+    return call.reply(await dispensings_of(call, await _organization(call)))
+
+
+async def dispensings_of(call: Call, member: str) -> DispensingsPage:
+    """The page of the dispensings by `member` that the arguments `id`, `after` and `limit` name."""
     wanted: bytes = call.arguments["id"]
     limit: int = call.arguments["limit"]
     after = _place(call.arguments["after"])
-    member = await _organization(call)
 
     def read(state: StateSnapshot) -> DispensingsPage | None:
         if quality_queries.recall(state, wanted) is None:
@@ -262,7 +306,7 @@ async def dispensings(call: Call) -> web.Response:
         following = found.next
         return DispensingsPage(member, told, None if following is None else _cursor(following))
 
-    return call.reply(known(await ask(call, read), "recall", "path.id"))
+    return known(await ask(call, read), "recall", "path.id")
 
 
 def _items_of(

@@ -24,6 +24,7 @@ from node.api.supply_documents import (
     RecallProgressDocument,
     ShipmentPage,
     TraceDocument,
+    VerdictDocument,
     VerificationPage,
 )
 
@@ -31,6 +32,7 @@ _READ: Final = scoped(Scope.LEDGER_COMMON)
 _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
 _GTIN: Final = re.compile(r"[0-9]{14}\Z")
 _GLN: Final = re.compile(r"[0-9]{13}\Z")
+_LOT: Final = re.compile(r"[!-~]{1,20}\Z")
 _MEMBER: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,63}\Z")
 _STOCK: Final = re.compile(r"[0-9a-f]{16} [!-~]{1,160} [a-z+]* [A-Z0-9]*\Z")
 _DISPENSING: Final = re.compile(r"[0-9a-f]{8} [!-~]{1,160} [0-9a-f]{16}\Z")
@@ -82,7 +84,35 @@ def _after_name(pattern: re.Pattern[str]) -> Parameter:
     )
 
 
+RECALL_ID: Final = identifier("id", 16, "the recall's id")
+AFTER_DISPENSING: Final = _after_name(_DISPENSING)
+
 SUPPLY_ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/supply/verdict",
+        "getVerdict",
+        "Whether the caller's organisation may dispense a pack, why not, and what to do next",
+        supply_reads.verdict,
+        _READ,
+        answers(VerdictDocument),
+        (
+            named("code", str, f"required; a pack or a lot: {_ANY_SPELLING}", "query"),
+            named(
+                "lot",
+                lambda text: _matching(_LOT, text),
+                "the lot on the label, if `code` does not contain it",
+                "query",
+            ),
+            number(
+                "expires_ms",
+                0,
+                2**53 - 1,
+                "the end (UTC) of the expiry date on the label, if `code` does not contain it",
+            ),
+        ),
+        problems=(503,),
+    ),
     Route(
         "GET",
         "/v1/items/{epc}",
@@ -183,7 +213,7 @@ SUPPLY_ROUTES: Final = (
         supply_reads.recall,
         _READ,
         answers(RecallProgressDocument),
-        (identifier("id", 16, "the recall's id"),),
+        (RECALL_ID,),
         problems=(404,),
     ),
     Route(
@@ -195,14 +225,14 @@ SUPPLY_ROUTES: Final = (
         _READ,
         answers(DispensingsPage),
         (
-            identifier("id", 16, "the recall's id"),
+            RECALL_ID,
             named(
                 "organization",
                 lambda text: _matching(_MEMBER, text),
                 "the organisation; by default the caller's",
                 "query",
             ),
-            _after_name(_DISPENSING),
+            AFTER_DISPENSING,
             _LIMIT,
         ),
         problems=(404,),

@@ -6,13 +6,15 @@ and what the node does next. Pure: times come in.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, NamedTuple
 
-from consensus.explain import Explanation, Stage, Voter, Waiting
+from consensus.explain import Explanation, Stage, Voter
 from node.blocks.overrides import VoteOverride
 from p2p.mesh import Channel, PeerView
 
-_WAITING: Final[Mapping[Waiting, str]] = {
+SENTENCES: Final[Mapping[str, str]] = {
+    # What the replica waits for (`consensus.explain.Waiting`).
     "work": "Nothing waits to be committed.",
     "proposal": "The primary has not proposed a block.",
     "block": "A block is named that this node does not hold yet; it is being fetched.",
@@ -24,31 +26,57 @@ _WAITING: Final[Mapping[Waiting, str]] = {
     "catch-up": "The others are ahead; this node is catching up.",
     "abstention": "This node does not know all its votes, and casts none until that is safe.",
     "disk": "A decided block is being written.",
+    # Who decides.
+    "observes": "This node observes: it has no seat under a key that it holds, counts votes and "
+    "casts none.",
+    "votes-needed": "{quorum} of {validators} validators decide; {needed} more needed.",
+    "will-wait": "What comes now will wait: {quorum} of {validators} validators decide, and "
+    "{in_reach} are in reach.",
+    # Why a validator's vote is missing.
+    "no-key": "{member}: this node's own seat, whose key it does not hold.",
+    "itself": "{member}: this node itself.",
+    "no-peer": "{member}: no peer yet.",
+    "cut": "{member}: the link is cut by the development switch.",
+    "never-reached": "{member}: unreachable since the start{error}.",
+    "unreachable": "{member}: unreachable for {seconds} s{error}.",
+    "not-voted": "{member}: connected, at height {height} in view {view} ({phase}), and has not "
+    "voted.",
+    "silent": "{member}: connected, and has said nothing yet.",
+    # What happens next.
+    "abstains": "It votes again when it is known how far the others are.",
+    "abstains-until": "It votes again when block {until} is certified and here; it is at {height}.",
+    "accept-loss": "Where too few others vote to get there, an operator may decide: stop the node, "
+    "and `medlock votes accept-loss --dir DIR`.",
+    "follows": "It goes on when the validators do.",
+    "no-timer": "No timer runs: it goes on when a quorum is connected.",
+    "next-view": "In {seconds} s this node asks for view {view}.",
 }
+"""By their stable codes. An operator's override has the code "override", and its own sentence."""
 
-_OBSERVES: Final = (
-    "This node observes: it has no seat under a key that it holds, counts votes and casts none."
-)
-_OPERATORS_WORD: Final = (
-    "Where too few others vote to get there, an operator may decide: stop the node, and "
-    "`medlock votes accept-loss --dir DIR`."
-)
+
+class Statement(NamedTuple):
+    """A sentence in English, and the `code` and `values` from which others can translate it."""
+
+    code: str
+    values: Mapping[str, object]
+    sentence: str
 
 
 @dataclass(frozen=True, slots=True)
 class Stall:
-    """`stalled` is false where there is nothing to do; `sentences` are for a person."""
+    """`stalled` is false where there is nothing to do; `statements` are for a person."""
 
     stalled: bool
     explanation: Explanation
-    sentences: tuple[str, ...]
+    statements: tuple[Statement, ...]
 
     def document(self, now: float) -> dict[str, Any]:
-        """For the API; durations in seconds."""
+        """For the API; durations in seconds. A `height` is that of a node's newest block."""
         said = self.explanation
         return {
             "stalled": self.stalled,
-            "height": said.height,
+            "height": said.height - 1,
+            "next_height": said.height,
             "view": said.view,
             "phase": said.phase,
             "primary": said.primary,
@@ -64,7 +92,8 @@ class Stall:
             },
             "abstains_until": said.abstains_until,
             "validators": [_voter(voter, now) for voter in said.voters],
-            "explanation": list(self.sentences),
+            "explanation": [each.sentence for each in self.statements],
+            "statements": [{"code": each.code, "values": each.values} for each in self.statements],
         }
 
 
@@ -74,32 +103,32 @@ def explain_stall(
     """Puts together the replica's account, the links, and the operator's override while the height
     is one at which it matters."""
     links = {peer.member: peer for peer in peers}
-    sentences = [_WAITING[said.waiting_for]]
+    found = [_state(said.waiting_for)]
+    decide = {"quorum": said.quorum, "validators": len(said.voters)}
     if said.phase == "observing":
-        sentences.append(_OBSERVES)
+        found.append(_state("observes"))
     if said.needed and said.waiting_for != "work":
-        sentences.append(
-            f"{said.quorum} of {len(said.voters)} validators decide; {said.needed} more needed."
-        )
+        found.append(_state("votes-needed", **decide, needed=said.needed))
     voters = {voter.member: voter for voter in said.voters}
     absent = said.missing
     if said.waiting_for == "work":
         absent = tuple(member for member in voters if _is_out_of_reach(links.get(member)))
         if len(voters) - len(absent) < said.quorum:
-            sentences.append(
-                f"What comes now will wait: {said.quorum} of {len(voters)} validators decide, and "
-                f"{len(voters) - len(absent)} are in reach."
-            )
-    sentences += [
+            found.append(_state("will-wait", **decide, in_reach=len(voters) - len(absent)))
+    found += [
         _why_missing(voters[each], links.get(each), now, said.me, said.phase) for each in absent
     ]
     if said.waiting_for == "abstention":
-        sentences += _what_ends_silence(said)
+        found += [_what_ends_silence(said), _state("accept-loss")]
     elif said.waiting_for != "work":
-        sentences.append(_what_next(said, now))
+        found.append(_what_next(said, now))
     if override is not None and (override.risky_to is None or said.height <= override.risky_to):
-        sentences.append(override.sentence())
-    return Stall(said.waiting_for != "work", said, tuple(sentences))
+        found.append(Statement("override", override.document(), override.sentence()))
+    return Stall(said.waiting_for != "work", said, tuple(found))
+
+
+def _state(code: str, **values: object) -> Statement:
+    return Statement(code, values, SENTENCES[code].format_map(values))
 
 
 def _is_out_of_reach(link: PeerView | None) -> bool:
@@ -107,43 +136,37 @@ def _is_out_of_reach(link: PeerView | None) -> bool:
     return link is not None and (link.cut or Channel.CONSENSUS not in link.channels)
 
 
-def _why_missing(voter: Voter, link: PeerView | None, now: float, me: str, phase: Stage) -> str:
-    if link is None and voter.member == me and phase == "observing":
-        return f"{me}: this node's own seat, whose key it does not hold."
+def _why_missing(
+    voter: Voter, link: PeerView | None, now: float, me: str, phase: Stage
+) -> Statement:
+    about = partial(_state, member=voter.member)
     if link is None:
-        return f"{voter.member}: " + ("this node itself." if voter.member == me else "no peer yet.")
+        own = "no-key" if phase == "observing" else "itself"
+        return about(own if voter.member == me else "no-peer")
     if link.cut:
-        return f"{voter.member}: the link is cut by the development switch."
+        return about("cut")
     if not voter.connected:
-        since = voter.unreachable_since
-        ago = "since the start" if since is None else f"for {now - since:.1f} s"
-        reason = f" ({link.last_error})" if link.last_error else ""
-        return f"{voter.member}: unreachable {ago}{reason}."
+        error = f" ({link.last_error})" if link.last_error else ""
+        if voter.unreachable_since is None:
+            return about("never-reached", error=error)
+        return about("unreachable", seconds=round(now - voter.unreachable_since, 1), error=error)
     if voter.height is not None and voter.view is not None:
-        return (
-            f"{voter.member}: connected, at height {voter.height} in view {voter.view} "
-            f"({voter.phase}), and has not voted."
-        )
-    return f"{voter.member}: connected, and has said nothing yet."
+        return about("not-voted", height=voter.height - 1, view=voter.view, phase=voter.phase)
+    return about("silent")
 
 
-def _what_ends_silence(said: Explanation) -> tuple[str, str]:
-    until = "it is known how far the others are"
-    if said.abstains_until is not None:
-        until = f"block {said.abstains_until} is certified and here; it is at {said.height - 1}"
-    return (
-        f"It votes again when {until}.",
-        _OPERATORS_WORD,
-    )
+def _what_ends_silence(said: Explanation) -> Statement:
+    if said.abstains_until is None:
+        return _state("abstains")
+    return _state("abstains-until", until=said.abstains_until, height=said.height - 1)
 
 
-def _what_next(said: Explanation, now: float) -> str:
+def _what_next(said: Explanation, now: float) -> Statement:
     if said.phase == "observing":
-        return "It goes on when the validators do."
+        return _state("follows")
     if said.timer == "none" or said.timer_at is None:
-        return "No timer runs: it goes on when a quorum is connected."
-    within = max(0.0, said.timer_at - now)
-    return f"In {within:.1f} s this node asks for view {said.view + 1}."
+        return _state("no-timer")
+    return _state("next-view", seconds=round(max(0.0, said.timer_at - now), 1), view=said.view + 1)
 
 
 def _voter(voter: Voter, now: float) -> dict[str, Any]:
@@ -154,9 +177,10 @@ def _voter(voter: Voter, now: float) -> dict[str, Any]:
         if voter.unreachable_since is None
         else round(now - voter.unreachable_since, 3),
         "heard_s": None if voter.heard_at is None else round(now - voter.heard_at, 3),
-        "height": voter.height,
+        "height": None if voter.height is None else voter.height - 1,
         "view": voter.view,
         "phase": voter.phase,
         "vote": voter.vote,
         "vote_view": voter.vote_view,
+        "hears": voter.hears,
     }

@@ -249,6 +249,35 @@ def test_a_scan_says_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -> No
     assert (said.code, "must NOT be dispensed" in said.out) == (1, True)
 
 
+def test_a_scan_names_the_most_urgent_next_step(cli: SupplyCommands) -> None:
+    def step(code: str, member: str = "hospital-a") -> str:
+        ran = cli.run("supply", "verify", code, "--as", member, "--json")
+        return str(ran.document["next_step"]["code"])
+
+    given, stolen = cli.delivered(2)
+    assert (step(barcode(given)), step(given)) == ("dispense", "compare_label")
+    assert step(barcode(given, lot=LOT.lower())) == "check_scanner"
+    assert step(barcode(given, lot="OTHER")) == "report"
+    dispensing = events.dispensing("hospital-a", [given], AT_MS)
+    cli.capture("hospital-a", dispensing, more=("--patient", "x"))
+    assert (step(given), step(given, "hospital-b")) == ("check_records", "report")
+    (sent,) = cli.commission()
+    cli.capture("manufacturer", events.shipping("manufacturer", [sent], "hospital-a", AT_MS))
+    assert (step(sent), step(sent, "hospital-b")) == ("receive", "ask_supplier")
+    missed = {"bizStep": "stock_taking", "disposition": "stolen"}
+    cli.capture("hospital-a", events.receiving("hospital-a", [stolen], AT_MS) | missed)
+    assert step(stolen, "hospital-b") == "report"
+
+
+def test_a_scan_gives_the_reason_of_the_report_that_holds_a_pack(cli: SupplyCommands) -> None:
+    (pack,) = cli.delivered()
+    cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
+    cli.ok("supply", "suspect", "report", pack, "--reason", "other", "--as", "wholesaler")
+    said = cli.run("supply", "verify", pack, "--as", "hospital-b").out
+    assert "it is reported as suspect: stolen, says hospital-a (suspect)" in said
+    assert "next: lock it away" in said
+
+
 @pytest.mark.parametrize(
     ("lot", "label", "words"),
     [

@@ -126,7 +126,7 @@ async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path
             kept = vote_record(network.path / name)
             for witness in heard:
                 said = next(each for each in witness["validators"] if each["member"] == name)
-                check(kept, witness["height"], said)
+                check(kept, witness["next_height"], said)
         for name in CUT:
             network.testnet("restart", name)
 

@@ -88,6 +88,11 @@ async def test_half_a_network_commits_nothing_and_says_why(tmp_path: Path) -> No
         assert why["stalled"]
         assert set(why["missing"]) >= {"manufacturer", "wholesaler"}
         assert any("cut" in sentence for sentence in why["explanation"])
+        assert why["height"] == backend.status()["height"] == why["next_height"] - 1
+        seen = {each["member"]: each for each in why["validators"]}
+        assert seen["hospital-a"]["height"] == why["height"]
+        assert seen["hospital-a"]["hears"] == ("hospital-b",)
+        assert seen["wholesaler"]["hears"] is None
         four.board.heal()
         place = await backend.committed(transaction_id, 10)
         assert place is not None

@@ -1,9 +1,10 @@
 """The explanation that an operator gets when nothing is committed."""
 
 from dataclasses import replace
+from typing import get_args
 
-from consensus.explain import Explanation, Voter
-from node.blocks.stall import _OBSERVES, _OPERATORS_WORD, explain_stall
+from consensus.explain import Explanation, Voter, Waiting
+from node.blocks.stall import SENTENCES, explain_stall
 from p2p.mesh import Channel, PeerView
 
 MEMBERS = ("a", "b", "c", "d")
@@ -54,6 +55,7 @@ def idle(*connected: str) -> Explanation:
                 phase=None,
                 vote=None,
                 vote_view=None,
+                hears=None,
             )
             for each in MEMBERS
         ),
@@ -61,7 +63,7 @@ def idle(*connected: str) -> Explanation:
 
 
 def sentences(said: Explanation, *links: PeerView) -> list[str]:
-    return list(explain_stall(said, links, NOW_S, None).sentences)
+    return [each.sentence for each in explain_stall(said, links, NOW_S, None).statements]
 
 
 def test_an_idle_network_in_which_all_hear_each_other_has_nothing_to_explain() -> None:
@@ -96,9 +98,9 @@ def test_a_node_that_abstains_says_until_when_and_what_an_operator_may_do() -> N
     assert sentences(said, *links) == [
         "This node does not know all its votes, and casts none until that is safe.",
         "It votes again when it is known how far the others are.",
-        _OPERATORS_WORD,
+        SENTENCES["accept-loss"],
     ]
-    assert "medlock votes accept-loss" in _OPERATORS_WORD
+    assert "medlock votes accept-loss" in SENTENCES["accept-loss"]
     known = replace(said, abstains_until=9)
     assert sentences(known, *links)[1] == (
         "It votes again when block 9 is certified and here; it is at 6."
@@ -110,7 +112,7 @@ def test_an_observer_says_that_it_observes_and_that_the_validators_decide() -> N
         idle("b", "c", "d"), me="e", phase="observing", waiting_for="commits", missing=("d",)
     )
     told = sentences(said, *(link(each) for each in MEMBERS))
-    assert told[:2] == ["Commit votes are missing.", _OBSERVES]
+    assert told[:2] == ["Commit votes are missing.", SENTENCES["observes"]]
     assert told[-2].startswith("d: connected")
     assert told[-1] == "It goes on when the validators do."
 
@@ -121,3 +123,15 @@ def test_a_seat_whose_key_is_not_held_here_is_named_as_what_is_missing() -> None
     assert "a: this node's own seat, whose key it does not hold." in told
     new = replace(idle("b", "c"), waiting_for="commits", missing=("d",))
     assert "d: no peer yet." in sentences(new, link("b"), link("c"))
+
+
+def test_whatever_a_replica_waits_for_has_a_sentence() -> None:
+    assert set(get_args(Waiting)) <= SENTENCES.keys()
+
+
+def test_sentences_come_with_codes_and_values_for_translation() -> None:
+    stall = explain_stall(idle("b", "c"), [link("d", up=False)], NOW_S, None)
+    assert stall.document(NOW_S)["statements"] == [
+        {"code": "work", "values": {}},
+        {"code": "unreachable", "values": {"member": "d", "seconds": 3.0, "error": ""}},
+    ]

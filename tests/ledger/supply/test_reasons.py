@@ -39,7 +39,7 @@ def test_every_cause_is_told_where_it_stands_the_worst_first(chain: SupplyWorld)
     assert why(chain, ONE) == [
         ("recalled", PRODUCT, "maker"),
         ("expired", lot(), None),
-        ("suspect", ONE, None),
+        ("suspect", ONE, "maker"),
         ("quarantined", PALLET, "regulator"),
         ("quarantined", PALLET, "wholesaler"),
         ("quarantined", lot(), "maker"),

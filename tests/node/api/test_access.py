@@ -81,6 +81,7 @@ ALLOWED = {
     "getGenesis": STAFF,
     "listDisputesOpen": {"auditor"},
     "listStaffAccesses": {"auditor"},
+    "getVerdict": STAFF,
     "getItem": STAFF,
     "traceItem": STAFF,
     "listHolders": STAFF,

@@ -50,6 +50,25 @@ async def test_pages_of_blocks_meet_without_gap_or_overlap(node: Node) -> None:
         heights += [each["header"]["height"] for each in page["blocks"]]
         following = page["next"]
     assert heights == [0, 1, 2, 3, 4]
+    for start, expected, following in (
+        ("", [4, 3], 2),
+        ("&from=99", [4, 3], 2),
+        ("&from=2", [2, 1], 0),
+        ("&from=1", [1, 0], None),
+        ("&from=0", [0], None),
+    ):
+        path = f"/v1/blocks?order=newest&limit=2{start}"
+        page = (await node.get(path, node.cast.administrator)).document
+        assert [each["header"]["height"] for each in page["blocks"]] == expected
+        assert page["next"] == following
+
+
+async def test_the_list_of_blocks_has_signers_and_counts(node: Node) -> None:
+    await node.solo.committed_now(node.transactions.enrol(node.transactions.newcomer()))
+    genesis, first = (await node.get("/v1/blocks", node.cast.clinician)).document["blocks"]
+    names = ("view", "signers", "transactions", "rejected")
+    assert [genesis[each] for each in names] == [None, [], 0, []]
+    assert [first[each] for each in names] == [0, [node.solo.me], 1, []]
 
 
 async def test_a_state_value_comes_with_a_proof_against_a_certified_header(node: Node) -> None:

@@ -1,0 +1,43 @@
+"""Facts about goods in English, for the commands and for a node's verdict on a pack."""
+
+import datetime as dt
+from typing import Final
+
+from ledger.schema.policies import DAY_MS
+
+HOLDS: Final = {
+    "recalled": "it is recalled",
+    "expired": "it is expired",
+    "suspect": "it is reported as suspect",
+    "excursion": "it was outside its temperature range, and its manufacturer has not released it",
+    "quarantined": "it is in quarantine",
+}
+"""Why goods are blocked."""
+_SPANS: Final = ((DAY_MS, "day"), (3_600_000, "hour"), (60_000, "minute"))
+"""Units of time in milliseconds, the longest first."""
+_LAST_S: Final = 253_402_300_799
+"""The end of the year 9999. A manufacturer can put a later expiry on the ledger."""
+
+
+def expiry_words(expires_ms: int | None) -> str:
+    """The expiry as on a label: a date, if it is the end of a day."""
+    if expires_ms is None:
+        return "no expiry date"
+    if expires_ms % DAY_MS == 0:
+        return f"good until the end of {_time(expires_ms - DAY_MS).date()}"
+    return f"good until {_time(expires_ms).isoformat()}"
+
+
+def ago_words(then_ms: int, now_ms: int) -> str:
+    """How long ago something was, or on which day if that is two days or more."""
+    if now_ms - then_ms >= 2 * DAY_MS:
+        return f"on {_time(then_ms).date()}"
+    for span, unit in _SPANS:
+        count = (now_ms - then_ms) // span
+        if count > 0:
+            return f"{count} {unit}{'' if count == 1 else 's'} ago"
+    return "less than a minute ago"
+
+
+def _time(at_ms: int) -> dt.datetime:
+    return dt.datetime.fromtimestamp(min(at_ms // 1_000, _LAST_S), dt.UTC)
