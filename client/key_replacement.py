@@ -73,5 +73,5 @@ def _one_more(keys: tuple[PrivateKey, ...], random: Random) -> tuple[PrivateKey,
     return (*keys, new_private_key(Suite.ML_KEM_768_X25519, random))
 
 
-def _first(public: EncryptionKey, keys: tuple[PrivateKey, ...]) -> tuple[PrivateKey, ...]:
+def _first(public: EncryptionKey | None, keys: tuple[PrivateKey, ...]) -> tuple[PrivateKey, ...]:
     return tuple(sorted(keys, key=lambda key: key.public != public))
