@@ -25,7 +25,7 @@ from node.api.documents import (
 )
 from node.api.paging import ask, known, page
 from node.api.problems import not_found
-from node.api.visibility import check_owner, may_see
+from node.api.visibility import check_owner, is_or_acts_for, may_see
 
 _ID_BYTES = 16
 
@@ -74,7 +74,7 @@ async def principal(call: Call) -> web.Response:
     found = await ask(call, lambda state: queries.principal(state, wanted))
     is_open = call.authenticated.kind not in PROXY_KINDS
     if found is None or not (
-        is_open or found.kind not in PROXY_KINDS or await may_see(call, wanted)
+        is_open or found.kind not in PROXY_KINDS or await is_or_acts_for(call, wanted)
     ):
         raise not_found("principal", "path.id")
     key = found.encryption_key

@@ -77,6 +77,17 @@ def acts_for(
     )
 
 
+async def is_or_acts_for(call: Call, patient: bytes) -> bool:
+    """True for the patient and any proxy in force, who needs the patient's key to seal a note."""
+    caller = call.authenticated.principal
+
+    def is_appointed(state: StateSnapshot) -> bool:
+        entry = decoded(state).read(proxy_key(patient, caller), APPOINTMENT)
+        return entry is not None and in_force(entry, call.api.next_block_ms(state.header))
+
+    return caller == patient or await ask(call, is_appointed)
+
+
 async def check_owner(
     call: Call, owner: bytes, power: Power = "read", category: bytes | None = None
 ) -> None:

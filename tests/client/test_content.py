@@ -208,12 +208,14 @@ class AuthorsOwnPlaintext:
         self.data_key = DataKey(content_id, rng(32))
         self.header = next(seal_stream((), 0, self.data_key, key, rng))
 
-    def opens(self, plain: bytes, *, last: bool = True) -> bytes:
+    def seals(self, plain: bytes, *, last: bool = True) -> bytes:
         bound = CONTENT_ID.encode(self.content_id) + self.header
         nonce = bytes(11) + bytes((last,))
-        chunk = AESGCM(self.data_key.secret).encrypt(nonce, plain, bound)
+        return self.header + AESGCM(self.data_key.secret).encrypt(nonce, plain, bound)
+
+    def opens(self, plain: bytes, *, last: bool = True) -> bytes:
         return open_content(
-            self.header + chunk, self.content_id, self.key, self.data_key.commitment
+            self.seals(plain, last=last), self.content_id, self.key, self.data_key.commitment
         )
 
 

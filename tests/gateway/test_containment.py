@@ -123,7 +123,7 @@ async def test_no_value_that_can_be_decoded_ends_or_stalls_a_gateway(world: Worl
 async def test_no_value_that_can_be_decoded_ends_a_stream_of_events(world: World) -> None:
     (record,) = await world.register(TEXT)
     consent = await world.grant()
-    everything = _Heard(b"", patients=True, goods=True)
+    everything = _Heard(b"", patients=True, goods=True, now_ms=lambda tip: tip.timestamp_ms)
     for kind in get_args(Action):
         with slipped_in(world, *odd_values(kind, 6)):
             access = await log(world, world.b, consent, records=[record])

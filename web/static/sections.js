@@ -22,7 +22,15 @@ const STAFF = ["administrator", "service", "clinician", "auditor"];
 export const SECTIONS = {
   patient: {
     kinds: ["patient", "proxy"],
-    pages: {},
+    pages: {
+      home: {},
+      record: {},
+      accesses: {},
+      permissions: {},
+      card: {},
+      plan: {},
+      erase: {},
+    },
   },
   clinician: {
     kinds: ["clinician"],

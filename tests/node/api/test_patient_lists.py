@@ -129,6 +129,7 @@ async def test_a_proxy_finds_whom_they_act_for_and_others_do_not(node: Node) -> 
     path = f"/v1/principals/{proxy.principal.hex()}/appointments"
     (found,) = (await node.get(path, proxy)).document["appointments"]
     assert (found["patient"], found["appointment"]["powers"]) == (owner, ["care"])
+    assert (await node.get(f"/v1/principals/{owner}", proxy)).status == 200
     for other in (node.cast.patient, node.cast.clinician):
         assert (await node.get(path, other)).status == 404
 

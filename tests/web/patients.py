@@ -1,0 +1,91 @@
+"""A patient for one test, and what others do that concerns them."""
+
+import json
+import os
+from typing import Any
+
+from playwright.sync_api import Page, expect
+
+from client.builder import ProxyScope, TransactionBuilder
+from client.category import CategoryKey
+from client.wallet import card, new_wallet, recipient, save_wallet
+from node.operator.keys import RANDOM_PASSPHRASE
+from tests.network.world import in_half_an_hour_ms
+from tests.web.world import Consortium, Devices, wait
+
+REQUEST = "Seen in our outpatient clinic; we need the last INR."
+PLAINTEXTS = ("Vantongeren", "amoxicillin", "warfarin", "Coagulation", "Anticoagulation", REQUEST)
+
+
+class Patient:
+    """The tutorial's patient. The test fails if a browser sends any words of their record."""
+
+    def __init__(self, consortium: Consortium, devices: Devices) -> None:
+        self.consortium = consortium
+        self.id = consortium.new_patient()
+        self.name = f"patient-{self.id}"
+        self._devices = devices
+        devices.secrets += [each.encode() for each in PLAINTEXTS]
+
+    def open(self, page: str, **options: Any) -> Page:
+        return self._devices.open(self.name, f"patient/{page}", **options)
+
+    def do(self, *arguments: object) -> Any:
+        """Runs a command as the patient."""
+        return self.consortium.do(self.name, *arguments)
+
+    def concern(self, who: str, *arguments: object, note: str = "") -> Any:
+        """Runs a command about the patient."""
+        options = ("--patient", self.id, *(("--note-file", "-") if note else ()))
+        return self.consortium.do(who, *arguments, *options, stdin=note)
+
+    def ask(self) -> None:
+        self.concern("hospital-b", "access", "request", note=REQUEST)
+
+    def builder(self, who: str) -> TransactionBuilder:
+        return TransactionBuilder(self.consortium.network, self.consortium.wallet(who), os.urandom)
+
+    def commit(self, builder: TransactionBuilder) -> None:
+        async def submit() -> None:
+            async with self.consortium.api("hospital-a") as api:
+                built = builder.sign(in_half_an_hour_ms())
+                assert (await api.submit(built.raw, built.attachments)).result.ok
+
+        wait(submit())
+
+    def new_category(self, builder: TransactionBuilder) -> CategoryKey:
+        wallet = self.consortium.wallet(self.name)
+        return builder.open_category(wallet.principal, (recipient(wallet),))
+
+    def write(self, *contents: object) -> None:
+        """Hospital A seals bytes or JSON, unchecked, in a new category."""
+        builder = self.builder("hospital-a")
+        key = self.new_category(builder)
+        for each in contents:
+            builder.put(each if isinstance(each, bytes) else json.dumps(each).encode(), key)
+        self.commit(builder)
+
+    def appoint(self, scope: ProxyScope, known: str | None = None) -> str:
+        """Appoints somebody new, or the owner of the wallet `known`; the name of their wallet."""
+        name = known or f"proxy-{os.urandom(4).hex()}"
+        if known is None:
+            path = self.consortium.path / "wallets" / f"{name}.wallet"
+            made, passphrase = new_wallet("proxy", None, os.urandom), self.consortium.passphrase
+            save_wallet(path, made, passphrase.encode(), os.urandom, RANDOM_PASSPHRASE)
+        proxy, builder = self.consortium.wallet(name), self.builder(self.name)
+        builder.appoint_proxy(card(proxy), proxy.signing_key, scope, new=known is None)
+        self.commit(builder)
+        return name
+
+
+def press(page: Page, button: str) -> None:
+    page.get_by_role("button", name=button, exact=True).click()
+
+
+def go(page: Page, link: str) -> None:
+    page.get_by_role("link", name=link, exact=True).click()
+
+
+def shows(page: Page, *texts: str) -> None:
+    for text in texts:
+        expect(page.get_by_role("main")).to_contain_text(text)

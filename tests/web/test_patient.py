@@ -1,0 +1,265 @@
+"""What patients and their proxies decide on their pages takes effect on the ledger."""
+
+import pytest
+from playwright.sync_api import expect
+
+from client.builder import AccessClaim, ProxyScope
+from ledger.ids import emergency_summary, organization_owner
+from tests.web.checks import check, loaded
+from tests.web.patients import REQUEST, Patient, go, press, shows
+from tests.web.world import STORY, Consortium, Devices
+
+
+@pytest.fixture
+def patient(consortium: Consortium, devices: Devices) -> Patient:
+    return Patient(consortium, devices)
+
+
+def test_a_request_arrives_and_is_permitted_in_part_and_the_next_is_refused(
+    patient: Patient,
+) -> None:
+    page = patient.open("home")
+    shows(page, "Nothing is waiting")
+    patient.ask()
+    shows(page, "One thing is waiting", "Hospital B asks", REQUEST)
+    press(page, "Choose what they may see")
+    page.get_by_label("Only some parts").check()
+    press(page, "Allow")
+    shows(page, "Choose at least one part")
+    page.get_by_label("Main record").check()
+    check(page)
+    press(page, "Allow")
+    shows(page, "Hospital B now has your permission", "Nothing is waiting")
+    expect(page.get_by_role("status")).to_be_focused()
+    patient.ask()
+    press(page, "Say no")
+    shows(page, "You said no")
+    answers = [each["effect"] for each in patient.do("access", "requests")["requests"]]
+    assert sorted(answers) == ["deny", "permit"]
+    (consent,) = patient.do("consent", "list")["consents"]
+    assert (consent["purposes"], len(consent["categories"])) == (["TREAT"], 1)
+    assert round((consent["valid_until_ms"] - consent["valid_from_ms"]) / 86_400_000) == 30
+    go(page, "Permissions")
+    shows(page, "Hospital B may read the part “Main record (Hospital A)” for your treatment")
+
+
+def test_the_home_page_stays_current_at_a_node_without_a_free_stream(
+    patient: Patient, devices: Devices
+) -> None:
+    page = devices.new()
+    page.route("**/v1/events", lambda route: route.fulfill(status=503, json={"code": "busy"}))
+    with page.expect_response("**/v1/events"):
+        page.goto(devices.url(patient.name, "patient/home"))
+    patient.ask()
+    shows(page, REQUEST)
+
+
+def test_who_looked_is_named_then_stopped_and_disputed(
+    patient: Patient, consortium: Consortium, devices: Devices
+) -> None:
+    doctor = consortium.new_staff("clinician", "hospital-b")
+    with (consortium.path / "hospital-b" / "staff.toml").open("a") as staff:
+        staff.write(f'\n{consortium.wallet(doctor).principal.hex()} = "Dr Bo Lind"\n')
+    patient.do("consent", "grant", "hospital-b", "--node", "hospital-b")
+    records = [each["id"] for each in patient.do("record", "list")["records"]]
+    for record in records:
+        consortium.do(doctor, "record", "get", record)
+    consortium.do("hospital-a", "record", "get", records[0])
+    page = patient.open("accesses")
+    expect(page.get_by_role("heading", level=3)).to_have_text(
+        ["Dr Bo Lind at Hospital B", "Software at Hospital A"]
+    )
+    shows(page, "7 times", "for your treatment", "Blood clotting test", "because you said yes on")
+    check(page)
+    press(page, "Stop their access")
+    shows(page, "cannot be un-read")
+    assert patient.do("consent", "list")["consents"] == []
+
+    words = "I have never met this doctor."
+    devices.secrets.append(words.encode())
+    page.get_by_role("button", name="This looks wrong").first.click()
+    page.get_by_label("What looks wrong?").fill(words)
+    press(page, "Send to a privacy officer")
+    shows(page, "has yet to answer", words)
+    log = patient.concern("hospital-a", "access", "log")["accesses"]
+    (disputed,) = [each for each in log if each["dispute"]]
+    assert (disputed["organization"], disputed["dispute"]["note"]) == ("hospital-b", words)
+    officer = consortium.new_staff("auditor", "hospital-a")
+    consortium.do(officer, "access", "resolve", disputed["id"], "--outcome", "unjustified")
+    page.reload()
+    shows(page, "found that it was not justified")
+    check(page)
+
+    go(page, "Permissions")
+    press(page, "Block somebody")
+    page.get_by_label("Who should be").select_option(consortium.wallet(doctor).principal.hex())
+    press(page, "Block")
+    shows(page, "Dr Bo Lind at Hospital B is blocked")
+
+
+def test_a_long_log_is_shown_page_by_page(patient: Patient) -> None:
+    builder, owner = patient.builder("hospital-a"), bytes.fromhex(patient.id)
+    part = {"category": emergency_summary(owner), "author": organization_owner("hospital-a")}
+    for _ in range(205):
+        builder.log_access(AccessClaim(owner, builder.sender.principal, "TREAT", "author", **part))
+    patient.commit(builder)
+    page = patient.open("accesses")
+    shows(page, "200 times", "Everything in the part “Emergency card”")
+    press(page, "Show earlier ones")
+    shows(page, "205 times")
+
+
+def test_an_emergency_appears_with_its_reason_and_then_its_review(
+    patient: Patient, consortium: Consortium
+) -> None:
+    doctor = consortium.new_staff("clinician", "hospital-b")
+    page = patient.open("home")
+    loaded(page)
+    opened = patient.concern(doctor, "emergency", "open", note="Unconscious, <b>bleeding</b>.")
+    shows(page, "Hospital B used emergency access", "<b>bleeding</b>", "closes by itself")
+    check(page)
+    consortium.do(doctor, "emergency", "close", opened["emergency"])
+    officer = consortium.new_staff("auditor", "hospital-a")
+    consortium.do(officer, "emergency", "review", opened["emergency"], "--outcome", "justified")
+    shows(page, "The access has ended", "found it justified")
+
+
+def test_a_block_ends_the_permissions_that_would_win_over_it(patient: Patient) -> None:
+    page = patient.open("permissions")
+    for member in ("hospital-a", "hospital-b"):
+        press(page, "Give a permission")
+        page.get_by_label("Who may read?").select_option(member)
+        page.get_by_label("For research").check()
+        page.get_by_label("Until I stop it").check()
+        press(page, "Allow")
+    shows(page, "Hospital B may read your whole record for research and your treatment, until you")
+    press(page, "Block somebody")
+    page.get_by_label("Who should be blocked?").select_option("hospital-b")
+    press(page, "Block")
+    shows(page, "Hospital A has your permission", "Hospital B is blocked", "they can still open")
+    check(page)
+    press(page, "Stop this permission")
+    press(page, "Lift this block")
+    shows(page, "No organisation has", "You have not blocked anybody", "3 that have ended")
+
+
+def test_a_care_plan_is_read_questioned_and_accepted(
+    patient: Patient, consortium: Consortium, devices: Devices
+) -> None:
+    doctor = consortium.new_staff("clinician", "hospital-a")
+    plan = patient.concern(doctor, "careplan", "propose", STORY / "care-plan.json")["plan"]
+    page = patient.open("home")
+    go(page, "Read the plan")
+    shows(page, "Anticoagulation at home", "Blood clotting test (INR), once a week")
+    check(page)
+    words = "May I still go swimming?"
+    devices.secrets.append(words.encode())
+    press(page, "Ask a question")
+    page.get_by_label("Your question").fill(words)
+    press(page, "Send the question")
+    shows(page, "You asked a question")
+    assert consortium.do("hospital-a", "careplan", "show", plan)["versions"][0]["note"] == words
+    consortium.do(doctor, "careplan", "revise", plan, STORY / "care-plan.json")
+    press(page, "Accept the plan")
+    expect(page.get_by_role("alert")).to_contain_text("changed")
+    page.reload()
+    press(page, "Accept the plan")
+    shows(page, "Changed by Hospital A", "You accepted this plan")
+
+
+def test_after_a_hold_one_entry_is_erased_and_then_everything(
+    patient: Patient, consortium: Consortium
+) -> None:
+    steward = "hospital-a-administrator"
+
+    def have_erased() -> None:
+        page.get_by_label("cannot be undone").check()
+        press(page, "Ask for erasure")
+        shows(page, "Hospital A has yet to decide")
+        listed = patient.do("erasure", "list")["erasures"]
+        (waiting,) = [each["id"] for each in listed if each["status"] == "requested"]
+        consortium.do(steward, "erasure", "approve", waiting)
+
+    hold = patient.concern(steward, "hold", "place")["hold"]
+    page = patient.open("erase")
+    shows(page, "Not at the moment", "Hospital A has placed a legal hold")
+    consortium.do(steward, "hold", "release", hold)
+    page.get_by_label("One entry").check()
+    page.get_by_label("Which entry?").select_option("Blood clotting test (INR), 2 September 2025")
+    have_erased()
+    shows(page, "4 of 4")
+    check(page)
+    go(page, "My record")
+    shows(page, "has 6 entries")
+    go(page, "Erase")
+    page.get_by_label("My whole record").check()
+    have_erased()
+    shows(page, "Your record has been erased")
+    go(page, "My record")
+    shows(page, "has no entries")
+
+
+def test_a_proxy_reads_and_decides_until_the_patient_ends_it(
+    patient: Patient, devices: Devices
+) -> None:
+    patient.ask()
+    theirs = devices.open(patient.appoint(ProxyScope(("consent", "read"))), "patient/home")
+    shows(theirs, "You are acting for", "locked for another key")
+    press(theirs, "Say no")
+    shows(theirs, "You said no")
+    go(theirs, "My record")
+    shows(theirs, "Blood clotting test (INR): 2.4")
+    check(theirs)
+    go(theirs, "Erase")
+    shows(theirs, "What stays for ever")
+    expect(theirs.get_by_role("button", name="Ask for erasure")).to_have_count(0)
+    own = patient.open("accesses")
+    shows(own, "A trusted person", "2 times", "because you appointed")
+    go(own, "Permissions")
+    press(own, "End this appointment")
+    shows(own, "Nobody acts for you")
+    go(theirs, "My record")
+    shows(theirs, "You do not act for anybody")
+
+
+def test_a_patient_who_acts_for_another_sees_only_the_part_they_may(
+    patient: Patient, consortium: Consortium, devices: Devices
+) -> None:
+    other = Patient(consortium, devices)
+    other.appoint(
+        ProxyScope(("read",), (emergency_summary(bytes.fromhex(other.id)),)), patient.name
+    )
+    page = patient.open("record")
+    shows(page, "has 7 entries")
+    page.get_by_label("Whose record?").select_option(other.id)
+    shows(page, "have 2 entries", "Allergy to amoxicillin")
+    go(page, "Who looked")
+    shows(page, "does not cover this page")
+
+
+def test_the_first_view_of_the_home_page_is_at_most_150_kib(
+    patient: Patient, devices: Devices
+) -> None:
+    patient.ask()
+    shows(patient.open("home"), REQUEST)
+    assert sum(map(len, devices.proxy().received)) <= 150 * 1024
+
+
+WATCH = """window.shown = {};
+new MutationObserver(() => {
+    for (const part of [".answer", "blockquote"])
+        if (document.querySelector(part)?.textContent) shown[part] ??= performance.now();
+}).observe(document, {subtree: true, childList: true, characterData: true});"""
+
+
+def test_the_home_page_is_quick_on_a_slow_device(patient: Patient, devices: Devices) -> None:
+    """From the start of the navigation, with nothing cached; the request's words come last."""
+    patient.ask()
+    page = devices.new()
+    page.add_init_script(WATCH)
+    page.context.new_cdp_session(page).send("Emulation.setCPUThrottlingRate", {"rate": 4})
+    page.goto(devices.url(patient.name, "patient/home"))
+    shows(page, REQUEST)
+    shown_ms = page.evaluate("shown")
+    assert shown_ms[".answer"] <= 1_500, shown_ms
+    assert shown_ms["blockquote"] <= 5_000, shown_ms

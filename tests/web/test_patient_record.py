@@ -1,0 +1,218 @@
+"""Records are opened in the browser: whatever authors and nodes send, and without a network."""
+
+import base64
+import json
+import os
+from hashlib import sha256
+
+import pytest
+from msgspec.structs import replace
+from playwright.sync_api import Page, Route, expect
+
+from chain.keys import Suite
+from client.card_code import card_code
+from client.category import CategoryName, new_category_key
+from client.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
+from client.sealing import new_private_key
+from client.wallet import card, recipient
+from testnet.links import link
+from tests.client.test_content import AuthorsOwnPlaintext, chunks
+from tests.web.checks import check, loaded, pages_kept
+from tests.web.patients import Patient, go, press, shows
+from tests.web.test_sign_in import open_file
+from tests.web.world import Consortium, Devices
+
+KEY = new_category_key(CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3), os.urandom)
+ID = content_id_of(KEY, "test", b"o" * 32, 2)
+REFUSED = "content.does_not_open"
+OPEN = """async ([sealed, id, key]) => {
+    const {fromHex, hex} = await import("/app/lib/bytes.js");
+    const {sha256} = await import("/app/lib/crypto.js");
+    const {openContent} = await import("/app/lib/content.js");
+    return openContent(fromHex(sealed), id, fromHex(key)).then(sha256).then(hex, (it) => it.code);
+}"""
+KEPT = """async () => (await import("/app/lib/database.js")).stored("answers", (it) => it.getAll())
+    .then((all) => all.map((each) => each.length))"""
+
+
+@pytest.fixture
+def patient(consortium: Consortium, devices: Devices) -> Patient:
+    return Patient(consortium, devices)
+
+
+def opened(page: Page, attachment: bytes, commitment: bytes, version: int = ID.version) -> str:
+    """The hash of the content, or the code of the refusal."""
+    named = {name: getattr(ID, name).hex() for name in ("owner", "record", "category", "author")}
+    named |= {"chainId": "test", "epoch": 3, "version": version, "commitment": commitment.hex()}
+    return str(page.evaluate(OPEN, [attachment.hex(), named, KEY.secret.hex()]))
+
+
+def test_contents_open_with_any_number_of_chunks_and_only_as_they_were_sealed(
+    devices: Devices,
+) -> None:
+    page = devices.open(None)
+    for size in (0, 1, CHUNK_BYTES - 8, CHUNK_BYTES - 7, 2 * CHUNK_BYTES - 8, 2 * CHUNK_BYTES):
+        content = os.urandom(size)
+        sealed = seal_content(content, ID, KEY, os.urandom)
+        assert opened(page, sealed.attachment, sealed.key_commitment) == sha256(content).hexdigest()
+    header, (first, second, last) = sealed.attachment[:HEADER_BYTES], chunks(sealed.attachment)
+    for body in (b"", first + second, second + first + last, first + second + last + last):
+        assert opened(page, header + body, sealed.key_commitment) == REFUSED
+    assert opened(page, header[:-1], sealed.key_commitment) == REFUSED
+    assert opened(page, sealed.attachment, bytes(32)) == REFUSED
+    assert opened(page, sealed.attachment, sealed.key_commitment, version=1) == REFUSED
+    author = AuthorsOwnPlaintext(ID, KEY, os.urandom)
+    for plain in (bytes(256), bytes(255) + b"\1", bytes(300), b"\xff" * 256):
+        outcome = opened(page, author.seals(plain), author.data_key.commitment)
+        assert (outcome == REFUSED) == (plain != bytes(256))
+
+
+def test_the_record_is_in_plain_words_and_downloads_digit_for_digit(patient: Patient) -> None:
+    weight = b'{"resourceType":"Observation","valueQuantity":{"comparator":"<","value":0.00010}}'
+    scan = os.urandom(2 * CHUNK_BYTES)
+    data = base64.b64encode(scan).decode()
+    patient.write(weight, {"resourceType": "Binary", "contentType": "text/html", "data": data})
+    page = patient.open("record")
+    shows(page, "9 entries, written by Hospital A", "Blood clotting test (INR): 2.4", "< 0.0001")
+    check(page)
+    with page.expect_download() as saved:
+        press(page, "Download (FHIR)")
+    raw = saved.value.path().read_bytes()
+    assert weight[1:] in raw
+    entries = {each["fullUrl"]: each["resource"] for each in json.loads(raw)["entry"]}
+    (condition,) = [each for each in entries.values() if each["resourceType"] == "Condition"]
+    assert len(entries) == 9
+    assert entries[condition["encounter"]["reference"]]["resourceType"] == "Encounter"
+    with page.expect_download() as saved:
+        press(page, "Save the file")
+    assert saved.value.path().read_bytes() == scan
+    assert saved.value.suggested_filename.endswith(".bin")
+    press(page, "Deutsch")
+    shows(page, "Blutgerinnungstest (INR): 2,4")
+    check(page)
+
+
+def test_a_long_list_opens_what_it_shows_and_prints_everything(
+    patient: Patient, devices: Devices
+) -> None:
+    large = {"resourceType": "Procedure", "text": {"div": "x" * 5_000}}
+    patient.write(*(large | {"performedDateTime": str(year)} for year in range(1980, 2020)))
+    page = patient.open("record")
+    shows(page, "the latest 10 of 40", "2019", "2010")
+    loaded(page)
+    category_keys = 3
+    assert b"".join(devices.proxy().sent).count(b"GET /v1/attachments/") == category_keys + 10
+    page.evaluate("() => { window.print = () => console.log(document.body.innerText) }")
+    with page.expect_console_message(lambda said: said.type == "log") as printed:
+        press(page, "Print")
+    assert "1980" in printed.value.text
+
+
+def test_a_record_that_does_not_open_or_is_odd_fails_alone(patient: Patient) -> None:
+    builder = patient.builder("hospital-a")
+    builder.put(b"{}", replace(patient.new_category(builder), secret=bytes(32)))
+    locked = builder.open_category(bytes.fromhex(patient.id), (recipient(builder.sender),))
+    builder.put(b"{}", locked)
+    patient.commit(builder)
+    fields = ("code", "name", "status", "component", "activity", "dosage", "date", "referenceRange")
+    odd = (None, 7, [None], [[{}]], {"toString": 1, "text": {}}, "constructor", "<img src=x>" * 40)
+    patient.write(
+        b"\xff", b"null", *({"resourceType": "Goal"} | dict.fromkeys(fields, it) for it in odd)
+    )
+    page = patient.open("record")
+    shows(page, "cannot be opened. Ask whoever", "locked for other people", "(INR): 2.4")
+    check(page)
+    expect(page.get_by_role("alert")).to_have_count(2)
+    press(page, "Download (FHIR)")
+    shows(page, "except for 4 entries")
+
+
+@pytest.mark.parametrize("is_inline", [True, False])
+def test_a_record_that_the_node_has_changed_is_not_shown(
+    patient: Patient, devices: Devices, *, is_inline: bool
+) -> None:
+    def change(route: Route) -> None:
+        document = route.fetch().json()
+        listed = document["records"][0]
+        text, digest = listed["attachment"], listed["record"]["content"]["ciphertext"]
+        listed["attachment"] = text[:400] + "A" * 8 + text[408:] if is_inline else None
+        page.route(f"**/v1/attachments/{digest}", lambda it: it.fulfill(body=b"other bytes"))
+        route.fulfill(json=document)
+
+    page = devices.new()
+    page.route("**/records?*", change)
+    page.goto(devices.url(patient.name, "patient/record"))
+    loaded(page)
+    expect(page.get_by_role("alert")).to_contain_text("This was changed after it was written")
+    expect(page.get_by_role("heading", level=3)).to_have_count(7)
+
+
+def test_an_earlier_key_of_the_wallet_opens_records(patient: Patient, devices: Devices) -> None:
+    wallet = patient.consortium.wallet(patient.name)
+    keys = (new_private_key(Suite.ML_KEM_768_X25519, os.urandom), *wallet.encryption_keys)
+    page = devices.new()
+    page.goto(link(devices.proxy().url, replace(wallet, encryption_keys=keys), "patient/record"))
+    shows(page, "(INR): 2.4")
+
+
+def test_the_card_has_the_summary_alone_and_its_picture_scans(patient: Patient) -> None:
+    page = patient.open("card")
+    shows(page, "Can be life-threatening")
+    expect(page.get_by_role("heading", level=3)).to_have_text(
+        ["Allergy to amoxicillin", "warfarin"]
+    )
+    check(page)
+    with page.expect_download() as saved:
+        press(page, "Save for my lock screen")
+    scanned = page.evaluate(
+        """async (bytes) => {
+            const {readCode} = await import("/app/lib/barcodes.js");
+            const {readCardCode} = await import("/app/lib/card.js");
+            return readCardCode(await readCode(new Blob([new Uint8Array(bytes)])));
+        }""",
+        list(saved.value.path().read_bytes()),
+    )
+    own = card(patient.consortium.wallet(patient.name))
+    assert scanned == {"patient": patient.id, "code": card_code(own.id, own.encryption_key)}
+
+
+def own_device(patient: Patient, devices: Devices, page: str, **options: str) -> Page:
+    """A device that keeps the patient's wallet."""
+    consortium = patient.consortium
+    devices.guard(consortium.wallet(patient.name))
+    tab = devices.open(None, page, **options)
+    open_file(tab, consortium.path / "wallets" / f"{patient.name}.wallet", consortium.passphrase)
+    return tab
+
+
+def test_card_and_record_open_without_a_network_though_never_visited(
+    patient: Patient, devices: Devices
+) -> None:
+    page = own_device(patient, devices, "patient/home", service_workers="allow")
+    pages_kept(page)
+    # The members, the list, and epoch and seals of two categories.
+    for _ in range(300):
+        if len(page.evaluate(KEPT)) >= 6:
+            break
+        page.wait_for_timeout(100)
+    devices.proxy().is_down = True
+    page.reload()
+    page.get_by_label("Your passphrase").fill(patient.consortium.passphrase)
+    page.keyboard.press("Enter")
+    go(page, "Emergency card")
+    shows(page, "There is no connection", "Can be life-threatening")
+    expect(page.get_by_role("img", name="The code of your card")).to_be_visible()
+    go(page, "My record")
+    shows(page, "has 7 entries", "(INR): 2.4")
+
+
+def test_an_erasure_reaches_the_copies_on_the_device(patient: Patient, devices: Devices) -> None:
+    patient.write({"resourceType": "Goal", "text": "x" * 50_000, "note": [{"text": "Walk daily"}]})
+    page = own_device(patient, devices, "patient/record")
+    shows(page, "Walk daily")
+    assert max(page.evaluate(KEPT)) > 50_000
+    erasure = patient.do("erasure", "request")["erasure"]
+    patient.consortium.do("hospital-a-administrator", "erasure", "approve", erasure)
+    go(page, "Emergency card")
+    shows(page, "card is empty")
+    assert max(page.evaluate(KEPT)) < 50_000

@@ -1,0 +1,276 @@
+/** FHIR resources in everyday words. Others wrote them, so any field may have any shape. */
+
+import { html } from "./ui.js";
+import { date, hasWords, language, t } from "./words.js";
+
+/** Resource types by heading, the most urgent first. @type {Record<string, string[]>} */
+const GROUPS = {
+  allergies: ["AllergyIntolerance"],
+  medicines: [
+    "MedicationRequest",
+    "MedicationStatement",
+    "MedicationDispense",
+    "MedicationAdministration",
+    "Medication",
+  ],
+  conditions: ["Condition"],
+  results: ["Observation", "DiagnosticReport", "ImagingStudy", "Specimen"],
+  treatments: ["Procedure", "ServiceRequest", "Device"],
+  vaccinations: ["Immunization"],
+  plans: ["CarePlan", "Goal", "CareTeam"],
+  visits: ["Encounter"],
+  documents: ["DocumentReference", "Binary"],
+  insurance: ["Claim", "Coverage", "ExplanationOfBenefit"],
+  personal: ["Patient", "RelatedPerson"],
+  rest: [],
+};
+const CONCEPTS = ["code", "medicationCodeableConcept", "vaccineCode", "type", "description"];
+const DATES = [
+  "effectiveDateTime",
+  "effectivePeriod.start",
+  "performedDateTime",
+  "performedPeriod.start",
+  "occurrenceDateTime",
+  "onsetDateTime",
+  "authoredOn",
+  "recordedDate",
+  "period.start",
+  "date",
+  "created",
+];
+const SYSTEMS = new Map([
+  ["http://loinc.org", "loinc"],
+  ["http://snomed.info/sct", "sct"],
+]);
+/** Any other status changes what a resource means, and is shown even without words for it. */
+const USUAL_STATUSES = [
+  "active",
+  "available",
+  "confirmed",
+  "current",
+  "final",
+  "finished",
+  "scheduled",
+];
+
+/** The values at a path such as "a.b", through arrays. @param {any} value @param {string} path @returns {any[]} */
+const all = (value, path) =>
+  path.split(".").reduce((found, name) => found.flatMap((each) => each?.[name] ?? []), [value]);
+
+/** @param {any} value @param {string} path @returns {string[]} */
+const texts = (value, path) => all(value, path).filter((each) => typeof each === "string");
+
+/** The first text at any of `paths`. @param {any} value @param {string[]} paths */
+const text = (value, ...paths) => paths.flatMap((path) => texts(value, path))[0] ?? "";
+
+/** Our words for a code, if there are any. @param {string} table @param {string} code */
+const plain = (table, code, values = {}) =>
+  /^[\w-]+$/.test(code) && hasWords(`fhir.${table}.${code}`)
+    ? t(`fhir.${table}.${code}`, values)
+    : "";
+
+/** @param {string} separator @param {string[]} parts */
+const joined = (separator, ...parts) => parts.filter(Boolean).join(separator);
+
+/** @param {any} concept */
+const medicalName = (concept) => text(concept, "text", "coding.display", "coding.code");
+
+/** @param {any} concept */
+function nameOf(concept) {
+  const [coding] = all(concept, "coding");
+  const code = `${SYSTEMS.get(text(coding, "system"))}-${text(coding, "code")}`;
+  return plain("codes", code) || medicalName(concept);
+}
+
+/** Never rounded. @param {unknown} value */
+const decimal = (value) =>
+  typeof value === "number"
+    ? value.toLocaleString(language, { maximumSignificantDigits: 17, useGrouping: false })
+    : "";
+
+/** @param {any} quantity */
+function amount(quantity) {
+  // UCUM has remarks in braces, and brackets that people do not write.
+  const unit = text(quantity, "unit", "code").replace(/\{[^{}]*\}|[[\]]/g, "");
+  return joined(" ", text(quantity, "comparator"), decimal(quantity?.value), unit);
+}
+
+/** @param {any} limits */
+const range = (limits) =>
+  text(limits, "text") ||
+  joined(
+    ", ",
+    limits?.low && `≥ ${amount(limits.low)}`,
+    limits?.high && `≤ ${amount(limits.high)}`,
+  );
+
+/** @param {any} observed */
+const valueOf = (observed) =>
+  amount(observed?.valueQuantity) ||
+  nameOf(observed?.valueCodeableConcept) ||
+  text(observed, "valueString", "valueDateTime", "valueTime") ||
+  decimal(observed?.valueInteger) ||
+  range(observed?.valueRange) ||
+  ["numerator", "denominator"]
+    .flatMap((part) => all(observed, `valueRatio.${part}`))
+    .map(amount)
+    .join(" : ") ||
+  (typeof observed?.valueBoolean === "boolean" ? t(`fhir.boolean.${observed.valueBoolean}`) : "");
+
+/** "Twice a day". @param {any} timing */
+function howOften(timing) {
+  const { frequency = 1, period } = timing?.repeat ?? {};
+  if (typeof frequency !== "number" || typeof period !== "number") return nameOf(timing?.code);
+  const every = plain("every", text(timing, "repeat.periodUnit"), { count: period });
+  return every && `${t("fhir.times", { count: frequency })} ${every}`;
+}
+
+/** @param {any} dosage */
+const dosageOf = (dosage) =>
+  text(dosage, "text", "patientInstruction") ||
+  joined(
+    ", ",
+    ...all(dosage, "doseAndRate.doseQuantity").map(amount),
+    amount(dosage?.dose),
+    howOften(dosage?.timing),
+    dosage?.asNeededBoolean || dosage?.asNeededCodeableConcept ? t("fhir.as_needed") : "",
+  );
+
+/** What makes a reader take something differently: that it was stopped, or ruled out. @param {any} resource */
+const statusesOf = (resource) =>
+  ["status", "clinicalStatus.coding.code", "verificationStatus.coding.code"]
+    .map((path) => text(resource, path))
+    .concat(resource?.doNotPerform ? "do-not-perform" : "")
+    .filter((code) => code && !USUAL_STATUSES.includes(code))
+    .map((code) => plain("statuses", code) || code);
+
+/** @param {any} step */
+const stepOf = (step) =>
+  joined(
+    ", ",
+    nameOf(step?.code),
+    text(step, "description"),
+    text(step, "scheduledString") || howOften(step?.scheduledTiming),
+    ...statusesOf(step),
+  );
+
+/** A FHIR date, or the day of a time where it was written; a month or year stays one. @param {string} written */
+export function dayOf(written) {
+  const [day, month, dayOfMonth] = written.match(/^\d{4}(-\d\d)?(-\d\d)?/) ?? [""];
+  const ms = Date.parse(day);
+  if (Number.isNaN(ms)) return "";
+  return date(ms, {
+    timeZone: "UTC",
+    year: "numeric",
+    month: month ? "long" : undefined,
+    day: dayOfMonth ? "numeric" : undefined,
+  });
+}
+
+/** @param {string} kind A resource type. */
+export const groupOf = (kind) =>
+  Object.keys(GROUPS).find((group) => GROUPS[group].includes(kind)) ?? "rest";
+
+/**
+ * `items` under their headings.
+ * @template T
+ * @param {T[]} items @param {(item: T) => string} kindOf
+ */
+export const grouped = (items, kindOf) =>
+  Object.keys(GROUPS)
+    .map((group) => ({
+      heading: t(`fhir.groups.${group}`),
+      items: items.filter((item) => groupOf(kindOf(item)) === group),
+    }))
+    .filter((group) => group.items.length);
+
+/** What a record is called, by its label. @param {{kind: string, code: string, title: string}} label */
+export const titleOf = ({ kind, code, title }) =>
+  plain("codes", code) || title || plain("kinds", kind) || t("fhir.entry");
+
+/** What a resource says. `facts` are pairs of a name and its values. @param {any} resource */
+export function describe(resource) {
+  /** @param {string} path */
+  const at = (path) => all(resource, path);
+  const kind = text(resource, "resourceType");
+  const [concept] = CONCEPTS.flatMap(at);
+  const [name] = at("name");
+  const title =
+    text(resource, "title", "name", "name.text", "medicationReference.display") ||
+    joined(" ", ...texts(name, "given"), text(name, "family")) ||
+    nameOf(concept) ||
+    nameOf(at("contained").find((each) => each?.resourceType === "Medication")?.code);
+  const facts = {
+    description: [text(resource, "description", "conclusion")],
+    values: at("component").map((each) => joined(": ", nameOf(each?.code), valueOf(each))),
+    range: at("referenceRange").map(range),
+    assessment: at("interpretation").map(nameOf),
+    reaction: at("reaction.manifestation").map(nameOf),
+    dosage: ["dosageInstruction", "dosage"].flatMap(at).map(dosageOf),
+    steps: [...at("activity.detail").map(stepOf), ...texts(resource, "activity.reference.display")],
+    goals: texts(resource, "goal.display"),
+    reason: at("reasonCode").map(nameOf),
+    born: [dayOf(text(resource, "birthDate"))],
+    address: at("address").map((each) =>
+      joined(", ", ...["line", "postalCode", "city"].flatMap((path) => texts(each, path))),
+    ),
+    contact: texts(resource, "telecom.value"),
+    notes: texts(resource, "note.text"),
+    medical_name: nameOf(concept) === medicalName(concept) ? [] : [medicalName(concept)],
+  };
+  return {
+    kind,
+    title: joined(": ", titleOf({ kind, code: "", title }), valueOf(resource)),
+    date: text(resource, ...DATES),
+    isCritical: resource?.criticality === "high",
+    statuses: statusesOf(resource),
+    facts: Object.entries(facts)
+      .map(
+        ([fact, values]) =>
+          /** @type {const} */ ([t(`fhir.facts.${fact}`), values.filter(Boolean)]),
+      )
+      .filter(([, values]) => values.length),
+  };
+}
+
+/** One resource, below a heading of the second level. @param {{resource: any, source?: string}} props */
+export function Resource({ resource, source = "" }) {
+  const { kind, title, date, isCritical, statuses, facts } = describe(resource);
+  const noun = plain("kinds", kind);
+  return html`<div class="resource">
+    <h3>${title}</h3>
+    ${isCritical && html`<span class="badge bad">${t("fhir.critical")}</span>`}
+    ${statuses.map((status) => html`<span class="badge warning">${status}</span>`)}
+    <p class="muted">${joined(" · ", noun === title ? "" : noun, dayOf(date), source)}</p>
+    ${
+      facts.length > 0 &&
+      html`<dl>
+        ${facts.map(
+          ([name, values]) =>
+            html`<dt>${name}</dt>
+              ${values.map((value) => html`<dd>${value}</dd>`)}`,
+        )}
+      </dl>`
+    }
+  </div>`;
+}
+
+/** Resources by kind, the newest first. @param {{resources: any[]}} props */
+export function Resources({ resources }) {
+  const sorted = resources.toSorted((a, b) => text(b, ...DATES).localeCompare(text(a, ...DATES)));
+  return grouped(sorted, (each) => text(each, "resourceType")).map(
+    ({ heading, items }) =>
+      html`<section class="card">
+        <h2>${heading}</h2>
+        <ul class="list">
+          ${items.map((resource) => html`<li><${Resource} resource=${resource} /></li>`)}
+        </ul>
+      </section>`,
+  );
+}
+
+/** The files inside of a resource; `data` is in base64. @param {any} resource */
+export const filesOf = (resource) =>
+  [resource, ...all(resource, "content.attachment"), ...all(resource, "presentedForm")]
+    .map((each) => ({ type: text(each, "contentType"), data: text(each, "data") }))
+    .filter((file) => file.data);

@@ -1,0 +1,181 @@
+/**
+ * Opens records on this device, as in `client/reading.py`. The node is trusted for which entries
+ * are the current ones; the rest is checked against them.
+ */
+
+import { concat, fromBase64url, fromHex, hex, randomId, utf8 } from "./bytes.js";
+import { decode, encode } from "./codec.js";
+import { openContent, openHeader } from "./content.js";
+import { sha256 } from "./crypto.js";
+import { openOurs } from "./hpke.js";
+import { Problem } from "./problems.js";
+import { keyring, ownerId } from "./wallet.js";
+/** @import {CategoryName, ContentId} from "./content.js" */
+/** @import {Options, Session} from "./session.js" */
+
+/**
+ * @typedef {{id: string, record: any, erased: boolean, header: string | null, attachment: string | null}} Listed
+ *   An entry of the API's list of records.
+ */
+
+const RELEASE_MS = 15_000;
+const POLL_MS = 500;
+
+/** The category that an emergency opens, as in `ledger/ids.py`. @param {string} patient */
+export const emergencySummary = async (patient) =>
+  hex((await sha256(concat(utf8("emergency summary"), fromHex(patient)))).subarray(0, 16));
+
+/**
+ * A category key: from the seals of its epoch, else from a release to this reader. Throws a
+ * `Problem` if no key of the wallet opens either.
+ * @param {Session} session @param {CategoryName} name @param {Options} [options]
+ */
+export async function openCategoryKey(session, name, options) {
+  const { owner, category, author, epoch } = name;
+  const keys = await keyring(session.wallet);
+  const named = [...[owner, category, author].map(fromHex), epoch];
+  /** @param {string} hash */
+  async function unsealed(hash) {
+    const raw = await session.attachment(hash, options);
+    try {
+      return await openOurs(decode(raw)[0], keys, (recipient) =>
+        encode(["medlock category key", session.network.chain_id, named, recipient]),
+      );
+    } catch (cause) {
+      throw cause instanceof Problem ? cause : new Problem("sealing.does_not_open", { cause });
+    }
+  }
+  const base = `/v1/patients/${owner}`;
+  const { entry } = await session.get(
+    `${base}/categories/${category}/${author}?epoch=${epoch}`,
+    options,
+  );
+  try {
+    return await unsealed(entry.seals);
+  } catch (error) {
+    const releases = await session.list(
+      `${base}/releases?category=${category}`,
+      "releases",
+      options,
+    );
+    const ours = releases.find(
+      (each) =>
+        each.author === author && each.epoch === epoch && keys.some(([id]) => id === each.reader),
+    );
+    if (!ours) throw error;
+    return unsealed(ours.release.sealed);
+  }
+}
+
+/**
+ * Opens the records of one patient, for them or their proxy. A patient's device keeps what it needs
+ * to do so without a network. A proxy's access is logged before anything is opened.
+ */
+export class RecordReader {
+  /** @type {Map<string, Promise<any>>} */
+  #started = new Map();
+
+  /** @param {Session} session @param {string} patient */
+  constructor(session, patient) {
+    this.session = session;
+    this.patient = patient;
+    this.isSelf = patient === session.wallet.principal;
+    this.options = { offline: this.isSelf };
+  }
+
+  /** @param {string[]} categories None: all of them. @returns {Promise<Listed[]>} */
+  async list(categories) {
+    const path = `/v1/patients/${this.patient}/records?content=inline&limit=200`;
+    const paths = categories.length ? categories.map((id) => `${path}&category=${id}`) : [path];
+    return (
+      await Promise.all(paths.map((each) => this.session.list(each, "records", this.options)))
+    ).flat();
+  }
+
+  /** See `openHeader`. @param {Listed} listed */
+  async header(listed) {
+    const id = await this.#contentId(listed);
+    const key = await this.#key(id);
+    const sealed = listed.header ? fromBase64url(listed.header) : await this.#attachment(listed);
+    return openHeader(sealed, id, key);
+  }
+
+  /** See `openContent`. @param {Listed} listed */
+  async content(listed) {
+    const id = await this.#contentId(listed);
+    const key = await this.#key(id);
+    return openContent(await this.#attachment(listed), id, key);
+  }
+
+  /** @param {Listed} listed */
+  async #attachment({ attachment, record: { content } }) {
+    if (!attachment) return this.session.attachment(content.ciphertext, this.options);
+    const raw = fromBase64url(attachment);
+    if (hex(await sha256(raw)) !== content.ciphertext) throw new Problem("content.tampered");
+    return raw;
+  }
+
+  /** @param {Listed} listed @returns {Promise<ContentId>} */
+  async #contentId({ id, record: { organization, version, content } }) {
+    return {
+      chainId: this.session.network.chain_id,
+      owner: this.patient,
+      record: id,
+      version,
+      category: content.category,
+      epoch: content.epoch,
+      author: organization
+        ? await this.#once(organization, () => ownerId(organization))
+        : this.patient,
+      commitment: content.key_commitment,
+    };
+  }
+
+  /** @param {CategoryName} name */
+  #key(name) {
+    return this.#once([name.category, name.author, name.epoch].join(), () =>
+      this.isSelf ? openCategoryKey(this.session, name, this.options) : this.#released(name),
+    );
+  }
+
+  /** Logs the access, upon which the author's node releases the key. @param {CategoryName} name */
+  async #released(name) {
+    await this.session.submit([
+      {
+        type: "access.log",
+        access: this.patient + randomId(),
+        actor: this.session.wallet.principal,
+        category: name.category,
+        author: name.author,
+        records: [],
+        purpose: "PATRQT",
+        basis: "proxy",
+      },
+    ]);
+    const endMs = Date.now() + RELEASE_MS;
+    while (Date.now() < endMs) {
+      try {
+        return await openCategoryKey(this.session, name);
+      } catch (error) {
+        const { code } = /** @type {Problem} */ (error);
+        if (!["key.not_sealed_to_us", "sealing.does_not_open"].includes(code)) throw error;
+      }
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+    throw new Problem("key.not_released");
+  }
+
+  /**
+   * All who ask share one result; a failure is not kept.
+   * @template T
+   * @param {string} name @param {() => Promise<T>} start @returns {Promise<T>}
+   */
+  #once(name, start) {
+    let started = this.#started.get(name);
+    if (!started) {
+      this.#started.set(name, (started = start()));
+      started.catch(() => this.#started.delete(name));
+    }
+    return started;
+  }
+}

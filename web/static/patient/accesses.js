@@ -1,0 +1,233 @@
+/** Who looked at my record? Repeated reads of a day are one line, and people come before software. */
+
+import { titleOf } from "../lib/fhir.js";
+import { Button, Details, Field, Form, html } from "../lib/ui.js";
+import { date, dateTime, listed, t, time } from "../lib/words.js";
+import {
+  partsInWords,
+  permissionsIn,
+  purposesInWords,
+  readerInWords,
+  revocations,
+} from "./consents.js";
+import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
+import { entriesOf, partsOf } from "./entries.js";
+import { Note, Reveal, patientPage, shortNumber } from "./frame.js";
+/** @import {BodyProps, View} from "./frame.js" */
+/** @import {Patient} from "./patient.js" */
+
+const PAGE_SIZE = 200;
+const TITLES_SHOWN = 5;
+/** How many pages of each patient's log were asked for. @type {Map<string, number>} */
+const pagesWanted = new Map();
+
+export default patientPage({
+  name: "accesses",
+  power: "consent",
+  load,
+  answer({ accesses }) {
+    const readers = accesses.map(
+      ({ reader }) =>
+        reader.organization ??
+        t(`patient.accesses.${reader.kind === "proxy" ? "a_proxy" : "a_person"}`),
+    );
+    const who = [...new Set(readers)];
+    return t("patient.accesses.answer", {
+      count: who.length,
+      who: listed(who),
+      date: date(accesses.at(-1)?.logged_ms ?? 0),
+    });
+  },
+  Body,
+});
+
+/** @param {Patient} patient */
+async function load(patient) {
+  const [{ accesses, hasMore }, consents, emergencies, entries] = await Promise.all([
+    logOf(patient),
+    patient.list("consents"),
+    emergenciesOf(patient),
+    entriesOf(patient),
+  ]);
+  return {
+    accesses,
+    hasMore,
+    consents,
+    emergencies,
+    names: await patient.names(accesses.map(({ reader }) => reader.name)),
+    labels: new Map(entries.map(({ id, label }) => [id, label])),
+    parts: await partsOf(patient, entries),
+  };
+}
+
+/** The accesses of everybody but the patient. @param {Patient} patient */
+async function logOf(patient) {
+  const accesses = [];
+  let after = "";
+  let pages = pagesWanted.get(patient.id) ?? 1;
+  do {
+    const page = await patient.accesses(PAGE_SIZE, after);
+    accesses.push(...page.accesses.filter(({ access }) => access.actor !== patient.id));
+    after = page.next ?? "";
+  } while (after && (--pages > 0 || !accesses.length));
+  return { accesses, hasMore: Boolean(after) };
+}
+
+/** @param {any[]} items @param {(item: any) => string} keyOf */
+function groupedBy(items, keyOf) {
+  /** @type {Map<string, any[]>} */
+  const groups = new Map(items.map((item) => [keyOf(item), []]));
+  for (const item of items) groups.get(keyOf(item))?.push(item);
+  return [...groups];
+}
+
+/** @param {BodyProps<typeof load>} props */
+function Body({ data, view }) {
+  const { patient, done } = view;
+  /** @param {any[]} reads */
+  const rank = ([{ reader }]) => Number(reader.kind === "service");
+  /** @param {any[]} ofDay */
+  const lines = (ofDay) =>
+    groupedBy(ofDay, ({ access }) =>
+      [access.actor, access.purpose, access.basis, access.cited].join(),
+    )
+      .sort(([, a], [, b]) => rank(a) - rank(b))
+      .map(([key, reads]) => html`<${Line} key=${key} ...${{ reads, data, view }} />`);
+  function showEarlier() {
+    pagesWanted.set(patient.id, (pagesWanted.get(patient.id) ?? 1) + 1);
+    return done("");
+  }
+  return html`
+    ${groupedBy(data.accesses, (each) => date(each.logged_ms)).map(
+      ([day, ofDay]) =>
+        html`<section class="card" key=${day}>
+          <h2>${day}</h2>
+          <ul class="list">
+            ${lines(ofDay)}
+          </ul>
+        </section>`,
+    )}
+    ${data.hasMore && html`<${Button} kind="secondary" action=${showEarlier}>${t("patient.earlier")}<//>`}
+    ${data.emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
+    <p class="muted">${t("patient.accesses.footnote")}</p>
+  `;
+}
+
+/** What one reader read on one day, for one purpose and by one right. @param {BodyProps<typeof load> & {reads: any[]}} props */
+function Line({ reads, data, view }) {
+  const { patient, done } = view;
+  const [{ id, access, reader, logged_ms }] = reads;
+  const cited = data.consents.find((each) => each.id === access.cited)?.consent;
+  const deferred = reads.find((each) => each.access.deferred)?.access.deferred;
+  // An access that was logged for somebody else, who had the record by mistake, is theirs to dispute.
+  const isMoved = !id.startsWith(patient.id);
+  const undisputed = reads.filter((each) => !each.dispute && each.id.startsWith(patient.id));
+  const theirs = permissionsIn(patient.session, data.consents).filter(({ grantee }) =>
+    grantee.clinician
+      ? grantee.clinician === access.actor
+      : grantee.organization === access.organization,
+  );
+  async function stop() {
+    await patient.session.submit(revocations(theirs));
+    await done(t("patient.permissions.permit.ended"));
+  }
+  const stopButton =
+    access.basis === "consent" &&
+    theirs.length > 0 &&
+    html`<${Button} action=${stop}>${t("patient.accesses.stop")}<//>`;
+  const right = isMoved ? "moved" : cited ? "dated_consent" : access.basis;
+  return html`<li class="access">
+    <h3>${readerInWords(reader, data.names[reader.name])}</h3>
+    ${access.basis === "emergency" && html`<span class="badge bad">${t("patient.accesses.emergency")}</span>`}
+    <p>
+      ${t("patient.accesses.when", { count: reads.length, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
+    </p>
+    <${Titles} titles=${titlesOf(reads, data)} />
+    <p class="muted">
+      ${t(`patient.accesses.rights.${right}`, { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) })}${" "}
+      ${deferred && t("patient.accesses.deferred", { time: dateTime(deferred.accessed_ms) })}
+    </p>
+    ${reads.map(({ id, dispute }) => dispute && id.startsWith(patient.id) && html`<${Dispute} key=${id} ...${{ patient, dispute }} />`)}
+    ${
+      patient.may("consent") &&
+      (undisputed.length
+        ? html`<${Reveal}
+            label=${t("patient.dispute.open")}
+            form=${(/** @type {() => void} */ close) => html`<${DisputeForm} reads=${undisputed} ...${{ view, close }} />`}
+            >${stopButton}<//
+          >`
+        : stopButton)
+    }
+  </li>`;
+}
+
+/** @param {any[]} reads @param {BodyProps<typeof load>["data"]} data */
+function titlesOf(reads, { labels, parts }) {
+  const whole = reads
+    .filter(({ access }) => !access.records.length)
+    .map(({ access }) =>
+      t("patient.accesses.whole", { part: partsInWords([access.contents[0].category], parts) }),
+    );
+  const records = [...new Set(reads.flatMap(({ access }) => access.records))];
+  const known = records.flatMap((id) => labels.get(id) ?? []).map(titleOf);
+  const count = records.length - known.length;
+  return [
+    ...new Set([...whole, ...known]),
+    ...(count ? [t("patient.accesses.unknown", { count })] : []),
+  ];
+}
+
+/** @param {{titles: string[]}} props */
+function Titles({ titles }) {
+  /** @param {string[]} some */
+  const list = (some) =>
+    html`<ul>
+      ${some.map((title) => html`<li>${title}</li>`)}
+    </ul>`;
+  const more = titles.slice(TITLES_SHOWN);
+  return html`${list(titles.slice(0, TITLES_SHOWN))}
+  ${more.length > 0 && html`<${Details} summary=${t("patient.accesses.more", { count: more.length })}>${list(more)}<//>`}`;
+}
+
+/** @param {{patient: Patient, dispute: any}} props */
+const Dispute = ({ patient, dispute }) =>
+  html`<div class="notice warning">
+    <p>${t("patient.dispute.reported", { date: date(dispute.disputed_ms) })}</p>
+    <${Note} patient=${patient} hash=${dispute.note} />
+    <p>
+      ${dispute.outcome ? t(`patient.outcomes.${dispute.outcome}`) : t("patient.dispute.waiting")}
+    </p>
+    <${Note} patient=${patient} hash=${dispute.resolution} />
+  </div>`;
+
+/** @param {{reads: any[], view: View, close: () => void}} props */
+function DisputeForm({ reads, view: { patient, done }, close }) {
+  /** @param {{access?: string, words: string}} values */
+  async function send({ access = reads[0].id, words }) {
+    const regulators = patient.session.members
+      .filter(({ role }) => role === "regulator")
+      .map(({ id }) => id);
+    await patient.submitWithNote({ type: "access.dispute", access }, words, [
+      await patient.hospital(),
+      ...regulators,
+    ]);
+    close();
+    await done(t("patient.dispute.done"));
+  }
+  return html`<${Form} submit=${t("patient.dispute.submit")} action=${send} cancel=${close}>
+    ${
+      reads.length > 1 &&
+      html`<${Field}
+        label=${t("patient.dispute.which")}
+        name="access"
+        options=${reads.map(({ id, logged_ms }) => [id, date(logged_ms, { timeStyle: "medium" })])}
+      />`
+    }
+    <${Field}
+      type="textarea"
+      name="words"
+      label=${t("patient.dispute.why")}
+      hint=${t("patient.dispute.hint")}
+    />
+  <//>`;
+}

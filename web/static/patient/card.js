@@ -1,0 +1,76 @@
+/** What does a doctor see in an emergency, and the code by which they find it. */
+
+import { generate } from "lean-qr";
+import { cardCode } from "../lib/card.js";
+import { encryptionKey } from "../lib/hpke.js";
+import { QrCode } from "../lib/qr.js";
+import { emergencySummary } from "../lib/records.js";
+import { Button, Details, download, html } from "../lib/ui.js";
+import { t } from "../lib/words.js";
+import { summaryOf } from "./entries.js";
+import { EntryList, printEntries } from "./entry-list.js";
+import { patientPage, shortNumber } from "./frame.js";
+/** @import {BodyProps} from "./frame.js" */
+/** @import {Patient} from "./patient.js" */
+
+export default patientPage({
+  name: "card",
+  power: "read",
+  load,
+  answer: ({ entries, isCovered }) =>
+    isCovered ? t("patient.card.answer", { count: entries.length }) : t("patient.card.not_covered"),
+  Body,
+});
+
+/** @param {Patient} patient */
+async function load(patient) {
+  const { session, id, appointment, categories } = patient;
+  return {
+    code: appointment
+      ? (await session.get(`/v1/principals/${id}`)).card_code
+      : await cardCode(id, await encryptionKey(session.wallet.encryptionKeys[0])),
+    entries: await summaryOf(patient),
+    isCovered: !categories.length || categories.includes(await emergencySummary(id)),
+  };
+}
+
+/** @param {BodyProps<typeof load>} props */
+function Body({ data: { code, entries }, view: { patient } }) {
+  return html` <section class="notice bad emergency-card">
+      <${QrCode} text=${code} label=${t("patient.card.code")} />
+      <div>
+        <h2>${t("patient.card.heading")}</h2>
+        <p>${t("patient.card.scan")}</p>
+        <p class="muted">${t("patient.card.number", { number: shortNumber(patient.id) })}</p>
+        <div class="actions">
+          <${Button} action=${() => savePicture(code)}>${t("patient.card.picture")}<//>
+          <${Button} kind="secondary" action=${printEntries}>${t("patient.print")}<//>
+        </div>
+      </div>
+    </section>
+    <${EntryList} ...${{ patient, entries }} isWhole />
+    <div class="no-print">
+      <p class="muted">${t("patient.card.footnote")}</p>
+      <${Details}><code>${code}</code><//>
+    </div>`;
+}
+
+/** A picture for a phone's lock screen, with room for its clock. It has no medical facts. @param {string} code */
+async function savePicture(code) {
+  const [width, height, side, top] = [1080, 2340, 656, 1150];
+  const modules = document.createElement("canvas");
+  generate(code).toCanvas(modules, { off: [255, 255, 255] });
+  const picture = new OffscreenCanvas(width, height);
+  const pen = /** @type {OffscreenCanvasRenderingContext2D} */ (picture.getContext("2d"));
+  pen.fillStyle = "#15232a";
+  pen.fillRect(0, 0, width, height);
+  Object.assign(pen, {
+    imageSmoothingEnabled: false,
+    fillStyle: "#fff",
+    font: "bold 64px system-ui",
+    textAlign: "center",
+  });
+  pen.drawImage(modules, (width - side) / 2, top, side, side);
+  pen.fillText(t("patient.card.heading"), width / 2, top - 60, 0.9 * width);
+  download("medlock-card.png", await picture.convertToBlob(), "image/png");
+}

@@ -1,0 +1,149 @@
+/** Consents in words, and the form that grants one. */
+
+import { useState } from "preact/hooks";
+import { Problem } from "../lib/problems.js";
+import { Choices, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
+import { date, listed, t } from "../lib/words.js";
+import { entriesModule, hasEnded } from "./patient.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {View} from "./frame.js" */
+/** @import {Patient} from "./patient.js" */
+
+export const DAY_MS = 86_400_000;
+const OFFERED_PURPOSES = ["TREAT", "HPAYMT", "HRESCH"];
+
+/** @param {string[]} purposes */
+export const purposesInWords = (purposes) =>
+  listed(purposes.map((each) => t(`patient.purposes.${each}`))) || t("patient.purposes.any");
+
+/** @param {string[]} categories @param {Map<string, string>} parts */
+export const partsInWords = (categories, parts) =>
+  listed(
+    categories.map((id) =>
+      parts.has(id)
+        ? t("patient.parts.named", { name: parts.get(id) })
+        : t("patient.parts.unknown"),
+    ),
+  ) || t("patient.parts.all");
+
+/** @param {number | null} ms */
+export const untilInWords = (ms) =>
+  ms === null ? t("patient.until.stopped") : t("patient.until.date", { date: date(ms) });
+
+/** @param {{kind: string, organization: string | null}} reader @param {string} [name] */
+export function readerInWords(reader, name) {
+  return t(`patient.readers.${name ? "named" : reader.kind}`, { ...reader, name });
+}
+
+/** @param {Patient} patient */
+export async function loadParts(patient) {
+  const { entriesOf, partsOf } = await entriesModule();
+  return partsOf(patient, await entriesOf(patient));
+}
+
+/** The permissions among `consents` that have not ended. @param {Session} session @param {any[]} consents */
+export const permissionsIn = (session, consents) =>
+  consents.filter(
+    ({ consent }) => consent.effect === "permit" && !hasEnded(consent, session.nowMs()),
+  );
+
+/** @param {{id: string}[]} consents */
+export const revocations = (consents) =>
+  consents.map(({ id }) => ({ type: "consent.revoke", consent: id }));
+
+/** For a list to choose from, in which nobody is chosen at first. @param {Session} session */
+export const memberOptions = (session) => [
+  ["", t("patient.choose")],
+  ...session.members.map(({ id, name }) => [id, name]),
+];
+
+/**
+ * Who may read what, for what and how long. With `asked` it answers that request.
+ * @param {{view: View, close: () => void, asked?: {id: string, request: any}}} props
+ */
+export function PermitForm({ view: { patient, done }, close, asked }) {
+  const { session } = patient;
+  const {
+    organization,
+    purposes = OFFERED_PURPOSES,
+    categories = [],
+    valid_until_ms: askedMs = null,
+  } = asked?.request ?? {};
+  const [isLimited, setLimited] = useState(categories.length > 0);
+  const periods = ["30", "365"].map((days) => [days, t(`patient.permit.days.${days}`)]);
+  if (askedMs) periods.unshift(["asked", t("patient.permit.as_asked", { date: date(askedMs) })]);
+
+  /** @param {Record<string, string>} values @param {FormData} all */
+  async function permit({ grantee = organization, period }, all) {
+    const ends = new Map([
+      ["asked", askedMs],
+      ["open", null],
+    ]);
+    const terms = {
+      purposes: all.getAll("purposes").sort(),
+      categories: all.getAll("categories").sort(),
+      valid_until_ms: ends.has(period)
+        ? ends.get(period)
+        : session.nowMs() + Number(period) * DAY_MS,
+    };
+    // To the ledger, none means all.
+    if (!terms.purposes.length || (isLimited && !terms.categories.length))
+      throw new Problem("consent.nothing_chosen");
+    const grant = patient.grant("permit", grantee, terms);
+    const answer = asked
+      ? [{ type: "access.decide", request: asked.id, effect: "permit", consent: grant.consent }]
+      : [];
+    await session.submit([grant, ...answer]);
+    close();
+    await done(
+      t("patient.permit.done", {
+        who: session.nameOf(grantee),
+        until: untilInWords(terms.valid_until_ms),
+      }),
+    );
+  }
+
+  return html`<${Form} submit=${t("patient.permit.submit")} action=${permit} cancel=${close}>
+    ${!asked && html`<${Field} label=${t("patient.permit.who")} name="grantee" required options=${memberOptions(session)} />`}
+    <div onChange=${(/** @type {any} */ event) => setLimited(event.target.value === "some")}>
+      <${Choices}
+        legend=${t("patient.permit.what")}
+        name="extent"
+        chosen=${[categories.length ? "some" : "all"]}
+        options=${["all", "some"].map((each) => [each, t(`patient.permit.${each}`)])}
+      />
+    </div>
+    ${isLimited && html`<${PartChoices} patient=${patient} asked=${categories} />`}
+    <${Choices}
+      several
+      legend=${t("patient.permit.why")}
+      name="purposes"
+      chosen=${asked ? purposes : ["TREAT"]}
+      options=${purposes.map((/** @type {string} */ each) => [each, t("patient.permit.for", { purpose: purposesInWords([each]) })])}
+    />
+    <${Choices}
+      legend=${t("patient.permit.period")}
+      name="period"
+      chosen=${[periods[0][0]]}
+      options=${[...periods, ["open", t("patient.permit.open")]]}
+    />
+  <//>`;
+}
+
+/** @param {{patient: Patient, asked: string[]}} props */
+function PartChoices({ patient, asked }) {
+  const load = useLoad(() => loadParts(patient));
+  const options = [...new Set([...(load.data?.keys() ?? []), ...asked])].map((id) => [
+    id,
+    load.data?.get(id) ?? t("patient.permit.part_asked"),
+  ]);
+  return html`<${Loaded} load=${load}>
+    <${Choices}
+      several
+      legend=${t("patient.permit.parts")}
+      name="categories"
+      chosen=${asked}
+      options=${options}
+    />
+  <//>`;
+}

@@ -1,0 +1,29 @@
+/** An emergency access: who opened it, why, and what the review said. */
+
+import { html } from "../lib/ui.js";
+import { date, dateTime, t } from "../lib/words.js";
+import { Note } from "./frame.js";
+/** @import {Patient} from "./patient.js" */
+
+/** @param {Patient} patient @param {any} emergency */
+const isOpen = ({ session }, emergency) =>
+  !emergency.closed_by && session.nowMs() < emergency.ends_ms;
+
+/** The newest first. @param {Patient} patient */
+export const emergenciesOf = async (patient) =>
+  (await patient.list("emergencies")).sort((a, b) => b.emergency.opened_ms - a.emergency.opened_ms);
+
+/** @param {{patient: Patient, emergency: any}} props */
+export function EmergencyNotice({ patient, emergency }) {
+  const { organization, opened_ms, ends_ms, review_by_ms, outcome } = emergency;
+  return html`<section class="notice ${outcome === "justified" ? "" : "bad"}">
+    <h2>${t("patient.emergency.heading", { who: patient.session.nameOf(organization) })}</h2>
+    <p>${t("patient.emergency.reason", { time: dateTime(opened_ms) })}</p>
+    <${Note} patient=${patient} hash=${emergency.note} />
+    <p>
+      ${isOpen(patient, emergency) ? t("patient.emergency.open", { time: dateTime(ends_ms) }) : t("patient.emergency.ended")}${" "}
+      ${outcome ? t(`patient.outcomes.${outcome}`) : t("patient.emergency.review_by", { date: date(review_by_ms) })}
+    </p>
+    <${Note} patient=${patient} hash=${emergency.review} />
+  </section>`;
+}

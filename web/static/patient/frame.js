@@ -1,0 +1,153 @@
+/** What the pages of this section have in common. */
+
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useAlerts } from "../lib/events.js";
+import { Problem } from "../lib/problems.js";
+import { Button, Field, Loaded, Page, html, useLoad } from "../lib/ui.js";
+import { date, t } from "../lib/words.js";
+import { entriesModule, patientsOf } from "./patient.js";
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {Patient, Power} from "./patient.js" */
+
+/**
+ * @typedef {object} View What the parts of a page share.
+ * @property {Patient} patient
+ * @property {(confirmation: string) => Promise<void>} done Loads the page again, and says what was done.
+ */
+/**
+ * @template {(patient: Patient) => Promise<unknown>} L
+ * @typedef {{data: Awaited<ReturnType<L>>, view: View}} BodyProps
+ */
+
+const CHOSEN = "acting for";
+const KEEP_AFTER_MS = 3000;
+/** @type {WeakSet<Session>} */
+const keeping = new WeakSet();
+
+/**
+ * A page about one patient.
+ * @template T
+ * @param {object} page
+ * @param {string} page.name
+ * @param {Power} [page.power] What a proxy needs to see it.
+ * @param {(patient: Patient) => Promise<T>} page.load
+ * @param {(data: T, patient: Patient) => string} page.answer
+ * @param {(props: {data: T, view: View}) => Children} page.Body
+ * @param {boolean} [page.isLive] It is loaded again when something concerns the patient.
+ * @returns {(props: PageProps) => Children}
+ */
+export const patientPage = ({ name, power, load, answer, Body, isLive }) =>
+  function PatientPage({ session }) {
+    const [chosen, choose] = useState(sessionStorage.getItem(CHOSEN));
+    const [confirmation, confirm] = useState({ text: "" });
+    const loading = useLoad(async () => {
+      const patients = await patientsOf(session);
+      const patient = patients.find((each) => each.id === chosen) ?? patients[0];
+      keepOnce(patients[0]);
+      const isShown = patient && (!power || patient.sees(power));
+      return { patients, patient, data: isShown ? await load(patient) : undefined };
+    }, [session, chosen]);
+    const { patients = [], patient, data } = loading.data ?? {};
+    if (isLive) useAlerts(session, loading);
+
+    /** @param {string} id */
+    function actFor(id) {
+      sessionStorage.setItem(CHOSEN, id);
+      confirm({ text: "" });
+      choose(id);
+    }
+    /** @param {string} text */
+    const done = (text) => loading.reload().then(() => confirm({ text }));
+    const sentence = () =>
+      !patient
+        ? t("patient.acting.nobody")
+        : data
+          ? answer(data, patient)
+          : t("patient.acting.not_covered");
+
+    return html`<${Page} title=${t(`patient.${name}.title`)} answer=${loading.data && sentence()}>
+      ${patient && html`<${Acting} ...${{ patients, patient, actFor }} />`}
+      ${confirmation.text && html`<${Confirmation} confirmation=${confirmation} />`}
+      <${Loaded} load=${loading}>
+        ${() => data && html`<${Body} key=${patient?.id} data=${data} view=${{ patient, done }} />`}
+      <//>
+    <//>`;
+  };
+
+/** Nobody opens their emergency card in advance, so any page keeps it. @param {Patient} [patient] */
+function keepOnce(patient) {
+  if (!patient?.session.store || patient.appointment || keeping.has(patient.session)) return;
+  keeping.add(patient.session);
+  const keep = async () => (await entriesModule()).keepForOffline(patient);
+  setTimeout(() => keep().catch(() => keeping.delete(patient.session)), KEEP_AFTER_MS);
+}
+
+/** The ledger has no names. People tell each other apart by this. @param {string} id */
+export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
+
+/** @param {{patients: Patient[], patient: Patient, actFor: (id: string) => void}} props */
+function Acting({ patients, patient, actFor }) {
+  /** @param {Patient} patient */
+  const nameOf = ({ id, appointment }) =>
+    appointment
+      ? t("patient.acting.person", {
+          number: shortNumber(id),
+          date: date(appointment.appointed_ms),
+        })
+      : t("patient.acting.self");
+  return html`
+    ${
+      patients.length > 1 &&
+      html`<${Field}
+        label=${t("patient.acting.choose")}
+        value=${patient.id}
+        options=${patients.map((each) => [each.id, nameOf(each)])}
+        onChange=${(/** @type {any} */ event) => actFor(event.target.value)}
+      />`
+    }
+    ${patient.appointment && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
+  `;
+}
+
+/** Takes the focus, because the button that had it is gone. @param {{confirmation: {text: string}}} props */
+function Confirmation({ confirmation }) {
+  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  useEffect(() => element.current?.focus(), [confirmation]);
+  return html`<p class="notice good no-print" role="status" tabindex="-1" ref=${element}>
+    ${confirmation.text}
+  </p>`;
+}
+
+/**
+ * A row of buttons, the last of which gives way to a form. The focus follows, there and back.
+ * @param {{label: string, kind?: string, form: (close: () => void) => Children, children?: Children}} props
+ */
+export function Reveal({ label, kind = "secondary", form, children }) {
+  const [isOpen, setOpen] = useState(/** @type {boolean | null} */ (null));
+  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => {
+    if (isOpen !== null) element.current?.focus();
+  }, [isOpen]);
+  return html`<div class="reveal no-print" tabindex="-1" ref=${element}>
+    ${
+      isOpen
+        ? form(() => setOpen(false))
+        : html`<div class="actions">
+            ${children}<${Button} kind=${kind} action=${() => setOpen(true)}>${label}<//>
+          </div>`
+    }
+  </div>`;
+}
+
+/** What somebody wrote, if they did. @param {{patient: Patient, hash: string | null}} props */
+export function Note({ patient, hash }) {
+  const load = useLoad(async () => hash && patient.note(hash), [hash]);
+  const code = load.error instanceof Problem ? load.error.code : "";
+  // Both are normal: for a proxy, and after new keys.
+  if (["key.not_sealed_to_us", "sealing.does_not_open"].includes(code))
+    return html`<p class="muted">${t("patient.note.locked")}</p>`;
+  if (code === "attachment.unknown") return html`<p class="muted">${t("patient.note.gone")}</p>`;
+  return hash && html`<${Loaded} load=${load}><blockquote>${load.data}</blockquote><//>`;
+}

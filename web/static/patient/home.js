@@ -1,0 +1,105 @@
+/** Does anything need my answer? The page changes as things happen. */
+
+import { Button, href, html } from "../lib/ui.js";
+import { date, dateTime, t } from "../lib/words.js";
+import { DAY_MS, PermitForm, purposesInWords, readerInWords } from "./consents.js";
+import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
+import { Note, Reveal, patientPage } from "./frame.js";
+/** @import {BodyProps, View} from "./frame.js" */
+/** @import {Patient} from "./patient.js" */
+
+/** How long an emergency stays here after its review. */
+const REVIEWED_MS = 14 * DAY_MS;
+
+export default patientPage({
+  name: "home",
+  load,
+  answer({ requests, plans, emergencies }, patient) {
+    if (!patient.sees("consent") && !patient.sees("care")) return t("patient.acting.not_covered");
+    const waiting = t("patient.home.answer", { count: requests.length + plans.length });
+    return emergencies.some(({ emergency }) => !emergency.outcome)
+      ? `${t("patient.home.emergency")} ${waiting}`
+      : waiting;
+  },
+  Body,
+  isLive: true,
+});
+
+/** @param {Patient} patient */
+async function load(patient) {
+  const seesConsents = patient.sees("consent");
+  const [requests, emergencies, log, plans] = await Promise.all([
+    seesConsents ? patient.list("requests") : [],
+    seesConsents ? emergenciesOf(patient) : [],
+    seesConsents ? patient.accesses(1) : null,
+    patient.sees("care") ? patient.list("careplans", "plans") : [],
+  ]);
+  const nowMs = patient.session.nowMs();
+  return {
+    requests: requests
+      .filter(({ request }) => !request.effect && nowMs < (request.valid_until_ms ?? Infinity))
+      .sort((a, b) => a.request.requested_ms - b.request.requested_ms),
+    emergencies: emergencies.filter(
+      ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + REVIEWED_MS,
+    ),
+    plans: plans.filter(({ plan }) => !plan.answer),
+    latest: log?.accesses[0],
+  };
+}
+
+/** @param {BodyProps<typeof load>} props */
+function Body({ data: { requests, emergencies, plans, latest }, view }) {
+  const { patient } = view;
+  return html`
+    ${emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
+    ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
+    ${plans.map(
+      ({ plan }) =>
+        html`<section class="notice">
+          <h2>${t("patient.home.plan", { who: patient.session.nameOf(plan.organization) })}</h2>
+          <div class="actions">
+            <a class="button" href=${href("patient/plan")}>${t("patient.home.read_plan")}</a>
+          </div>
+        </section>`,
+    )}
+    ${
+      latest &&
+      html`<section class="card">
+        <h2>${t("patient.home.latest")}</h2>
+        <p>${readerInWords(latest.reader)}, ${dateTime(latest.logged_ms)}</p>
+        <div class="actions">
+          <a class="button secondary" href=${href("patient/accesses")}
+            >${t("patient.home.all_accesses")}</a
+          >
+        </div>
+      </section>`
+    }
+  `;
+}
+
+/** @param {{view: View, asked: {id: string, request: any}}} props */
+function Request({ view, asked }) {
+  const { patient, done } = view;
+  const { organization, categories, purposes, requested_ms, note } = asked.request;
+  const who = patient.session.nameOf(organization);
+  async function refuse() {
+    await patient.session.submit([{ type: "access.decide", request: asked.id, effect: "deny" }]);
+    await done(t("patient.home.refused", { who }));
+  }
+  return html`<section class="notice">
+    <h2>${t("patient.home.request", { who })}</h2>
+    <p>
+      ${t("patient.home.wants", { count: categories.length, purposes: purposesInWords(purposes), date: date(requested_ms) })}
+    </p>
+    <${Note} patient=${patient} hash=${note} />
+    ${
+      patient.may("consent") &&
+      html`<${Reveal}
+        label=${t("patient.home.choose")}
+        form=${(/** @type {() => void} */ close) => html`<${PermitForm} ...${{ view, asked, close }} />`}
+      >
+        <${Button} kind="secondary" action=${refuse}>${t("patient.home.refuse")}<//>
+      <//>`
+    }
+  </section>`;
+}

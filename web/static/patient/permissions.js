@@ -1,0 +1,230 @@
+/** Who may read my record, and who acts for me? */
+
+import { Button, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, listed, t } from "../lib/words.js";
+import {
+  PermitForm,
+  loadParts,
+  memberOptions,
+  partsInWords,
+  permissionsIn,
+  purposesInWords,
+  readerInWords,
+  revocations,
+  untilInWords,
+} from "./consents.js";
+import { Reveal, patientPage, shortNumber } from "./frame.js";
+import { hasEnded } from "./patient.js";
+/** @import {BodyProps, View} from "./frame.js" */
+/** @import {Patient} from "./patient.js" */
+
+export default patientPage({
+  name: "permissions",
+  power: "consent",
+  load,
+  answer({ permissions }) {
+    const names = [...new Set(permissions.map(({ who }) => who))];
+    return t("patient.permissions.answer", { count: names.length, who: listed(names) });
+  },
+  Body,
+});
+
+/** @param {Patient} patient */
+async function load(patient) {
+  const [found, appointed] = await Promise.all([patient.list("consents"), patient.list("proxies")]);
+  const names = await patient.names(found.map(({ grantee }) => grantee.name));
+  const consents = found
+    .sort((a, b) => b.consent.granted_ms - a.consent.granted_ms)
+    .map((each) => {
+      const { clinician, organization_name: organization, name } = each.grantee;
+      return {
+        ...each,
+        who: clinician
+          ? readerInWords({ kind: "clinician", organization }, names[name])
+          : organization,
+      };
+    });
+  const nowMs = patient.session.nowMs();
+  const namesParts = [...found, ...appointed].some(
+    (each) => (each.consent ?? each.appointment).categories.length,
+  );
+  return {
+    permissions: permissionsIn(patient.session, consents),
+    blocks: consents.filter(
+      ({ consent }) => consent.effect === "deny" && !hasEnded(consent, nowMs),
+    ),
+    ended: consents.filter(({ consent }) => hasEnded(consent, nowMs)),
+    proxies: appointed.filter(({ appointment }) => !hasEnded(appointment, nowMs)),
+    parts: namesParts ? await loadParts(patient) : new Map(),
+  };
+}
+
+/** @param {BodyProps<typeof load>} props */
+function Body({ data: { permissions, blocks, ended, proxies, parts }, view }) {
+  const { patient } = view;
+  /** @param {any[]} consents */
+  const cards = (consents) =>
+    consents.map(
+      (each) => html`<${Consent} key=${each.id} ...${{ each, permissions, parts, view }} />`,
+    );
+  /** @param {string} label @param {unknown} form */
+  const offer = (label, form) =>
+    patient.may("consent") &&
+    html`<${Reveal}
+      label=${label}
+      form=${(/** @type {() => void} */ close) => html`<div class="card"><${form} ...${{ view, permissions, close }} /></div>`}
+    />`;
+  return html`
+    <p class="muted">${t("patient.permissions.always")}</p>
+    ${cards(permissions)} ${offer(t("patient.permissions.give"), PermitForm)}
+    <h2>${t("patient.permissions.blocks")}</h2>
+    ${blocks.length ? cards(blocks) : html`<p>${t("patient.permissions.no_blocks")}</p>`}
+    ${offer(t("patient.permissions.block"), BlockForm)}
+    <h2>${t("patient.proxies.heading")}</h2>
+    ${!proxies.length && html`<p>${t("patient.proxies.none")}</p>`}
+    ${proxies.map((each) => html`<${Appointment} key=${each.id} ...${{ ...each, parts, view }} />`)}
+    ${
+      !patient.appointment &&
+      html`<div class="actions">
+        <a class="button secondary" href=${href("patient/appoint")}
+          >${t("patient.proxies.appoint")}</a
+        >
+      </div>`
+    }
+    ${
+      ended.length > 0 &&
+      html`<h2>${t("patient.permissions.history")}</h2>
+        <${Details} summary=${t("patient.permissions.ended", { count: ended.length })}>
+          <ul class="list">
+            ${ended.map((each) => html`<li>${sentenceOf(each, parts, "past")}</li>`)}
+          </ul>
+        <//>`
+    }
+  `;
+}
+
+/** @param {{who: string, consent: any}} listed @param {Map<string, string>} parts @param {"present" | "past"} tense */
+function sentenceOf({ who, consent }, parts, tense) {
+  const { effect, data_period: period, valid_from_ms: startMs } = consent;
+  return [
+    t(`patient.permissions.${effect}.${tense}`, {
+      who,
+      parts: partsInWords(consent.categories, parts),
+      purposes: purposesInWords(consent.purposes),
+      until: untilInWords(consent.revoked_ms ?? consent.valid_until_ms),
+    }),
+    startMs > consent.granted_ms && t("patient.permissions.start", { date: date(startMs) }),
+    period &&
+      t("patient.permissions.period", {
+        start: date(period.start_ms),
+        end: date(period.end_ms - 1),
+      }),
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+/** @param {{each: any, permissions: any[], parts: Map<string, string>, view: View}} props */
+function Consent({ each, permissions, parts, view: { patient, done } }) {
+  const { effect } = each.consent;
+  /** @type {string[]} */
+  const limits = each.exemptions.map((/** @type {any} */ { code }) => code);
+  const { organization, clinician } = each.grantee;
+  const mayWin = permissions.some(({ grantee }) =>
+    clinician ? grantee.clinician === clinician : grantee.organization === organization,
+  );
+  if (effect === "deny" && mayWin) limits.push("permission");
+  async function end() {
+    await patient.session.submit(revocations([each]));
+    await done(t(`patient.permissions.${effect}.ended`));
+  }
+  return html`<div class="notice ${effect === "permit" ? "good" : "bad"}">
+    <p id=${each.id}>${sentenceOf(each, parts, "present")}</p>
+    ${limits.map((code) => html`<p class="muted">${t(`patient.permissions.despite.${code}`)}</p>`)}
+    ${
+      patient.may("consent") &&
+      html`<div class="actions">
+        <${Button} kind="secondary" aria-describedby=${each.id} action=${end}
+          >${t(`patient.permissions.${effect}.end`)}<//
+        >
+      </div>`
+    }
+  </div>`;
+}
+
+/** Blocks an organisation, or a person who has looked lately. @param {{view: View, permissions: any[], close: () => void}} props */
+function BlockForm({ view: { patient, done }, permissions, close }) {
+  const people = useLoad(async () => {
+    const found = (await patient.accesses(200)).accesses.filter(
+      ({ reader }) => reader.kind === "clinician",
+    );
+    const names = await patient.names(found.map(({ reader }) => reader.name));
+    return new Map(
+      found.reverse().map(({ access, reader, logged_ms }) => [
+        access.actor,
+        t("patient.permissions.looked", {
+          who: readerInWords(reader, names[reader.name]),
+          time: dateTime(logged_ms),
+        }),
+      ]),
+    );
+  });
+  /** @param {{who: string}} values */
+  async function block({ who }) {
+    // A permission that is more specific would win over the denial.
+    const theirs = permissions.filter(({ grantee }) =>
+      [grantee.organization, grantee.clinician].includes(who),
+    );
+    await patient.session.submit([...revocations(theirs), patient.grant("deny", who)]);
+    close();
+    await done(t("patient.permissions.blocked"));
+  }
+  return html`<${Loaded} load=${people}>
+    <${Form}
+      submit=${t("patient.permissions.block_submit")}
+      kind="danger"
+      action=${block}
+      cancel=${close}
+    >
+      <${Field}
+        label=${t("patient.permissions.block_whom")}
+        hint=${t("patient.permissions.block_hint")}
+        name="who"
+        required
+        options=${[...memberOptions(patient.session), ...(people.data ?? [])]}
+      />
+    <//>
+  <//>`;
+}
+
+/** @param {{id: string, appointment: any, parts: Map<string, string>, view: View}} props */
+function Appointment({ id, appointment, parts, view: { patient, done } }) {
+  const { session } = patient;
+  async function end() {
+    await session.submit([{ type: "proxy.revoke", patient: patient.id, proxy: id }]);
+    await done(t("patient.proxies.ended"));
+  }
+  return html`<div class="card">
+    <p id=${id}>
+      ${t("patient.proxies.sentence", {
+        number: shortNumber(id),
+        date: date(appointment.valid_from_ms),
+        powers: listed(
+          appointment.powers.map((/** @type {string} */ each) =>
+            t(`patient.proxies.powers.${each}`),
+          ),
+        ),
+        parts: partsInWords(appointment.categories, parts),
+        until: untilInWords(appointment.valid_until_ms),
+      })}
+    </p>
+    ${
+      [patient.id, id].includes(session.wallet.principal) &&
+      html`<div class="actions">
+        <${Button} kind="secondary" aria-describedby=${id} action=${end}
+          >${t("patient.proxies.end")}<//
+        >
+      </div>`
+    }
+  </div>`;
+}

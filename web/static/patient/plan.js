@@ -1,0 +1,80 @@
+/** What is my care plan? */
+
+import { Button, Field, Form, html } from "../lib/ui.js";
+import { date, t } from "../lib/words.js";
+import { entriesOf } from "./entries.js";
+import { OpenedEntry } from "./entry-list.js";
+import { Note, Reveal, patientPage } from "./frame.js";
+/** @import {Entry} from "./entries.js" */
+/** @import {View} from "./frame.js" */
+/** @import {Patient} from "./patient.js" */
+
+export default patientPage({
+  name: "plan",
+  power: "care",
+  load,
+  answer(plans) {
+    const count = plans.filter(({ plan }) => !plan.answer).length;
+    return count
+      ? t("patient.plan.waiting", { count })
+      : t("patient.plan.answer", { count: plans.length });
+  },
+  Body: ({ data, view }) =>
+    data.map((each) => html`<${Plan} key=${each.id} ...${each} view=${view} />`),
+});
+
+/** The plans, the newest first, each with the entry that it refers to. @param {Patient} patient */
+async function load(patient) {
+  const plans = await patient.list("careplans", "plans");
+  const entries = plans.length ? await entriesOf(patient) : [];
+  return plans
+    .sort((a, b) => b.plan.proposed_ms - a.plan.proposed_ms)
+    .map((each) => ({
+      ...each,
+      entry: entries.find(({ reference }) => reference === each.plan.document),
+    }));
+}
+
+/** @param {{id: string, plan: any, entry?: Entry, view: View}} props */
+function Plan({ id, plan, entry, view: { patient, done } }) {
+  const who = patient.session.nameOf(plan.organization);
+  /** @param {string} answer */
+  async function respond(answer, words = "", close = () => {}) {
+    const action = { type: "careplan.respond", plan: id, version: plan.version, answer };
+    await patient.submitWithNote(action, words, [plan.organization]);
+    close();
+    await done(t("patient.plan.sent", { who }));
+  }
+  /** @param {() => void} close */
+  const question = (close) =>
+    html`<${Form}
+      submit=${t("patient.plan.send")}
+      cancel=${close}
+      action=${(/** @type {any} */ { words }) => respond("ask", words, close)}
+    >
+      <${Field}
+        type="textarea"
+        name="words"
+        required
+        label=${t("patient.plan.question")}
+        hint=${t("patient.plan.hint")}
+      />
+    <//>`;
+  // Who should be able to read the plan and cannot is not asked to accept it.
+  const mayAccept = plan.answer !== "accept" && (entry || !patient.may("read"));
+  return html`<section class="notice ${plan.answer === "accept" ? "good" : ""}">
+    <h2>
+      ${t(`patient.plan.${plan.version > 1 ? "revised" : "proposed"}`, { who, date: date(plan.proposed_ms) })}
+    </h2>
+    ${entry ? html`<${OpenedEntry} ...${{ patient, entry }} />` : html`<p>${t("patient.plan.unreadable", { who })}</p>`}
+    ${plan.answer && html`<p><strong>${t(`patient.plan.answers.${plan.answer}`, { date: date(plan.answered_ms) })}</strong></p>`}
+    <${Note} patient=${patient} hash=${plan.note} />
+    ${
+      patient.may("care") &&
+      html`<${Reveal} label=${t("patient.plan.ask")} form=${question}>
+        ${mayAccept && html`<${Button} action=${() => respond("accept")}>${t("patient.plan.accept")}<//>`}
+        ${plan.answer !== "decline" && html`<${Button} kind="secondary" action=${() => respond("decline")}>${t("patient.plan.decline")}<//>`}
+      <//>`
+    }
+  </section>`;
+}
