@@ -39,7 +39,7 @@ export const SECTIONS = {
   },
   network: {
     kinds: ["administrator", "service"],
-    pages: {},
+    pages: { now: {}, blocks: {}, members: {}, votes: {}, alerts: {} },
   },
   privacy: {
     kinds: ["auditor", "administrator"],
@@ -47,7 +47,7 @@ export const SECTIONS = {
   },
   goods: {
     kinds: STAFF,
-    pages: {},
+    pages: { scan: {}, trace: {}, recalls: {} },
   },
   account: {
     pages: {

@@ -1,17 +1,44 @@
 /** Takes a code from the camera, from a picture, or from a scanner that types. */
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Problem } from "./problems.js";
 import { Button, Failure, Field, Form, html } from "./ui.js";
 import { t } from "./words.js";
 
 const FRAME_MS = 100;
+const GROUP_SEPARATOR = "\x1d";
 
-/** `onCode` may throw a `Problem`. @param {{label: string, submit: string, onCode: (text: string) => unknown}} props */
-export function Scanner({ label, submit, onCode }) {
+/**
+ * `onCode` may throw a `Problem`. `onStart` is called when another scan begins: what is shown about
+ * the last code must not be taken for the result of a scan that failed.
+ * @param {{label: string, submit: string, onCode: (text: string) => unknown, onStart?: () => void}} props
+ */
+export function Scanner({ label, submit, onCode, onStart }) {
   const [isFilming, setFilming] = useState(false);
   const [error, setError] = useState(/** @type {unknown} */ (null));
   const root = useRef(/** @type {HTMLElement | null} */ (null));
+
+  // Whoever holds a pack and a scanner has no hand free to click into the field.
+  useLayoutEffect(() => {
+    /** @param {KeyboardEvent} event */
+    function redirect(event) {
+      const isCharacter = /^\S$/.test(event.key) && !event.metaKey && !isControl(event);
+      if (isCharacter && !document.activeElement?.matches(":read-write, select"))
+        root.current?.querySelector("input")?.focus();
+    }
+    addEventListener("keydown", redirect);
+    return () => removeEventListener("keydown", redirect);
+  }, []);
+
+  function start() {
+    setError(null);
+    onStart?.();
+  }
+
+  function toggleCamera() {
+    start();
+    setFilming(!isFilming);
+  }
 
   /** @param {string} text */
   function found(text) {
@@ -29,6 +56,7 @@ export function Scanner({ label, submit, onCode }) {
 
   /** @param {Event & {currentTarget: HTMLInputElement}} event */
   function onPicture({ currentTarget: input }) {
+    start();
     if (input.files?.[0]) take(codeIn(input.files[0]));
     input.value = "";
   }
@@ -44,11 +72,12 @@ export function Scanner({ label, submit, onCode }) {
         autocomplete="off"
         autocapitalize="off"
         spellcheck=${false}
+        onInput=${start}
         onKeyDown=${typeSeparator}
       />
     <//>
     <div class="actions">
-      <${Button} kind="secondary" action=${() => setFilming(!isFilming)}
+      <${Button} kind="secondary" action=${toggleCamera}
         >${isFilming ? t("scanner.stop") : t("scanner.camera")}<//
       >
     </div>
@@ -57,19 +86,28 @@ export function Scanner({ label, submit, onCode }) {
   </div>`;
 }
 
+/** Windows reports AltGr, with which many keyboards type "]", as Ctrl and Alt. @param {KeyboardEvent} event */
+const isControl = (event) => event.ctrlKey && !event.altKey;
+
 /** Scanners type GS1's group separator as Ctrl-]. @param {KeyboardEvent & {currentTarget: HTMLInputElement}} event */
 function typeSeparator(event) {
-  if (event.ctrlKey && (event.key === "]" || event.code === "BracketRight")) {
+  const isBracket = event.key === "]" || event.code === "BracketRight";
+  if (event.key === GROUP_SEPARATOR || (isControl(event) && isBracket)) {
     event.preventDefault();
-    event.currentTarget.value += "\x1d";
+    event.currentTarget.value += GROUP_SEPARATOR;
   }
 }
 
+const loadReader = () =>
+  import("./barcodes.js").catch((cause) => {
+    throw new Problem("node.unreachable", { cause });
+  });
+
 /** @param {File} picture */
 async function codeIn(picture) {
-  const { readCode } = await import("./barcodes.js");
+  const { readCode } = await loadReader();
   const text = await readCode(picture).catch((cause) => {
-    throw new Problem("scanner.no_code", { cause });
+    throw cause instanceof Problem ? cause : new Problem("scanner.no_code", { cause });
   });
   if (text === null) throw new Problem("scanner.no_code");
   return text;
@@ -79,6 +117,7 @@ async function codeIn(picture) {
 function Camera({ take }) {
   const video = useRef(/** @type {any} */ (null));
   useEffect(() => {
+    video.current.scrollIntoView({ block: "center" });
     const ended = new AbortController();
     const reading = film(video.current, ended.signal);
     const report = () => ended.signal.aborted || take(reading);
@@ -97,7 +136,7 @@ async function film(video, signal) {
     });
   try {
     video.srcObject = stream;
-    const [{ readCode }] = await Promise.all([import("./barcodes.js"), video.play()]);
+    const [{ readCode }] = await Promise.all([loadReader(), video.play()]);
     for (;;) {
       signal.throwIfAborted();
       const text = await readCode(video);

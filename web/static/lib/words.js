@@ -51,8 +51,8 @@ export function t(key, values = {}) {
   );
 }
 
-/** @param {number} value */
-export const number = (value) => value.toLocaleString(locale);
+/** @param {number} value @param {Intl.NumberFormatOptions} [style] */
+export const number = (value, style) => value.toLocaleString(locale, style);
 
 /** "a, b and c". @param {string[]} items */
 export const listed = (items) => new Intl.ListFormat(locale).format(items);

@@ -1,0 +1,320 @@
+"""The pages Scan, Trace and Recalls, for a pharmacist and a manufacturer."""
+
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, Playwright, expect
+
+from cli.sample_goods import PACKS, PATIENT, PRODUCT
+from gateway.http.recalls import CANDIDATES_MAX
+from tests.web.checks import check, loaded
+from tests.web.labels import photograph
+from tests.web.world import ROOT, Consortium, Devices, launch, wait
+
+YES, NO = "Yes, you may dispense it.", "No, do not dispense it."
+VERDICTS = {
+    "recalled": (NO, "It has been recalled. Recorded by Manufacturer", "follow the recall"),
+    "good": (YES, "no recall or other hold is known", "Dispense it, and record"),
+    "expired": (NO, "It has expired.", "out of stock for disposal"),
+    "stolen": (NO, "Reason: stolen. Recorded by Manufacturer", "Lock it away"),
+}
+MAKER = "manufacturer-administrator"
+
+
+@pytest.fixture(scope="module")
+def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+    """A network of their own, with the samples."""
+    network = Consortium(tmp_path_factory.mktemp("goods") / "testnet", program)
+    network.testnet("up", "--detach")
+    yield network
+    network.down()
+
+
+@pytest.fixture(scope="module")
+def pharmacist(consortium: Consortium) -> str:
+    return consortium.new_staff("clinician", "hospital-a")
+
+
+@pytest.fixture(scope="module")
+def pictures(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+    folder = tmp_path_factory.mktemp("labels")
+    return {each: photograph(browser, folder / f"{each}.jpg", PACKS[each]) for each in VERDICTS}
+
+
+def show(page: Page, picture: Path) -> None:
+    page.locator("[type=file]").set_input_files(picture)
+
+
+def enter(page: Page, code: str) -> None:
+    page.locator("[name=code]").fill(code)
+    page.keyboard.press("Enter")
+
+
+def click(page: Page, button: str) -> None:
+    page.get_by_role("button", name=button).click()
+
+
+def expect_verdict(page: Page, state: str) -> None:
+    answer, reason, step = VERDICTS[state]
+    expect(page.locator(".findings")).to_contain_text(f"Pack {PACKS[state].serial} of")
+    expect(page.locator(".answer")).to_have_text(answer)
+    expect(page.locator(".findings")).to_contain_text(reason)
+    expect(page.locator(".findings strong")).to_contain_text(step)
+
+
+def test_pictures_of_labels_get_verdict_reason_and_next_step(
+    devices: Devices, pharmacist: str, pictures: dict[str, Path]
+) -> None:
+    page = devices.open(pharmacist, "goods/scan", timezone_id="Pacific/Auckland")
+    for state, picture in pictures.items():
+        show(page, picture)
+        expect_verdict(page, state)
+        check(page)
+    expect(page.locator(".findings")).to_contain_text("31 December 2039")
+    click(page, "Deutsch")
+    expect(page.locator("h1")).to_have_text("Darf ich diese Packung abgeben?")
+    show(page, pictures["stolen"])
+    expect(page.locator(".findings")).to_contain_text("Grund: gestohlen.")
+    check(page)
+
+
+def test_a_verdict_comes_within_a_second(
+    devices: Devices, pharmacist: str, pictures: dict[str, Path]
+) -> None:
+    """The first one includes loading the barcode reader."""
+    page = devices.open(pharmacist, "goods/scan")
+    loaded(page)
+    for state, picture in pictures.items():
+        began_s = time.monotonic()
+        show(page, picture)
+        page.wait_for_function(
+            "(step) => document.body.innerText.includes(step)", arg=VERDICTS[state][2]
+        )
+        assert time.monotonic() - began_s < 1, state
+
+
+def test_the_camera_reads_a_label_and_is_turned_off(
+    playwright: Playwright,
+    browser: Browser,
+    consortium: Consortium,
+    pharmacist: str,
+    tmp_path: Path,
+) -> None:
+    film = photograph(browser, tmp_path / "label.mjpeg", PACKS["recalled"])
+    flags = ("--use-fake-device-for-media-stream", f"--use-file-for-fake-video-capture={film}")
+    with launch(playwright, *flags) as filming, closing(Devices(filming, consortium)) as devices:
+        page = devices.open(pharmacist, "goods/scan", permissions=["camera"])
+        loaded(page)
+        page.evaluate("addEventListener('play', (it) => (self.stream = it.target.srcObject), true)")
+        click(page, "Scan with the camera")
+        expect_verdict(page, "recalled")
+        assert page.evaluate("stream.active") is False
+        assert devices.faults() == []
+
+
+def test_a_usb_scanner_needs_no_click(devices: Devices, pharmacist: str) -> None:
+    page = devices.open(pharmacist, "goods/scan")
+    loaded(page)
+    tools = page.context.new_cdp_session(page)
+    control = {"type": "keyDown", "modifiers": 2, "code": "BracketRight"}
+    for state, prefix, separator in (
+        ("stolen", "]d2", control | {"key": "]"}),
+        ("good", "", control | {"key": "+"}),  # the same key in a German layout
+        ("expired", "", {"type": "keyDown", "key": "\x1d"}),
+    ):
+        pack = PACKS[state]
+        page.keyboard.type(f"{prefix}01{PRODUCT}21{pack.serial}")
+        tools.send("Input.dispatchKeyEvent", separator)
+        page.keyboard.type(f"17{pack.expiry:%y%m%d}10{pack.lot}\n")
+        expect_verdict(page, state)
+    page.keyboard.type(f"01{PRODUCT}21{PACKS['good'].serial}10{PACKS['good'].lot}\n")
+    expect(page.locator(".findings")).to_contain_text("probably left out a separator")
+
+
+def test_a_failed_scan_says_what_to_do_and_leaves_no_earlier_yes(
+    devices: Devices, browser: Browser, pharmacist: str, tmp_path: Path
+) -> None:
+    page = devices.open(pharmacist, "goods/scan")
+    two = photograph(browser, tmp_path / "two.jpg", PACKS["good"], PACKS["stolen"])
+    for wrong, sentence in (
+        (photograph(browser, tmp_path / "table.jpg"), "No code was found"),
+        (ROOT / "README.md", "No code was found"),
+        (two, "Show one at a time"),
+        ("<b>aspirin</b>", "not a valid code"),
+        (f"(01){'1' * 14}(21)1", "not a valid code"),
+        ("9" * 2_000, "not a valid code"),
+        ("4012345678901", "not the striped one"),
+        (f"01{PRODUCT}21{'7' * 30}", "left out a separator"),
+        (None, "The camera cannot be used"),
+    ):
+        enter(page, PACKS["good"].barcode)
+        expect_verdict(page, "good")
+        match wrong:
+            case Path():
+                show(page, wrong)
+            case str():
+                enter(page, wrong)
+            case None:
+                click(page, "Scan with the camera")
+        expect(page.get_by_role("alert")).to_contain_text(sentence)
+        expect(page.get_by_text(YES)).to_have_count(0)
+    check(page)
+
+
+def test_a_node_that_is_cut_off_or_gone_never_says_yes(
+    devices: Devices, consortium: Consortium, pharmacist: str
+) -> None:
+    page = devices.open(pharmacist, "goods/scan")
+    wait(consortium.isolate("hospital-a"))
+    try:
+        enter(page, PACKS["good"].barcode)
+        expect(page.locator(".answer")).to_contain_text("may not know of a recent recall")
+        check(page)
+    finally:
+        consortium.testnet("heal")
+    devices.proxy().is_down = True
+    enter(page, PACKS["good"].barcode)
+    expect(page.locator(".answer")).to_have_text("This pack could not be checked.")
+    expect(page.get_by_role("alert")).to_contain_text("cannot be reached")
+
+
+def test_a_scan_leads_to_the_route_of_the_pack(devices: Devices, pharmacist: str) -> None:
+    page = devices.open(pharmacist, "goods/scan")
+    enter(page, PACKS["dispensed"].barcode)
+    page.get_by_role("link", name="Where has it been?").click()
+    expect(page.locator(".answer")).to_have_text("They have been with Manufacturer and Hospital A.")
+    expect(page.locator(".route p")).to_contain_text(
+        ["Made", "Shipped · to Hospital A", "Received", "Dispensed"]
+    )
+    check(page)
+    for code, sentence in (
+        (f"(01){PRODUCT}(21)X", "No manufacturer"),
+        (f"(01){PRODUCT}", "a whole product"),
+    ):
+        enter(page, code)
+        expect(page.get_by_role("alert")).to_contain_text(sentence)
+
+
+def test_alerts_and_blocks_tell_of_a_rejected_attempt(
+    devices: Devices, consortium: Consortium
+) -> None:
+    file = ROOT / "configs" / "samples" / "supply" / "dispensing.json"
+    consortium.member(
+        "supply", "capture", file, "--patient", "x", "--as", "hospital-b", exit_code=1
+    )
+    page = devices.open("hospital-a-administrator", "network/alerts")
+    for text in (
+        "You have expired goods",
+        "You have recalled goods",
+        "Pack 1004",
+        "Hospital B tried to",
+    ):
+        expect(page.get_by_role("main")).to_contain_text(text)
+    check(page)
+    page.get_by_role("link", name="Blocks").click()
+    expect(page.get_by_role("listitem").first).to_contain_text("1 rejected supply.unknown_item")
+    check(page)
+
+
+def test_long_lists_of_patients_are_searched_at_the_own_node_only(
+    devices: Devices, pharmacist: str
+) -> None:
+    own, foreign = (
+        devices.open(pharmacist, "goods/recalls", node) for node in ("hospital-a", "wholesaler")
+    )
+    for page in (own, foreign):
+        page.get_by_role("link", name=f"Lot {PACKS['recalled'].lot}").click()
+    expect(foreign.get_by_text("Your medical staff can find out")).to_be_visible()
+    expect(foreign.get_by_label("Your list of patients")).to_have_count(0)
+    names = "\n".join([*map(str, range(CANDIDATES_MAX)), f" {PATIENT} "])
+    own.get_by_label("Your list of patients").evaluate("(it, text) => { it.value = text }", names)
+    click(own, "Find the patients")
+    expect(own.get_by_role("cell", name=PATIENT)).to_be_visible()
+
+
+def give_saline(consortium: Consortium) -> None:
+    """What the warehouses' systems do in the tutorial, before the recall."""
+    for gtin in ("09521141101254", "09521141101261", "09521141101278"):
+        consortium.do(MAKER, "supply", "product", "register", gtin)
+    for who, name, *more in (
+        ("manufacturer", "making"),
+        ("manufacturer", "shipping"),
+        ("hospital-a", "receiving"),
+        ("hospital-a", "two-bags", "--patient", "bed 12"),
+        ("hospital-a", "vial-morning", "--patient", "bed 14"),
+        ("hospital-a", "vial-evening", "--patient", "bed 15"),
+    ):
+        file = ROOT / "configs" / "samples" / "recall" / f"{name}.json"
+        consortium.do(who, "supply", "capture", file, *more)
+
+
+def recall_the_salt(page: Page) -> None:
+    page.get_by_label("Product number").fill("09521141101254")
+    page.get_by_label("Lots").fill("salt7")
+    click(page, "Show what is affected")
+    expect(page.get_by_role("alert")).to_contain_text("not registered")
+    page.get_by_label("Lots").fill("SALT7")
+    click(page, "Show what is affected")
+    expect(page.get_by_text("Lot VIAL7 of product 09521141101278, made from it")).to_be_visible()
+    page.get_by_label("Class I:").check()
+    page.get_by_label("Message to all members").fill("The salt was <b>contaminated</b>.")
+    check(page)
+    click(page, "Recall now")
+    expect(page.locator(".answer")).to_have_text(
+        "Hospital A and Manufacturer have not answered yet."
+    )
+
+
+def find_and_tell_the_patients(page: Page) -> None:
+    for names, sentence in (
+        (" ", "The list is empty"),
+        ("bed 11\nbed 12", "In 2 cases the patient is still unknown"),
+        ("bed 11\nbed 12\nbed 14\nbed 15", "3 patients need to be told. Nobody is missing."),
+    ):
+        page.get_by_label("Your list of patients").fill(names)
+        click(page, "Find the patients")
+        expect(page.get_by_text(sentence)).to_be_visible()
+    expect(page.get_by_role("cell", name="bed")).to_have_text(["bed 14", "bed 15", "bed 12"])
+    for told, sentence in (
+        ("-1", "Please fill in or correct"),
+        ("4", "more patients than you found"),
+        ("3", "Your answer is recorded"),
+    ):
+        page.get_by_label("Patients told").fill(told)
+        click(page, "Send our answer")
+        expect(page.get_by_text(sentence)).to_be_visible()
+
+
+def test_the_recall_of_the_tutorial_by_clicking(
+    devices: Devices, consortium: Consortium, pharmacist: str
+) -> None:
+    give_saline(consortium)
+    maker = devices.open(MAKER, "goods/recalls")
+    recall_the_salt(maker)
+
+    page = devices.open(pharmacist, "goods/scan")
+    enter(page, "(01)09521141101278(21)V0001")
+    expect(page.locator(".findings")).to_contain_text("recalled. Made from: Lot SALT7")
+    page.get_by_role("link", name="See the recall").click()
+    expect(page.get_by_role("blockquote")).to_have_text("The salt was <b>contaminated</b>.")
+    expect(page.get_by_role("row", name="In your stock")).to_contain_text(["1 piece", "98 pieces"])
+    find_and_tell_the_patients(page)
+    expect(page.locator(".answer")).to_have_text("Manufacturer has not answered yet.")
+    check(page)
+
+    expect(maker.get_by_label("In stock (kg)")).to_have_value("4")
+    maker.get_by_label("In stock (kg)").fill("3.50")
+    click(maker, "Send our answer")
+    expect(maker.locator(".answer")).to_have_text("Everybody concerned has answered.")
+    expect(maker.get_by_role("row", name="Answered")).to_contain_text(
+        ["In stock: 99 pieces. Dispensed: 2 pieces. Patients told: 3 of 3.", "In stock: 3.5 kg."]
+    )
+    maker.get_by_text("End this recall").click()
+    maker.get_by_label("It is complete").check()
+    click(maker, "Close the recall")
+    expect(maker.locator(".answer")).to_contain_text("the goods stay blocked")
+    click(page, "Send our answer")
+    expect(page.get_by_role("alert")).to_contain_text("closed in the meantime")

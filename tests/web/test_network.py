@@ -1,0 +1,153 @@
+"""The pages of the network, for the members' administrators."""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from testnet.network import partition
+from testnet.state import load_testnet
+from tests.web.checks import check
+from tests.web.world import ROOT, Consortium, Devices, wait
+
+ADMINISTRATOR = "hospital-a-administrator"
+WORKS = "Yes, the network is working."
+STOPPED = "No, nothing can be recorded here right now."
+HALVES = [["hospital-a", "hospital-b"], ["manufacturer", "wholesaler"]]
+
+
+@pytest.fixture(scope="module")
+def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+    """A network of their own: they cut it, and change its validators."""
+    network = Consortium(tmp_path_factory.mktemp("network") / "testnet", program)
+    network.up()
+    yield network
+    network.down()
+
+
+@pytest.fixture
+def now(devices: Devices, consortium: Consortium) -> Iterator[Page]:
+    page = devices.open(ADMINISTRATOR, "network/now")
+    expect(page.locator(".answer")).to_have_text(WORKS)
+    yield page
+    consortium.testnet("heal")
+
+
+def test_blocks_are_listed_newest_first_back_to_genesis(now: Page, consortium: Consortium) -> None:
+    height = max(wait(consortium.commit("hospital-a")) for _ in range(41))
+    expect(now.get_by_text(f"Block {height} was recorded")).to_be_visible()
+    expect(now.locator(".marks .proposed")).to_have_count(40)
+    check(now)
+    now.get_by_role("link", name="Blocks").click()
+    for first in (height, height - 20):
+        expect(now.get_by_role("listitem").first).to_contain_text(f"Block {first} ")
+        expect(now.get_by_role("listitem").first).to_contain_text("One transaction, proposed by")
+        now.get_by_role("link", name="Earlier blocks").click()
+    expect(now.get_by_role("listitem").last).to_contain_text("The network was founded.")
+
+
+def test_a_partition_appears_within_two_seconds(now: Page, consortium: Consortium) -> None:
+    began_s = time.monotonic()
+    wait(partition(load_testnet(consortium.path), HALVES))
+    now.wait_for_function(
+        "(texts) => texts.every((text) => document.body.innerText.includes(text))",
+        arg=[STOPPED, "wholesaler: the link is cut"],
+    )
+    assert time.monotonic() - began_s < 2
+
+
+def test_a_partition_has_the_reasons_of_why_stalled(now: Page, consortium: Consortium) -> None:
+    wait(partition(load_testnet(consortium.path), HALVES))
+    expect(now.locator(".answer")).to_have_text(STOPPED)
+    said = consortium.do(ADMINISTRATOR, "why-stalled", "--node", "hospital-a")
+    expect(now.get_by_role("listitem")).to_have_text(said["explanation"])
+    (reason,) = said["reasons"]
+    expect(now.locator(".notice strong")).to_have_text(f"{reason['cause']}.")
+    expect(now.get_by_role("row", name="Hospital B Connected")).to_contain_text("Only Hospital A")
+    check(now)
+    now.get_by_role("button", name="Deutsch").click()
+    expect(now.get_by_role("listitem").last).to_contain_text("mit dem Testschalter getrennt")
+    check(now)
+    consortium.testnet("heal")
+    expect(now.locator(".answer")).to_have_text("Ja, das Netzwerk funktioniert.")
+
+
+def test_one_member_that_is_away_stops_nothing(now: Page, consortium: Consortium) -> None:
+    wait(consortium.isolate("wholesaler"))
+    expect(now.locator(".answer")).to_have_text("Yes, but Wholesaler cannot be reached.")
+
+
+def test_a_node_that_hangs_is_not_shown_as_working(now: Page, consortium: Consortium) -> None:
+    consortium.testnet("pause", "hospital-a")
+    try:
+        expect(now.get_by_role("alert")).to_contain_text("cannot be reached")
+        expect(now.get_by_text(WORKS)).to_have_count(0)
+    finally:
+        consortium.testnet("resume", "hospital-a")
+    expect(now.locator(".answer")).to_have_text(WORKS)
+
+
+def propose(page: Page, subject: str) -> None:
+    page.get_by_label("What do you propose?").select_option(label=subject)
+    page.get_by_role("button", name="Put it to the vote").click()
+    expect(page.get_by_role("heading", name=subject)).to_be_visible()
+
+
+def vote(page: Page, side: str = "In favour") -> None:
+    page.get_by_role("radio", name=side).check()
+    page.get_by_role("button", name="Cast the vote").click()
+
+
+def others_agree(consortium: Consortium, *members: str) -> None:
+    newest = consortium.do(ADMINISTRATOR, "proposal", "list")["proposals"][-1]["id"]
+    for member in members:
+        consortium.do(f"{member}-administrator", "proposal", "vote", newest, "for")
+
+
+def test_a_proposal_is_declined(devices: Devices) -> None:
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    propose(page, "Suspend Pharmacy")
+    colleague = devices.open(ADMINISTRATOR, "network/votes")
+    expect(colleague.locator(".answer")).to_have_text("One proposal is waiting for your vote.")
+    vote(page, "Against")
+    expect(page.get_by_text("Hospital A: Against")).to_be_visible()
+    vote(colleague)
+    expect(colleague.get_by_role("alert")).to_contain_text("has already voted")
+    other = devices.open("hospital-b-administrator", "network/alerts")
+    other.get_by_role("link", name="Suspend Pharmacy").click()
+    vote(other, "Against")
+    expect(other.get_by_text("Declined on")).to_be_visible()
+
+
+def test_a_validator_is_removed_and_admitted_with_proofs_of_readiness(
+    devices: Devices, consortium: Consortium
+) -> None:
+    def proof_of(member: str) -> Path:
+        theirs = devices.open(f"{member}-administrator", "network/votes")
+        with theirs.expect_download() as saved:
+            theirs.get_by_role("button", name="Save this node's proof").click()
+        expect(theirs.get_by_role("button", name="Cast the vote")).to_have_count(0)
+        return saved.value.path()
+
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    for subject, ready, validators in (
+        ("Remove Wholesaler from the validators", ["hospital-b"], 3),
+        ("Make Wholesaler a validator", ["wholesaler"], 4),
+    ):
+        page.get_by_role("link", name="Votes").click()
+        propose(page, subject)
+        others_agree(consortium, "hospital-b", "manufacturer", "regulator")
+        vote(page)
+        expect(page.get_by_role("alert")).to_contain_text("Yours is the deciding vote")
+        page.get_by_label("Proofs of readiness").set_input_files(ROOT / "package.json")
+        vote(page)
+        expect(page.get_by_role("alert")).to_contain_text("not a proof of readiness")
+        check(page)
+        page.get_by_label("Proofs of readiness").set_input_files([*map(proof_of, ready)])
+        vote(page)
+        expect(page.get_by_role("listitem").filter(has_text=subject)).to_contain_text("Accepted")
+        page.get_by_role("link", name="Members").click()
+        expect(page.locator(".answer")).to_contain_text(f"{validators} of them confirm blocks")
+    check(page)

@@ -1,0 +1,210 @@
+/** Opening a recall, answering it, and closing it. */
+
+import { useState } from "preact/hooks";
+import { randomId } from "../lib/bytes.js";
+import { sealNote } from "../lib/notes.js";
+import { Problem } from "../lib/problems.js";
+import { Button, Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
+import { t } from "../lib/words.js";
+import { ownerId } from "../lib/wallet.js";
+import { amountOf, goodsName, unitName, valueOf } from "./wording.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {Amount} from "./wording.js" */
+
+/** @typedef {{recall: string, scope: string[], outcomes: string[], cut: boolean}} Draft */
+
+/** Whether the ledger lets somebody open a recall, or close `recall`. @param {Session} session @param {any} [recall] */
+export function mayRecall(session, recall) {
+  const { kind, organization } = session.wallet;
+  const role = session.member(organization)?.role;
+  const isAuthor = recall ? recall.organization === organization : role === "manufacturer";
+  return ["administrator", "auditor"].includes(kind) && (isAuthor || role === "regulator");
+}
+
+/** First shows what a recall would cover, then opens it. @param {{session: Session}} props */
+export function NewRecall({ session }) {
+  const [draft, setDraft] = useState(/** @type {Draft | null} */ (null));
+  return html`<section class="card">
+    <h2>${t("goods.new.title")}</h2>
+    <div onInput=${() => setDraft(null)}>
+      <${Form}
+        submit=${t("goods.new.preview")}
+        kind="secondary"
+        action=${async (/** @type {any} */ values) => setDraft(await draftOf(session, values))}
+      >
+        <${Field}
+          name="gtin"
+          required
+          inputmode="numeric"
+          pattern="[0-9]{8,14}"
+          label=${t("goods.new.product")}
+        />
+        <${Field} name="lots" label=${t("goods.new.lots")} hint=${t("goods.new.lots_hint")} />
+      <//>
+    </div>
+    <div aria-live="polite">${draft && html`<${Confirm} session=${session} draft=${draft} />`}</div>
+  </section>`;
+}
+
+/** @param {Session} session @param {{gtin: string, lots: string}} values @returns {Promise<Draft>} */
+async function draftOf(session, { gtin, lots }) {
+  const product = `(01)${gtin.padStart(14, "0")}`;
+  const codes = lots.match(/\S+/g)?.map((lot) => `${product}(10)${lot}`) ?? [product];
+  const found = [];
+  for (const code of new Set(codes)) {
+    const path = `/v1/lots/${encodeURIComponent(code)}`;
+    // The ledger would recall a mistyped lot as well, in case it is yet to be made.
+    await session.get(`${path}/holders?limit=1`).catch((error) => {
+      throw error.status === 400 ? new Problem("lot.unknown", error) : error;
+    });
+    found.push(await session.get(`${path}/outcomes`));
+  }
+  return {
+    // Chosen now, so that a second attempt cannot open a second recall.
+    recall: randomId(),
+    scope: found.map((each) => each.id).sort(),
+    outcomes: [...new Set(found.flatMap((each) => each.outcomes).map((each) => each.id))],
+    cut: found.some((each) => each.cut),
+  };
+}
+
+/** @param {{session: Session, draft: Draft}} props */
+function Confirm({ session, draft: { recall, scope, outcomes, cut } }) {
+  /** @param {Record<string, string>} values */
+  async function open({ recall_class, words, follow }) {
+    const note = words.trim() ? await noteToAll(session, words) : null;
+    await session.submit(
+      [
+        {
+          type: "recall.open",
+          recall,
+          scope,
+          outcomes: Boolean(follow),
+          recall_class,
+          note: note?.hash ?? null,
+        },
+      ],
+      { attachments: note ? [note.raw] : [] },
+    );
+    await coverTheRest(session, recall);
+    location.assign(href("goods/recalls", { id: recall }));
+  }
+
+  return html`<${Form} submit=${t("goods.new.open")} kind="danger" action=${open}>
+    <h3>${t("goods.new.covers")}</h3>
+    <ul>
+      ${scope.map((name) => html`<li><strong>${goodsName(name)}</strong></li>`)}
+      ${outcomes.map((name) => html`<li>${t("goods.recall.outcome", { goods: goodsName(name) })}</li>`)}
+      ${cut && html`<li>${t("goods.new.more")}</li>`}
+    </ul>
+    <${Choice} name="follow" defaultChecked label=${t("goods.new.outcomes")} />
+    <${Choices}
+      name="recall_class"
+      legend=${t("goods.new.class")}
+      options=${["I", "II", "III"].map((each) => [each, t(`goods.recall.classes.${each}`)])}
+    />
+    <${Field} type="textarea" name="words" label=${t("goods.new.note")} />
+  <//>`;
+}
+
+/** @param {Session} session @param {string} words */
+async function noteToAll(session, words) {
+  const ids = [session.wallet.principal, ...session.members.map((each) => each.id)];
+  const recipients = await Promise.all(ids.map((id) => session.recipient(id)));
+  return sealNote(session, words, await ownerId(String(session.wallet.organization)), recipients);
+}
+
+/** One transaction covers a bounded number of lots; the same action goes on. @param {Session} session @param {string} recall */
+async function coverTheRest(session, recall) {
+  for (;;) {
+    const { ahead, scope, recall_class } = (await session.get(`/v1/recalls/${recall}`)).recall;
+    if (!ahead) return;
+    await session.submit([
+      { type: "recall.open", recall, scope, outcomes: true, recall_class, note: null },
+    ]);
+  }
+}
+
+/**
+ * The organisation's answer. It begins with the earlier answer, or with the ledger's figures.
+ * @param {{session: Session, id: string, own: any, identified: number | null, reload: () => unknown}} props
+ */
+export function Acknowledge({ session, id, own, identified, reload }) {
+  const [isSent, setSent] = useState(false);
+  const start = own?.acknowledgement ?? own ?? {};
+  /** @type {Amount[]} */
+  const amounts = [own, start].flatMap((each) =>
+    each?.held ? [...each.held, ...each.dispensed] : [],
+  );
+  const units = [...new Set(["", ...amounts.map((each) => each.unit)])].sort();
+
+  /** @param {Record<string, string>} values */
+  async function send(values) {
+    setSent(false);
+    const [held, dispensed] = ["held", "dispensed"].map((name) =>
+      units
+        .map((unit) => amountOf(Number(values[name + unit]), unit))
+        .filter((each) => each.mantissa),
+    );
+    const [resolved, notified] = [values.resolved, values.notified].map(Number);
+    if (notified > resolved) throw new Problem("recall.more_notified");
+    await session.submit([
+      { type: "recall.acknowledge", recall: id, held, dispensed, resolved, notified },
+    ]);
+    await reload();
+    setSent(true);
+  }
+
+  /** @param {string} name @param {number} value */
+  const field = (name, value, unit = "") =>
+    html`<${Field}
+      type="number"
+      required
+      min="0"
+      max="1000000000"
+      step=${unit ? "0.000001" : "1"}
+      name=${name + unit}
+      defaultValue=${String(value)}
+      label=${t(`goods.acknowledge.${name}`, { unit: unitName(unit) })}
+    />`;
+  /** @param {string} name @param {string} unit */
+  function amountField(name, unit) {
+    const amount = start[name]?.find((/** @type {Amount} */ each) => each.unit === unit);
+    return field(name, amount ? valueOf(amount) : 0, unit);
+  }
+
+  return html`<section class="no-print">
+    <h2>${t("goods.acknowledge.title")}</h2>
+    <p>${t("goods.acknowledge.hint")}</p>
+    <${Form} submit=${t("goods.acknowledge.send")} action=${send}>
+      <div class="counts">
+        ${units.map((unit) => [amountField("held", unit), amountField("dispensed", unit)])}
+        ${field("resolved", identified ?? start.resolved ?? 0)}
+        ${field("notified", start.notified ?? 0)}
+      </div>
+    <//>
+    <div role="status">
+      ${isSent && html`<p class="notice good">${t("goods.acknowledge.sent")}</p>`}
+    </div>
+  </section>`;
+}
+
+/** For the author of a recall, and for regulators. @param {{session: Session, id: string, recall: any, reload: () => unknown}} props */
+export function Manage({ session, id, recall, reload }) {
+  /** @param {{why: string}} values */
+  const close = ({ why }) =>
+    session.submit([{ type: "recall.close", recall: id, lift: why === "mistake" }]).then(reload);
+  const mayContinue = recall.ahead && recall.organization === session.wallet.organization;
+  return html`
+    ${mayContinue && html`<div class="actions"><${Button} action=${() => coverTheRest(session, id).then(reload)}>${t("goods.new.continue")}<//></div>`}
+    <${Details} summary=${t("goods.close.title")}>
+      <${Form} submit=${t("goods.close.submit")} kind="danger" action=${close}>
+        <${Choices}
+          name="why"
+          legend=${t("goods.close.why")}
+          options=${["done", "mistake"].map((each) => [each, t(`goods.close.${each}`)])}
+        />
+      <//>
+    <//>
+  `;
+}

@@ -1,0 +1,99 @@
+/**
+ * Finds the patients who got recalled goods. The ledger has only a tag for each dispensing; the own
+ * organisation's gateway compares these with a list of names.
+ */
+
+import { useState } from "preact/hooks";
+import { Problem } from "../lib/problems.js";
+import { Field, Form, Table, html } from "../lib/ui.js";
+import { dateTime, t } from "../lib/words.js";
+import { goodsName, stockText } from "./wording.js";
+/** @import {Session} from "../lib/session.js" */
+
+/** Names in one request, as in `gateway/http/recalls.py`. */
+const CANDIDATES_MAX = 5000;
+
+/** @param {{session: Session, id: string, count: number, onFound: (patients: number) => void}} props */
+export function Patients({ session, id, count, onFound }) {
+  const [matches, setMatches] = useState(/** @type {any[] | null} */ (null));
+  const { kind, organization } = session.wallet;
+  // Another member's node would refuse too, but only after it has been sent the names.
+  const maySearch =
+    organization === session.network.member && ["clinician", "service"].includes(kind);
+
+  /** @param {{names: string}} values */
+  async function search({ names }) {
+    const found = await matchesOf(session, id, names);
+    setMatches(found);
+    onFound(patientsIn(found));
+  }
+
+  return html`
+    <h2>${t("goods.patients.title")}</h2>
+    <p>${t("goods.patients.given", { count })}</p>
+    ${
+      maySearch
+        ? html`<${Form} submit=${t("goods.patients.search")} action=${search}>
+            <${Field}
+              type="textarea"
+              name="names"
+              rows="4"
+              required
+              autocomplete="off"
+              spellcheck=${false}
+              label=${t("goods.patients.names")}
+              hint=${t("goods.patients.hint")}
+            />
+          <//>`
+        : html`<p>${t("goods.patients.not_permitted")}</p>`
+    }
+    <div aria-live="polite">${matches && html`<${Matches} matches=${matches} />`}</div>
+  `;
+}
+
+/** @param {any[]} matches */
+const patientsIn = (matches) => new Set(matches.flatMap((each) => each.patient ?? [])).size;
+
+/** Every dispensing, with its patient if they are among the lines of `text`. @param {Session} session @param {string} id @param {string} text */
+async function matchesOf(session, id, text) {
+  const lines = text.split(/\r?\n/).filter((line) => line.trim());
+  // A tag fits one spelling only, and pasted lines often have spaces around them.
+  const names = [...new Set(lines.flatMap((line) => [line, line.trim()]))];
+  if (!names.length) throw new Problem("recall.no_names");
+  const found = new Map();
+  for (let start = 0; start < names.length; start += CANDIDATES_MAX) {
+    const matches = await session.list(`/v1/recalls/${id}/patients`, "matches", {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify({ patients: names.slice(start, start + CANDIDATES_MAX) }),
+    });
+    for (const match of matches) {
+      const key = `${match.dispensing.number} ${match.dispensing.lot}`;
+      if (!found.get(key)?.patient) found.set(key, match);
+    }
+  }
+  return [...found.values()];
+}
+
+/** @param {{matches: any[]}} props */
+function Matches({ matches }) {
+  const open = matches.filter((each) => !each.patient).length;
+  const rows = matches.map(({ patient, readable, dispensing }) => [
+    patient
+      ? html`<strong>${patient}</strong>`
+      : t(readable ? "goods.patients.not_listed" : "goods.patients.unreadable"),
+    dateTime(dispensing.event.event_time_ms),
+    goodsName(dispensing.lot),
+    stockText(dispensing),
+  ]);
+  return html`
+    <p class="notice ${open ? "warning" : "good"}">
+      ${t("goods.patients.found", { count: patientsIn(matches) })}
+      ${" "}${t("goods.patients.open", { count: open })}
+    </p>
+    <${Table}
+      rows=${rows}
+      titles=${["patient", "when", "goods", "amount"].map((each) => t(`goods.recall.columns.${each}`))}
+    />
+  `;
+}

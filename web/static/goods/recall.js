@@ -1,0 +1,126 @@
+/** One recall: who has answered, and which of its goods and patients are ours. */
+
+import { useState } from "preact/hooks";
+import { Details, Loaded, Page, Table, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, listed, t } from "../lib/words.js";
+import { Acknowledge, Manage, mayRecall } from "./recall-forms.js";
+import { Patients } from "./recall-patients.js";
+import { amountsText, expiryText, goodsName, stockText } from "./wording.js";
+/** @import {Session} from "../lib/session.js" */
+
+/** @typedef {{id: string, recall: any, outcomes: any[], progress: any[], cut: boolean}} Progress */
+
+/** Who recalled, when, and how serious it is. @param {Session} session @param {any} recall */
+export const headline = (session, { organization, opened_ms, recall_class }) =>
+  `${t("goods.recall.opened", { who: session.nameOf(organization), date: date(opened_ms) })} ${t(`goods.recall.classes.${recall_class}`)}`;
+
+/** @param {{session: Session, id: string}} props */
+export function Recall({ session, id }) {
+  const load = useLoad(() => session.get(`/v1/recalls/${encodeURIComponent(id)}`));
+  return html`<${Page}
+    title=${t("goods.recall.title")}
+    load=${load}
+    answer=${() => answerOf(session, load.data)}
+  >
+    <${Parts} session=${session} found=${load.data} reload=${load.reload} />
+  <//>`;
+}
+
+/** @param {Session} session @param {Progress} found */
+function answerOf(session, { recall, progress }) {
+  if (recall.closed_ms !== null)
+    return t(recall.lifted ? "goods.recall.lifted" : "goods.recall.closed", {
+      date: date(recall.closed_ms),
+    });
+  const silent = progress
+    .filter((each) => !each.acknowledgement)
+    .map((each) => session.nameOf(each.organization));
+  return t("goods.recall.answer", { count: silent.length, who: listed(silent) });
+}
+
+/** @param {{session: Session, found: Progress, reload: () => unknown}} props */
+function Parts({ session, found, reload }) {
+  const { id, recall, outcomes, progress, cut } = found;
+  const [identified, setIdentified] = useState(/** @type {number | null} */ (null));
+  const own = progress.find((each) => each.organization === session.wallet.organization);
+  const isOpen = recall.closed_ms === null;
+  return html`
+    <section class="notice ${isOpen ? "bad" : ""}">
+      <p>${headline(session, recall)}</p>
+      <ul>
+        ${recall.scope.map((/** @type {string} */ name) => html`<li><strong>${goodsName(name)}</strong></li>`)}
+        ${outcomes.map((each) => html`<li>${t("goods.recall.outcome", { goods: goodsName(each.id) })}</li>`)}
+      </ul>
+      ${recall.note && html`<${Note} session=${session} id=${id} />`}
+      <${Details}><code>${id}</code><//>
+    </section>
+    ${(cut || recall.ahead) && html`<p class="notice warning">${t("goods.recall.cut")}</p>`}
+    ${
+      progress.length > 0 &&
+      html`<h2>${t("goods.recall.who")}</h2>
+        <${Answers} session=${session} progress=${progress} />`
+    }
+    <h2>${t("goods.recall.our_packs")}</h2>
+    <${Stock}
+      key=${recall.covered}
+      session=${session}
+      lots=${own || cut ? [...recall.scope, ...outcomes.map((each) => each.id)] : []}
+    />
+    ${(own?.dispensings > 0 || cut) && html`<${Patients} session=${session} id=${id} count=${own?.dispensings ?? 0} onFound=${setIdentified} />`}
+    ${isOpen && html`<${Acknowledge} ...${{ session, id, own, identified, reload }} />`}
+    ${isOpen && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, recall, reload }} />`}
+  `;
+}
+
+/** @param {{session: Session, id: string}} props */
+function Note({ session, id }) {
+  const { data, error } = useLoad(() => session.get(`/v1/recalls/${id}/note`));
+  return error
+    ? html`<p>${t("goods.recall.note_closed")}</p>`
+    : data && html`<blockquote>${data.text}</blockquote>`;
+}
+
+/** @param {{session: Session, progress: any[]}} props */
+function Answers({ session, progress }) {
+  const rows = progress.map(({ organization, held, dispensed, acknowledgement: said }) => [
+    html`<strong>${session.nameOf(organization)}</strong>`,
+    amountsText(held),
+    amountsText(dispensed),
+    said
+      ? html`<span class="badge good">${t("goods.recall.answered")}</span>
+          <p class="muted">
+            ${dateTime(said.acknowledged_ms)}<br />${t("goods.recall.reported", { ...said, held: amountsText(said.held), dispensed: amountsText(said.dispensed) })}
+          </p>`
+      : html`<span class="badge bad">${t("goods.recall.not_answered")}</span>`,
+  ]);
+  return html`<${Table}
+    rows=${rows}
+    titles=${["organization", "held", "dispensed", "answer"].map((each) => t(`goods.recall.columns.${each}`))}
+  />`;
+}
+
+/** What the own organisation has of `lots`, or is being sent. @param {{session: Session, lots: string[]}} props */
+function Stock({ session, lots }) {
+  const load = useLoad(async () => {
+    const rows = [];
+    for (const lot of lots) {
+      const holders = await session.list(`/v1/lots/${encodeURIComponent(lot)}/holders`, "holders");
+      for (const each of holders) {
+        const holder = each.receiver ?? (each.fate === "in hand" && each.organization);
+        if (holder !== session.wallet.organization) continue;
+        const where = t(each.receiver ? "goods.recall.incoming" : "goods.recall.in_stock");
+        rows.push([goodsName(lot), expiryText(each.expires_ms), stockText(each), where]);
+      }
+    }
+    return rows;
+  });
+  const titles = [
+    t("goods.recall.columns.goods"),
+    t("goods.expiry"),
+    t("goods.recall.columns.amount"),
+    t("goods.recall.columns.where"),
+  ];
+  return html`<${Loaded} load=${load}>
+    ${load.data?.length ? html`<${Table} titles=${titles} rows=${load.data} />` : html`<p>${t("goods.recall.no_packs")}</p>`}
+  <//>`;
+}

@@ -1,0 +1,106 @@
+/** May this pack be dispensed? The node decides; this page puts its verdict into words. */
+
+import { useLayoutEffect, useState } from "preact/hooks";
+import { Scanner } from "../lib/scanner.js";
+import { Loaded, Page, href, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, t, time } from "../lib/words.js";
+import { conditionText, expiryText, goodsName, verdictOn } from "./wording.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @param {PageProps} props */
+export default function Scan({ session, query }) {
+  // An object, so that scanning the same pack again asks again.
+  const [scan, setScan] = useState(query.code ? { code: query.code } : null);
+  const load = useLoad(
+    async () => scan && { ...(await verdictOn(session, scan.code)), checkedMs: session.nowMs() },
+    [scan],
+  );
+  useLayoutEffect(() => void (scan && scrollTo(0, 0)), [scan]);
+  const state = load.data
+    ? outcomeOf(load.data)
+    : load.error
+      ? "unchecked"
+      : scan
+        ? "checking"
+        : "ready";
+  return html`<${Page}
+    title=${t("goods.scan.title")}
+    answer=${html`<span class=${load.data && `verdict ${state}`}>${t(`goods.scan.answers.${state}`)}</span>`}
+  >
+    ${scan && html`<${Loaded} load=${load}>${load.data && html`<${Verdict} session=${session} verdict=${load.data} />`}<//>`}
+    <${Scanner}
+      label=${t("goods.scan.code")}
+      submit=${t("goods.scan.check")}
+      onStart=${() => setScan(null)}
+      onCode=${(/** @type {string} */ code) => setScan({ code })}
+    />
+  <//>`;
+}
+
+/** @param {any} verdict */
+const outcomeOf = ({ dispensable, current }) =>
+  !dispensable ? "bad" : current ? "good" : "warning";
+
+/** @param {{session: Session, verdict: any}} props */
+function Verdict({ session, verdict }) {
+  /** @type {{findings: any[], reasons: any[]}} */
+  const { findings, reasons } = verdict;
+  const outcome = outcomeOf(verdict);
+  const recall = reasons.find((each) => each.recall)?.recall;
+  return html`<section class="findings notice ${outcome}">
+    <h2>${t("goods.scan.why")}</h2>
+    ${findings.map((each) => html`<p>${sentencesOf(session, verdict, each).join(" ")}</p>`)}
+    ${verdict.dispensable && html`<p>${t("goods.scan.nothing_against")}</p>`}
+    <h2>${t("goods.scan.next")}</h2>
+    <p>
+      <strong
+        >${outcome === "warning" ? t("goods.scan.out_of_date") : t(`goods.scan.steps.${verdict.next_step.code}`)}</strong
+      >
+    </p>
+    <dl class="label-facts">
+      <div>
+        <dt>${t("goods.scan.checked", { time: time(verdict.checkedMs) })}</dt>
+        <dd>${goodsName(verdict.item)}</dd>
+      </div>
+      ${
+        verdict.lot &&
+        html`<div>
+            <dt>${t("goods.scan.lot")}</dt>
+            <dd>${verdict.lot}</dd>
+          </div>
+          <div>
+            <dt>${t("goods.expiry")}</dt>
+            <dd>${expiryText(verdict.expires_ms)}</dd>
+          </div>`
+      }
+    </dl>
+    <div class="actions">
+      ${recall && html`<a class="button" href=${href("goods/recalls", { id: recall })}>${t("goods.scan.to_recall")}</a>`}
+      ${verdict.id && html`<a class="button secondary" href=${href("goods/trace", { code: verdict.item })}>${t("goods.scan.to_trace")}</a>`}
+    </div>
+  </section>`;
+}
+
+/** @param {Session} session @param {any} verdict @param {any} finding */
+function sentencesOf(session, verdict, { code, organization, at_ms, scanner }) {
+  const values = {
+    who: session.nameOf(organization),
+    lot: verdict.lot ?? "–",
+    date: expiryText(verdict.expires_ms),
+  };
+  const key = code === "not_custodian" && !organization ? "none_in_stock" : code;
+  const sentences = [t(`goods.scan.findings.${key}`, values)];
+  if (at_ms) sentences.push(t("goods.scan.recorded", { ...values, date: dateTime(at_ms) }));
+  if (scanner) sentences.push(t(`goods.scan.faults.${scanner}`));
+  for (const { hold, source, reason, organization, since_ms } of verdict.reasons) {
+    if (hold !== code) continue;
+    if (source) sentences.push(t("goods.made_from", { goods: goodsName(source) }));
+    if (reason) sentences.push(t("goods.scan.reason", { reason: conditionText(reason) }));
+    if (organization)
+      sentences.push(
+        t("goods.scan.recorded", { who: session.nameOf(organization), date: date(since_ms) }),
+      );
+  }
+  return sentences;
+}

@@ -1,0 +1,71 @@
+/** Goods, amounts and expiry dates as people say them. */
+
+import { Problem } from "../lib/problems.js";
+import { date, hasWords, listed, number, t } from "../lib/words.js";
+/** @import {Session} from "../lib/session.js" */
+
+/** @typedef {{mantissa: number, exponent: number, unit: string}} Amount The unit "" counts pieces. */
+
+const TRADE_ITEM = /^01\/(\d{14})(?:\/(10|21)\/([^/]+))?$/;
+const RETAIL_BARCODE = /^(\]E\d)?(\d{8}|\d{12,14})$/;
+
+/** The node's verdict, which also has the ledger's name for `code`. @param {Session} session @param {string} code */
+export async function verdictOn(session, code) {
+  // Its digits could be misread as the elements of something that the ledger does not know.
+  if (RETAIL_BARCODE.test(code)) throw new Problem("barcode.no_key");
+  return session.get(`/v1/supply/verdict?${new URLSearchParams({ code })}`).catch((error) => {
+    const isUnreadable = error.status === 400 && !hasWords(`problems.${error.code}`);
+    throw isUnreadable ? new Problem("barcode.unreadable", error) : error;
+  });
+}
+
+/** "Lot K17 of product …", for a name of the ledger. @param {string} name */
+export function goodsName(name) {
+  if (name.startsWith("00/")) return t("goods.names.unit", { number: name.slice(3) });
+  const [, product, element, escaped] = TRADE_ITEM.exec(name) ?? [];
+  if (!product) return name;
+  if (!element) return t("goods.names.product", { product });
+  if (escaped.startsWith("~")) return t("goods.names.hidden", { product });
+  // Not decodeURIComponent, which throws for some names that the ledger accepts.
+  const number = escaped.replace(/%([2-7][0-9A-F])/g, (_, code) =>
+    String.fromCharCode(parseInt(code, 16)),
+  );
+  return t(element === "10" ? "goods.names.lot" : "goods.names.pack", { product, number });
+}
+
+/** @param {Amount} amount */
+export const valueOf = ({ mantissa, exponent }) => Number(`${mantissa}e${exponent}`);
+
+/** As the ledger wants it: to a millionth, without trailing zeros. @param {number} value @param {string} unit @returns {Amount} */
+export function amountOf(value, unit) {
+  const [whole, fraction] = value.toFixed(6).replace(/0+$/, "").split(".");
+  return { mantissa: Number(whole + fraction), exponent: 0 - fraction.length, unit };
+}
+
+/** @param {string} unit Of UN/CEFACT Recommendation 20. */
+export function unitName(unit) {
+  const key = `goods.units.${unit || "pieces"}`;
+  return hasWords(key) ? t(key) : unit;
+}
+
+/** "98 pieces and 4 kg". @param {Amount[]} amounts */
+export function amountsText(amounts) {
+  const parts = amounts.map((each) =>
+    each.unit
+      ? `${number(valueOf(each), { maximumFractionDigits: 6 })} ${unitName(each.unit)}`
+      : t("goods.pieces", { count: valueOf(each) }),
+  );
+  return listed(parts) || t("goods.nothing");
+}
+
+/** Packs with serial numbers, and goods without. @param {{pieces: number, amount: Amount | null}} stock */
+export const stockText = ({ pieces, amount }) =>
+  amountsText([...(pieces ? [amountOf(pieces, "")] : []), ...(amount ? [amount] : [])]);
+
+/** The last good day, as on the label in every time zone. @param {number | null} expiresMs */
+export const expiryText = (expiresMs) =>
+  expiresMs === null ? "–" : date(expiresMs - 1, { dateStyle: "long", timeZone: "UTC" });
+
+/** A reason of a report or a quarantine, or a disposition of EPCIS. @param {string} word */
+export const conditionText = (word) =>
+  hasWords(`goods.conditions.${word}`) ? t(`goods.conditions.${word}`) : word.replaceAll("_", " ");

@@ -1,0 +1,103 @@
+/** What the own organisation has to see to: its node, votes, goods; and what others tried in vain. */
+
+import { goodsName } from "../goods/wording.js";
+import { Page, href, html, useLoad } from "../lib/ui.js";
+import { dateTime, t } from "../lib/words.js";
+import { proposalsFor, subjectText } from "./proposals.js";
+import { Reasons } from "./reasons.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @typedef {{text: string, about?: string, link?: string}} Alert */
+
+const EVERY_MS = 15_000;
+const BLOCKS_BACK = 1000;
+const ATTEMPTS_SHOWN = 50;
+const GOODS_SHOWN = 3;
+
+/** @param {PageProps} props */
+export default function Alerts({ session }) {
+  const load = useLoad(() => alertsFor(session), [], EVERY_MS);
+  const { reasons = [], node = [], votes = [], goods = [], attempts = [], cut } = load.data ?? {};
+  return html`<${Page}
+    title=${t("network.alerts.title")}
+    load=${load}
+    answer=${t("network.alerts.answer", { count: [reasons, node, votes, goods].flat().length })}
+  >
+    <${Reasons} reasons=${reasons} />
+    ${cut && html`<p class="notice warning">${t("network.alerts.cut")}</p>`}
+    ${Object.entries({ node, votes, goods, attempts }).map(
+      ([group, alerts]) =>
+        alerts.length > 0 &&
+        html` <h2>${t(`network.alerts.groups.${group}`)}</h2>
+          <ul class="list">
+            ${alerts.map(
+              (/** @type {Alert} */ { text, about, link }) =>
+                html`<li>
+                  ${link ? html`<a href=${link}>${text}</a>` : text}${about && html`<div class="muted">${about}</div>`}
+                </li>`,
+            )}
+          </ul>`,
+    )}
+  <//>`;
+}
+
+/** @param {Session} session */
+async function alertsFor(session) {
+  const [status, { proposals }] = await Promise.all([
+    session.get("/v1/status"),
+    proposalsFor(session),
+  ]);
+  /** @type {{alerts: any[], attempts: any[], cut: boolean, next: number | null}} */
+  let found = {
+    alerts: [],
+    attempts: [],
+    cut: false,
+    next: Math.max(0, status.height - BLOCKS_BACK + 1),
+  };
+  while (found.next !== null && found.next <= status.height) {
+    const page = await session.get(`/v1/supply/alerts?from=${found.next}`);
+    found = { ...page, attempts: found.attempts.concat(page.attempts).slice(-ATTEMPTS_SHOWN) };
+  }
+  return {
+    reasons: status.reasons,
+    node: nodeAlerts(session, status),
+    votes: proposals
+      .filter((each) => each.isWaiting)
+      .map((each) => ({
+        text: subjectText(session, each.proposal.subject),
+        link: href("network/votes"),
+      })),
+    goods: found.alerts.map((each) => goodsAlert(session, each)),
+    attempts: found.attempts.reverse().map(({ kind, organization, timestamp_ms, things }) => ({
+      text: t(`network.alerts.${kind}`, { who: session.nameOf(organization) }),
+      about: `${dateTime(timestamp_ms)} · ${someOf(things)}`,
+    })),
+    cut: found.cut,
+  };
+}
+
+/** @param {string[]} names */
+const someOf = (names) =>
+  names.slice(0, GOODS_SHOWN).map(goodsName).join(", ") + (names.length > GOODS_SHOWN ? ", …" : "");
+
+/** @param {Session} session @param {{equivocators: string[], lost_seat: any, gateway: any}} status @returns {Alert[]} */
+function nodeAlerts(session, { equivocators, lost_seat, gateway }) {
+  const texts = equivocators.map((each) =>
+    t("network.alerts.equivocation", { who: session.nameOf(each) }),
+  );
+  if (lost_seat) texts.push(t("network.alerts.lost_seat"));
+  if (gateway?.failures.count) texts.push(t("network.alerts.failures", gateway.failures));
+  return texts.map((text) => ({ text }));
+}
+
+/** @param {Session} session @param {{kind: string, subject: string, details: string[]}} alert @returns {Alert} */
+function goodsAlert(session, { kind, subject, details }) {
+  const text = t(`network.alerts.goods.${kind.replace(".", "_")}`);
+  if (kind.startsWith("recall."))
+    return { text, about: someOf(details), link: href("goods/recalls", { id: subject }) };
+  if (kind.startsWith("shipment."))
+    return { text, about: details.map((each) => session.nameOf(each)).join(" → ") };
+  const code = ["suspect", "verification"].includes(kind) ? details[0] : subject;
+  return { text, about: goodsName(code), link: href("goods/trace", { code }) };
+}

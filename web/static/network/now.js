@@ -1,0 +1,120 @@
+/** Whether the network works, as this node sees it; and if not, what `why-stalled` says. */
+
+import { Page, Table, html, useLoad } from "../lib/ui.js";
+import { listed, number, relative, t } from "../lib/words.js";
+import { Reasons } from "./reasons.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @typedef {{quorum: number, reasons: any[], statements: any[], validators: any[], peers: any[]}} Condition */
+
+/** A partition must show within two seconds. The node answers from memory. */
+const CONDITION_EVERY_MS = 500;
+const BLOCKS_EVERY_MS = 2000;
+const BLOCKS_SHOWN = 40;
+const STOPPED = ["quorum.out_of_reach", "transactions.stalled"];
+/** A node that hangs must not leave "the network works" on the screen for long. */
+const PATIENCE_MS = 5000;
+
+/** @param {PageProps} props */
+export default function Now({ session }) {
+  const load = useLoad(() => conditionOf(session), [], CONDITION_EVERY_MS);
+  const latest = useLoad(
+    () => session.get(`/v1/blocks?order=newest&limit=${BLOCKS_SHOWN}`),
+    [],
+    BLOCKS_EVERY_MS,
+  );
+  return html`<${Page}
+    title=${t("network.now.title")}
+    load=${load}
+    answer=${() => answerOf(session, load.data)}
+  >
+    <${Parts} session=${session} condition=${load.data} blocks=${latest.data?.blocks ?? []} />
+  <//>`;
+}
+
+/** @param {Session} session */
+async function conditionOf(session) {
+  const signal = AbortSignal.timeout(PATIENCE_MS);
+  const [stall, peers] = await Promise.all(
+    ["/v1/why-stalled", "/v1/peers"].map((path) => session.get(path, { signal })),
+  );
+  return { ...stall, ...peers };
+}
+
+/** Without times or heights: a screen reader says it whenever it changes. @param {Session} session @param {Condition} condition */
+function answerOf(session, { reasons, validators }) {
+  const absent = validators
+    .filter((each) => !each.connected)
+    .map((each) => session.nameOf(each.member));
+  const [tone, text] = reasons.some((each) => STOPPED.includes(each.code))
+    ? ["bad", t("network.now.stopped")]
+    : reasons.length
+      ? ["warning", t("network.now.troubled")]
+      : [
+          absent.length ? "warning" : "good",
+          t("network.now.works", { count: absent.length, who: listed(absent) }),
+        ];
+  return html`<span class="verdict ${tone}">${text}</span>`;
+}
+
+/** @param {{session: Session, condition: Condition, blocks: any[]}} props */
+function Parts({ session, condition, blocks }) {
+  const { quorum, reasons, statements, validators, peers } = condition;
+  const reached = validators.filter((each) => each.connected).length;
+  const newest = blocks[0]?.header;
+  const signed = blocks.filter((each) => each.signers.length).reverse();
+  const rows = validators.map((validator) => [
+    html`<strong>${session.nameOf(validator.member)}</strong>`,
+    linkOf(session, validator, peers),
+    hearsText(session, validator, validators),
+    validator.height === null ? "–" : number(validator.height),
+    html`<${Marks} member=${validator.member} blocks=${signed} />`,
+  ]);
+  return html`
+    <p>
+      ${t("network.now.seen", { who: session.network.name, reached, all: validators.length, quorum })}${" "}
+      ${newest && t("network.now.newest", { height: newest.height, ago: relative(newest.timestamp_ms) })}
+    </p>
+    <${Reasons} reasons=${reasons} />
+    <h2>${t("network.now.voters")}</h2>
+    <${Table}
+      rows=${rows}
+      titles=${["member", "link", "hears", "height", "signed"].map((each) => t(`network.columns.${each}`))}
+    />
+    <p class="muted">${t("network.now.legend")}</p>
+    <h2 id="explanation">${t("network.now.explanation")}</h2>
+    <ul aria-labelledby="explanation">
+      ${statements.map(({ code, values }) => html`<li>${t(`network.statements.${code}`, values)}</li>`)}
+    </ul>
+  `;
+}
+
+/** @param {Session} session @param {any} validator @param {any[]} peers */
+function linkOf(session, { member, connected }, peers) {
+  if (member === session.network.member) return t("network.now.links.own");
+  const peer = peers.find((each) => each.member === member);
+  const state = connected ? "connected" : peer?.cut ? "cut" : "unreachable";
+  return html`<span class="badge ${connected ? "good" : "bad"}"
+      >${t(`network.now.links.${state}`)}</span
+    >
+    ${connected && peer?.round_trip_ms > 0 && html` <span class="muted">${number(Math.ceil(peer.round_trip_ms))} ms</span>`}`;
+}
+
+/** @param {Session} session @param {any} validator @param {any[]} validators */
+function hearsText(session, { member, hears }, validators) {
+  if (!hears) return t("network.now.hears_unknown");
+  const others = validators.map((each) => each.member).filter((each) => each !== member);
+  const heard = others.filter((each) => hears.includes(each)).map((each) => session.nameOf(each));
+  if (heard.length === others.length) return t("network.now.hears_all");
+  return t("network.now.hears", { count: heard.length, who: listed(heard) });
+}
+
+/** A mark for each block, the oldest first. @param {{member: string, blocks: any[]}} props */
+function Marks({ member, blocks }) {
+  const count = blocks.filter((each) => each.signers.includes(member)).length;
+  return html`<div class="marks" aria-hidden="true">
+      ${blocks.map(({ header, signers }) => html`<i class=${header.proposer === member ? "proposed" : signers.includes(member) ? "signed" : ""} />`)}
+    </div>
+    <span class="muted">${t("network.now.signed", { count, all: blocks.length })}</span>`;
+}

@@ -1,0 +1,33 @@
+/** The members' proposals, as the pages Votes and Alerts need them. */
+
+import { t } from "../lib/words.js";
+/** @import {Session} from "../lib/session.js" */
+
+/**
+ * All proposals, the newest first. Each has a `state`; open ones have their votes, and `isWaiting`
+ * if the own organisation can still vote.
+ * @param {Session} session
+ */
+export async function proposalsFor(session) {
+  const own = session.wallet.organization;
+  const [consortium, proposals] = await Promise.all([
+    session.get("/v1/members"),
+    session.list("/v1/proposals?limit=200", "proposals"),
+  ]);
+  for (const each of proposals) {
+    const { status, expires_ms, subject } = each.proposal;
+    each.state = status === "open" && expires_ms <= session.nowMs() ? "expired" : status;
+    if (each.state !== "open") continue;
+    Object.assign(each, await session.get(`/v1/proposals/${each.id}`));
+    const voted = each.votes.map((/** @type {any} */ vote) => vote.organization);
+    each.isWaiting = ![subject.organization, ...consortium.suspended, ...voted].includes(own);
+  }
+  return {
+    consortium,
+    proposals: proposals.sort((a, b) => b.proposal.opened_ms - a.proposal.opened_ms),
+  };
+}
+
+/** "Suspend Hospital B". @param {Session} session @param {{type: string, organization: string, forced?: boolean}} subject */
+export const subjectText = (session, { type, organization, forced }) =>
+  t(`network.subjects.${forced ? "forced" : type}`, { who: session.nameOf(organization) });

@@ -1,0 +1,173 @@
+/** What the members are asked to decide. Administrators propose and vote here. */
+
+import { randomId } from "../lib/bytes.js";
+import { Problem } from "../lib/problems.js";
+import { Button, Choices, Details, Field, Form, Page, download, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, t } from "../lib/words.js";
+import { proposalsFor, subjectText } from "./proposals.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {Consortium} from "./members.js" */
+
+/** @typedef {{session: Session, consortium: Consortium, reload: () => unknown}} Context */
+
+const READINESS_BYTES_MAX = 65536;
+
+/** @param {PageProps} props */
+export default function Votes({ session }) {
+  const load = useLoad(() => proposalsFor(session));
+  const { proposals = [], consortium } = load.data ?? {};
+  const context = { session, consortium, reload: load.reload };
+  const ended = proposals.filter((each) => each.state !== "open");
+  return html`<${Page}
+    title=${t("network.votes.title")}
+    load=${load}
+    answer=${t("network.votes.answer", { count: proposals.filter((each) => each.isWaiting).length })}
+  >
+    ${proposals.filter((each) => each.state === "open").map((each) => html`<${Proposal} key=${each.id} found=${each} ...${context} />`)}
+    ${session.wallet.kind === "administrator" ? html`<${Propose} key=${proposals.length} ...${context} />` : html`<p>${t("network.votes.administrators")}</p>`}
+    ${
+      ended.length > 0 &&
+      html`<h2>${t("network.votes.ended")}</h2>
+        <ul class="list">
+          ${ended.map(
+            ({ proposal, state }) =>
+              html`<li>
+                ${subjectText(session, proposal.subject)}<br />
+                <span class="muted"
+                  >${t(`network.votes.states.${state}`, { date: date(proposal.decided_ms ?? proposal.expires_ms) })}</span
+                >
+              </li>`,
+          )}
+        </ul>`
+    }
+  <//>`;
+}
+
+/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean}}} props */
+function Proposal({ session, consortium, reload, found }) {
+  const { id, proposal, votes, voters, needed, isWaiting } = found;
+  const keys = keysAsked(consortium, proposal.subject);
+  const { member } = session.network;
+  const count = votes.filter(
+    (each) => each.side === "for" && !consortium.suspended.includes(each.organization),
+  ).length;
+
+  /** @param {{side: string}} values @param {FormData} all */
+  async function vote({ side }, all) {
+    const files = /** @type {File[]} */ (all.getAll("readiness")).filter((file) => file.name);
+    const readiness = await readinessOf(session, keys, files);
+    await session.submit([{ type: "proposal.vote", proposal: id, side, readiness }]);
+    await reload();
+  }
+  const save = async () =>
+    download(`readiness-${member}.json`, await session.bytes("/v1/readiness"));
+
+  return html`<article class="card">
+    <h2>${subjectText(session, proposal.subject)}</h2>
+    <p>${t(`network.effects.${proposal.subject.type}`)}</p>
+    <p class="muted">
+      ${t("network.votes.opened", { who: session.nameOf(proposal.organization), until: dateTime(proposal.expires_ms) })}
+    </p>
+    <p><strong>${t("network.votes.count", { count, needed, voters })}</strong></p>
+    ${
+      votes.length > 0 &&
+      html`<ul>
+        ${votes.map((each) => html`<li>${session.nameOf(each.organization)}: ${t(`network.votes.sides.${each.side}`)}</li>`)}
+      </ul>`
+    }
+    ${
+      isWaiting &&
+      session.wallet.kind === "administrator" &&
+      html`<${Form} submit=${t("network.votes.vote")} action=${vote}>
+        <${Choices}
+          name="side"
+          legend=${t("network.votes.side")}
+          options=${["for", "against"].map((side) => [side, t(`network.votes.sides.${side}`)])}
+        />
+        ${keys.size > 0 && html`<${Field} type="file" name="readiness" multiple accept=".json" label=${t("network.votes.readiness")} hint=${t("network.votes.readiness_hint")} />`}
+      <//>`
+    }
+    ${keys.has(member) && html`<div class="actions"><${Button} kind="secondary" action=${save}>${t("network.votes.save_readiness")}<//></div>`}
+    <${Details}><code>${id}</code><//>
+  </article>`;
+}
+
+/** The members whose readiness a vote on `subject` shows, with their consensus keys. @param {Consortium} consortium @param {any} subject */
+function keysAsked({ members, validators }, { type, organization, forced }) {
+  const isAsked = (/** @type {string} */ id) =>
+    type === "validator.admit"
+      ? id === organization
+      : type === "validator.remove" && !forced && id !== organization && validators.includes(id);
+  return new Map(
+    members
+      .filter(({ id, node }) => node && isAsked(id))
+      .map(({ id, node }) => [id, node.consensus_key]),
+  );
+}
+
+/**
+ * The latest statement of each member in `keys`. Pages ask no other host, so those of other nodes
+ * come as files. The ledger checks the signatures, and whether they are enough.
+ * @param {Session} session @param {Map<string, string>} keys @param {File[]} files
+ */
+async function readinessOf(session, keys, files) {
+  const found = (await Promise.all(files.map(readinessIn))).flat();
+  if (keys.has(session.network.member)) {
+    const own = await session.get("/v1/readiness").catch((error) => {
+      if (error.code !== "node.not_ready") throw error;
+    });
+    found.push(...(own?.readiness ?? []));
+  }
+  found.sort((a, b) => b.readiness.at_ms - a.readiness.at_ms);
+  return [...keys].flatMap(
+    ([member, key]) =>
+      found.find(
+        ({ readiness }) => readiness.member === member && readiness.consensus_key === key,
+      ) ?? [],
+  );
+}
+
+/** @param {File} file @returns {Promise<any[]>} */
+async function readinessIn(file) {
+  try {
+    const { readiness } = JSON.parse(await file.slice(0, READINESS_BYTES_MAX).text());
+    const isWhole = (/** @type {any} */ { readiness: { height, at_ms }, signature }) =>
+      [height, at_ms].every(Number.isSafeInteger) && typeof signature === "string";
+    if (!readiness.every(isWhole)) throw new SyntaxError("not a signed readiness");
+    return readiness;
+  } catch (cause) {
+    throw new Problem("readiness.malformed", { cause });
+  }
+}
+
+/** Offers only what would change something. @param {Context} props */
+function Propose({ session, consortium: { members, validators, suspended }, reload }) {
+  const subjects = members.flatMap(({ id: organization, node }) => {
+    const isSuspended = suspended.includes(organization);
+    const found = [
+      { type: isSuspended ? "organization.reinstate" : "organization.suspend", organization },
+    ];
+    if (validators.includes(organization))
+      return [
+        ...found,
+        ...[false, true].map((forced) => ({ type: "validator.remove", organization, forced })),
+      ];
+    return node && !isSuspended ? [...found, { type: "validator.admit", organization }] : found;
+  });
+  /** @param {{subject: string}} values */
+  const open = ({ subject }) =>
+    session
+      .submit([{ type: "proposal.open", proposal: randomId(), subject: JSON.parse(subject) }])
+      .then(reload);
+  return html`<h2>${t("network.votes.new")}</h2>
+    <${Form} submit=${t("network.votes.propose")} action=${open}>
+      <${Field}
+        name="subject"
+        required
+        label=${t("network.votes.subject")}
+        hint=${t("network.votes.subject_hint")}
+        options=${[["", t("network.votes.choose")], ...subjects.map((each) => [JSON.stringify(each), subjectText(session, each)])]}
+      />
+    <//>`;
+}
