@@ -1,9 +1,10 @@
-"""`medlock organization`: the members of the consortium, and their suspension."""
+"""`medlock organization`: the members of the consortium, their suspension and their keys."""
 
 from typing import Any
 
 import click
 
+from cli.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.output import print_document, table
 from cli.proposal import propose
 from cli.session import Invocation, Session, member_command
@@ -14,7 +15,7 @@ from ledger.schema.identity import OrganizationEntry
 
 @click.group()
 def organization() -> None:
-    """List the members; propose to suspend or reinstate one."""
+    """List, suspend or reinstate members; replace your own key."""
 
 
 @organization.command("list")
@@ -55,6 +56,38 @@ def suspend(invocation: Invocation, name: str) -> None:
 def reinstate(invocation: Invocation, name: str) -> None:
     """Propose to lift the suspension of ORG, as an administrator of any member."""
     propose(invocation, OrganizationReinstate(name))
+
+
+@organization.command("rotate-key")
+@click.option(
+    "--service-wallet",
+    help="For an organisation without a gateway: the wallet that gets the new key.",
+)
+@click.option(
+    "--overlap",
+    "overlap_s",
+    type=click.IntRange(0, OVERLAP_S_MAX),
+    default=3_600,
+    show_default=True,
+    help="Seconds for which transactions that are sealed to the old key may still be under way.",
+)
+@member_command
+def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: int) -> None:
+    """Replace the organisation's encryption key, as its administrator.
+
+    The old key opens nothing that is written after the overlap. The new one is on disk before the
+    ledger knows it; back up the service wallet afterwards.
+    """
+    made = invocation.run(
+        lambda session: replace_organization_key(
+            invocation, session, service_wallet, 1_000 * overlap_s
+        )
+    )
+    print_document(
+        made,
+        f"{made['organization']} has a new encryption key since height {made['height']}; the "
+        f"overlap ends in {overlap_s} s. Back up the service wallet now.",
+    )
 
 
 def _document(consortium: Consortium, member: OrganizationEntry) -> dict[str, Any]:

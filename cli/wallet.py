@@ -94,6 +94,10 @@ def wallet() -> None:
     help="Key encapsulation: 2 is ML-KEM-768 with X25519, 1 is X25519 alone, for browsers.",
 )
 @click.option("--asset", help="The asset identifier (GIAI, GRAI) of a measuring device.")
+@click.option(
+    "--principal",
+    help="Keep this id: for staff whose wallet is lost (principal rotate-key --card).",
+)
 @directory_option
 @passphrase_option
 @json_option
@@ -105,6 +109,7 @@ def new(  # noqa: PLR0913 - one a flag, called by click
     demo: bool,
     suite: str,
     asset: str | None,
+    principal: str | None,
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
@@ -119,6 +124,10 @@ def new(  # noqa: PLR0913 - one a flag, called by click
             "E070", "--asset is for measuring devices only", fix="give --kind device"
         )
     named = None if asset is None else device_of(as_item(asset).name)
+    if principal is not None:
+        if asset is not None or kind in PROXY_KINDS:
+            raise OperatorError("E070", "--principal is for staff, and excludes --asset")
+        named = identifier(principal, 16, "--principal")
     network = _testnet(directory) if demo else None
     if network is not None:
         file = network.wallets / f"{file.name}.wallet"

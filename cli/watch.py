@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from cli.connection import ConnectionOptions, connection_options, resolve
+from cli.options import moment
 from cli.output import json_option, lines, print_document, table
 
 
@@ -20,6 +21,8 @@ def status(options: ConnectionOptions) -> None:
     shown["tables"] = _tables(document)
     if document.get("gateway"):
         shown["gateway"] = document["gateway"] | {"failures": _failures(document["gateway"])}
+        if "keys" in document["gateway"]:
+            shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
     print_document(document, lines(shown))
 
 
@@ -105,6 +108,24 @@ def _tables(document: dict[str, Any]) -> list[str]:
         for each in document["tables"]
         if each["held"]
     ]
+
+
+def _keys(keys: dict[str, Any]) -> str:
+    """Whether the gateway has its keys, and how far the replacement of the organisation's is."""
+    if not keys["has_service_key"]:
+        return "the ledger refuses the service's key: run `medlock principal rotate-key --gateway`"
+    if not keys["has_organization_key"]:
+        return (
+            "the organisation's key is missing: restore the newest service wallet, or run "
+            "`medlock organization rotate-key`"
+        )
+    if keys["replaced_ms"] is None:
+        return "in order; the organisation's key was never replaced"
+    begun = f"the organisation's key was replaced at {moment(keys['replaced_ms'])}"
+    until = moment(keys["overlap_until_ms"])
+    if keys["overlap"]:
+        return f"{begun}; earlier epochs have ended, those of the overlap end at {until}"
+    return f"{begun}; complete: the old key opens nothing that was written since {until}"
 
 
 def _failures(gateway: dict[str, Any]) -> list[str]:

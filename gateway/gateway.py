@@ -13,18 +13,23 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from chain.document import to_document
 from client.sealing import Random
 from client.wallet import Wallet, update_wallet
 from gateway.failures import Failures
 from gateway.follower import BlockConsumer, CursorStore, Follower
 from gateway.keys.cursors import Cursors
+from gateway.keys.encrypted_map import EncryptedMap
 from gateway.keys.key_release import KeyReleaser
 from gateway.keys.keyring import Keyring
 from gateway.keys.recoveries import complete_recoveries
 from gateway.keys.resealing import KeyResealer
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.sealed_file import FileKeys
+from gateway.keys.service_keys import ServiceKeys, UpdateWallet
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
+from gateway.oidc.provider import OidcSettings
+from gateway.oidc.sessions import StaffSessions
 from gateway.records.catalogue import Catalogue
 from gateway.records.catalogue_follower import LAG_S, CatalogueUpdater
 from gateway.records.deferred import DeferredAccesses
@@ -50,6 +55,9 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 ERASING_FOLDER: Final = "erasing"
 LOCAL_LOG_KEY: Final = b"local log"
 FAILURES_KEY: Final = b"failures"
+STAFF_NAMES_FILE: Final = "staff-names"
+STAFF_NAMES_KEY: Final = b"staff names"
+STAFF_IDS_KEY: Final = b"staff ids"
 INDEXED_S: Final = 10.0
 INDEXED_POLL_S: Final = 0.01
 
@@ -64,6 +72,7 @@ class GatewaySettings:
     patient_systems: tuple[str, ...] = ()
     epcis: EpcisSettings = DEFAULTS
     patient_webhook: str | None = None
+    oidc: OidcSettings | None = None
 
 
 DEFAULT_SETTINGS: Final = GatewaySettings()
@@ -80,6 +89,8 @@ class Gateway:
         wallets: DemoWallets | None,
         folder: Path,
         settings: GatewaySettings = DEFAULT_SETTINGS,
+        *,
+        update_service_wallet: UpdateWallet,
     ) -> None:
         """`folder` is DIR/gateway."""
         self.submitter = submitter
@@ -95,8 +106,18 @@ class Gateway:
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.keyring, self.writer, self.catalogue)
         self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget])
-        self.staff_names = StaffNames(folder.parent / STAFF_FILE)
+        names_keys = FileKeys(vault.derive(STAFF_NAMES_KEY))
+        signed_in = EncryptedMap(
+            RealDisk(), folder / STAFF_NAMES_FILE, names_keys, submitter.random
+        )
+        self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
+        self.staff_sessions: StaffSessions | None = None
+        if settings.oidc is not None:
+            id_key = vault.derive(STAFF_IDS_KEY)
+            self.staff_sessions = StaffSessions(settings.oidc, submitter, self.staff_names, id_key)
+        self.service_keys = ServiceKeys(submitter, update_service_wallet)
         self.consumers: list[BlockConsumer] = [
+            self.service_keys,
             KeyReleaser(submitter, self.keyring),
             self.key_rotator,
             self.key_rotator.expiry,
@@ -157,6 +178,9 @@ class Gateway:
                 None if wallets is None else DemoWallets(wallets, passphrase, random),
                 directory / GATEWAY_FOLDER,
                 settings,
+                update_service_wallet=partial(
+                    update_wallet, directory / "keys" / SERVICE_WALLET, passphrase, random
+                ),
             )
             gateway.eraser.also(partial(_forget_in_wallet, directory / "keys", passphrase))
             if gateway.catalogue.load():
@@ -212,6 +236,8 @@ class Gateway:
         yield self.reader.access_logger.occupancy()
         yield self.local_log.occupancy()
         yield self.failures.occupancy()
+        if self.staff_sessions is not None:
+            yield self.staff_sessions.occupancy()
         yield from self.supply.occupancy()
 
     def document(self) -> dict[str, Any]:
@@ -227,6 +253,7 @@ class Gateway:
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),
             "failures": self.failures.document(),
+            "keys": to_document(self.service_keys.document()),
             "local_log": None if problem is None else str(problem),
             "patient_webhook": None if self._webhook is None else self._webhook.problem,
         }

@@ -12,10 +12,13 @@ from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.category import Recipient
+from client.key_replacement import settled
 from client.sealing import Random
 from client.wallet import Wallet
 from ledger import queries
+from ledger.authority import organization_of
 from ledger.ids import organization_owner
+from ledger.state import decoded
 from node.backend import Backend, Busy, Committed
 from node.blocks.admission import NO_ROOM, account_of
 from node.clock import Clock, next_block_ms
@@ -63,11 +66,17 @@ class Submitter:
     @property
     def recipient(self) -> Recipient:
         """The organisation as a recipient of sealed keys."""
-        return Recipient(self.owner, self.wallet.organization_keys[0].public)
+        entry = organization_of(decoded(self.backend.store.state), self.member)
+        return Recipient(self.owner, entry.encryption_key)
 
     def builder(self) -> TransactionBuilder:
         """A new transaction with the service as its sender."""
-        return TransactionBuilder(self.network, self.wallet, self.random)
+        wallet = self.wallet
+        if wallet.pending_signing_seeds:
+            # The old key may have ended in a block that `ServiceKeys` has not seen yet.
+            entry = queries.principal(self.backend.store.state, wallet.principal)
+            wallet = wallet if entry is None else settled(wallet, entry)
+        return TransactionBuilder(self.network, wallet, self.random)
 
     def next_block_ms(self) -> int:
         """The earliest time that the next block can have (UTC milliseconds), for which decisions

@@ -13,6 +13,8 @@ from gateway.http.epcis import refusals as epcis_refusals
 from gateway.http.epcis.routes import EPCIS_ROUTES
 from gateway.http.fhir import exchange, refusals
 from gateway.http.fhir.routes import FHIR_ROUTES
+from gateway.http.keys import KEY_ROUTES
+from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
@@ -38,6 +40,8 @@ def extension_of(gateway: Gateway) -> Extension:
             *PATIENT_ROUTES,
             *RECORD_ROUTES,
             *RECALL_ROUTES,
+            *KEY_ROUTES,
+            *OIDC_ROUTES,
             *ACCESS_ROUTES,
         ),
         {

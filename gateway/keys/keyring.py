@@ -33,7 +33,6 @@ class Keyring:
         self._submitter = submitter
         self._vault = vault
         self._closed: OrderedDict[bytes, None] = OrderedDict()
-        self._opener = tuple(submitter.wallet.keyring())
 
     def kept(self, name: CategoryName) -> CategoryKey | None:
         """The key if it is in the vault; does not search for it."""
@@ -110,7 +109,9 @@ class Keyring:
         except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
             return None
         try:
-            return open_category_key(seals, name, self._submitter.network.chain_id, self._opener)
+            return open_category_key(
+                seals, name, self._submitter.network.chain_id, self._submitter.wallet.keyring()
+            )
         except NotForUs:
             self._remember_closed(digest)
             return None

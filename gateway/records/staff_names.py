@@ -1,9 +1,9 @@
 """Tells patients the names of the staff who read their records.
 
-The names are in a file that the operator writes, and nowhere else: the chain knows people by random
-ids. When somebody of our organisation has read a patient's data for the first time, their name is
-sealed to the patient, and to those who act for the patient; and again when the patient has new
-keys.
+The names come from a file that the operator writes, or from the identity provider: the chain knows
+people by random ids. When somebody of our organisation has read a patient's data for the first
+time, their name is sealed to the patient, and to those who act for the patient; and again when the
+patient has new keys.
 """
 
 import asyncio
@@ -19,6 +19,7 @@ from client.category import Recipient
 from client.files import read_bounded
 from gateway.follower import FollowedBlock
 from gateway.keys.resealing import KEY_CHANGES, with_new_keys
+from gateway.keys.encrypted_map import EncryptedMap
 from gateway.submitter import Submitter
 from ledger import patient_queries, queries
 from ledger.actions import Action
@@ -41,15 +42,27 @@ _ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 
 class StaffNames:
     """DIR/staff.toml: ids of principals and their names. It may be absent, and is read again when
-    it has changed. An invalid or unreadable file names nobody; the reason is logged once."""
+    it has changed. An invalid or unreadable file names nobody; the reason is logged once.
+    `signed_in` stores the names that the identity provider gave; those in the file come first."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, signed_in: EncryptedMap) -> None:
+        self._signed_in = signed_in
         self._path = path
         self._seen: tuple[int, int] | None = None
         self._names: Mapping[bytes, str] = {}
 
     def current(self) -> Mapping[bytes, str]:
         """The names by principal. Blocks."""
+        names = {principal: name.decode() for principal, name in self._signed_in.items()}
+        return names | dict(self._in_file())
+
+    def keep(self, principal: bytes, name: str) -> None:
+        """Stores the name that the identity provider gave. Blocks."""
+        raw = name[:NAME_LENGTH_MAX].encode(errors="replace")
+        if self._signed_in.get(principal) != raw:
+            self._signed_in.put(principal, raw)
+
+    def _in_file(self) -> Mapping[bytes, str]:
         try:
             stat = self._path.stat()
         except FileNotFoundError:

@@ -30,7 +30,6 @@ class ProductKeys:
 
     def __init__(self, submitter: Submitter) -> None:
         self._submitter = submitter
-        self._keyring = tuple(submitter.wallet.keyring())
         self._known: OrderedDict[tuple[str, bytes], bytes] = OrderedDict()
         self._lock = Lock()
 
@@ -95,7 +94,7 @@ class ProductKeys:
             return None
         try:
             chain_id = self._submitter.network.chain_id
-            return open_product_key(attachment, gtin, chain_id, self._keyring)
+            return open_product_key(attachment, gtin, chain_id, self._submitter.wallet.keyring())
         except (NotForUs, Tampered, InvalidMessage) as refusal:
             _LOG.warning("the sealed key of a product cannot be opened: %s", refusal.code)
             return None

@@ -50,6 +50,7 @@ from node.api.parameters import block, choice, cursor, identifier, named, number
 from node.api.patient_routes import PATIENT_ROUTES
 from node.api.recovery_routes import RECOVERY_ROUTES
 from node.api.routing import Answer, Media, Route, answers
+from node.api.staff import STAFF_ROUTE
 from node.api.supply_routes import SUPPLY_ROUTES
 from node.api.web_routes import WEB_ROUTES
 
@@ -259,6 +260,7 @@ ROUTES: Final = (
     *PATIENT_ROUTES,
     *RECOVERY_ROUTES,
     *COSIGNING_ROUTES,
+    STAFF_ROUTE,
     *DUTY_ROUTES,
     *SUPPLY_ROUTES,
     Route(

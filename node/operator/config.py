@@ -103,18 +103,39 @@ def _address(value: Any) -> str:
     return value
 
 
-def _public_url(value: Any) -> str:
-    expected = "https://HOST[:PORT][/PATH], or http:// for this machine only,"
+def is_private_url(text: str) -> bool:
+    """True for a well-formed https:// address, and for http:// on this machine."""
     try:
-        url = urlsplit(value if isinstance(value, str) else "")
+        url = urlsplit(text)
         host, _ = url.hostname or "", url.port
     except ValueError:
-        raise ValueError(expected) from None
+        return False
     is_private = url.scheme == "https" or (url.scheme == "http" and _is_loopback(host))
-    extras = (url.query, url.fragment, url.username, url.password)
-    if not (host and is_private and value.isascii() and value.isprintable()) or any(extras):
-        raise ValueError(expected)
+    return bool(host) and is_private and text.isascii() and text.isprintable()
+
+
+def _public_url(value: Any) -> str:
+    url = urlsplit(value) if isinstance(value, str) and is_private_url(value) else None
+    if url is None or any((url.query, url.fragment, url.username, url.password)):
+        raise ValueError("https://HOST[:PORT][/PATH], or http:// for this machine only,")
     return str(value).rstrip("/")
+
+
+def _issuer(value: Any) -> str:
+    """Kept as it is written: tokens name their issuer exactly, with or without a final slash."""
+    _public_url(value)
+    return str(value)
+
+
+def _word(value: Any) -> str:
+    if not isinstance(value, str) or not value:
+        raise ValueError("a text that is not empty")
+    return value
+
+
+def _words(value: Any) -> tuple[str, ...]:
+    # No commas as separators, unlike elsewhere: names of groups in a directory contain them.
+    return tuple(map(_word, value if isinstance(value, list | tuple) else [value]))
 
 
 def _networks(value: Any) -> tuple[str, ...]:
@@ -341,6 +362,33 @@ class NodeConfig:
             "the hosts to which subscriptions may send events",
         ),
     ] = ()
+    oidc_issuer: Annotated[
+        str | None, Setting("oidc.issuer", _issuer, "the OpenID Connect provider of the staff")
+    ] = None
+    oidc_client_id: Annotated[
+        str | None, Setting("oidc.client_id", _word, "the gateway's id at the provider")
+    ] = None
+    oidc_client_secret_file: Annotated[
+        Path | None, Setting("oidc.client_secret_file", _path, "its secret there, mode 0600")
+    ] = None
+    oidc_scopes: Annotated[
+        tuple[str, ...], Setting("oidc.scopes", _words, "asked for beside openid")
+    ] = ("profile",)
+    oidc_name_claim: Annotated[
+        str, Setting("oidc.name_claim", _word, "has the name that patients see")
+    ] = "name"
+    oidc_roles_claim: Annotated[
+        str, Setting("oidc.roles_claim", _word, "has a person's roles or groups")
+    ] = "roles"
+    oidc_clinician_roles: Annotated[
+        tuple[str, ...], Setting("oidc.clinician_roles", _words, "roles of clinicians")
+    ] = ()
+    oidc_auditor_roles: Annotated[
+        tuple[str, ...], Setting("oidc.auditor_roles", _words, "roles of auditors")
+    ] = ()
+    oidc_administrator_roles: Annotated[
+        tuple[str, ...], Setting("oidc.administrator_roles", _words, "roles of administrators")
+    ] = ()
     keys_passphrase_file: Annotated[
         Path | None,
         Setting("keys.passphrase_file", _path, "opens keys/, so that the node restarts unattended"),
@@ -487,6 +535,8 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
                 raise OperatorError(
                     "E005", f"{setting.toml} is set ({origins[name]}) and development is false"
                 )
+    if (config.oidc_issuer is None) != (config.oidc_client_id is None):
+        raise OperatorError("E004", "oidc.issuer and oidc.client_id are set together or not")
     if (config.api_tls_certificate is None) != (config.api_tls_key is None):
         raise OperatorError("E004", "api.tls_certificate and api.tls_key are set together or not")
     if config.api_tls_certificate is None and not _is_loopback(split_address(config.api_listen)[0]):

@@ -175,10 +175,15 @@ def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:
     path = configured or keys_path / PASSPHRASE
     if not path.exists():
         raise OperatorError("E009", f"the passphrase of {keys_path} is not at {path}")
-    passphrase = _read_private(path).removesuffix(b"\n").removesuffix(b"\r")
+    passphrase = read_secret(path)
     if not 0 < len(passphrase) <= PASSPHRASE_BYTES_MAX:
         raise OperatorError("E009", f"{path} holds no passphrase")
     return passphrase
+
+
+def read_secret(path: Path) -> bytes:
+    """The line in a file that only its owner may read. Raises `OperatorError` (E009, E010)."""
+    return _read_private(path).removesuffix(b"\n").removesuffix(b"\r")
 
 
 def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:

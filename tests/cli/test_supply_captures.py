@@ -293,3 +293,22 @@ def test_faults_of_events_are_listed_each_with_its_place(cli: SupplyCommands) ->
     lines = ran.err.splitlines()
     faults = [each for each in lines if each.startswith("  /epcisBody/eventList/0/")]
     assert len(faults) == 3, "one a line, and one more for the action: no ilmd goes with it"
+
+
+def test_a_wallet_writes_on_when_a_member_has_replaced_its_key(cli: SupplyCommands) -> None:
+    (pack,) = cli.commission()
+    sent = {
+        **events.shipping("manufacturer", [pack], "wholesaler", AT_MS),
+        "eventID": "urn:uuid:22222222-bbbb-4000-8000-9",
+    }
+    parties = ("--visibility", "parties")
+    cli.capture("manufacturer", sent, more=parties)
+    own = cli.file("own.json", '{"resourceType": "Organization", "name": "Works"}')
+    cli.ok("record", "put", own, "--as", "manufacturer")
+    rotate = ("organization", "rotate-key", "--service-wallet", "wholesaler")
+    cli.ok(*rotate, "--as", "wholesaler-administrator")
+    cli.ok("record", "put", own, "--as", "manufacturer")
+    cli.commission()
+    wrong = {**sent, "errorDeclaration": {"declarationTime": "2023-11-14T22:13:20Z"}}
+    assert cli.capture("manufacturer", wrong, more=parties)["events"][0]["captured"]
+    assert cli.capture("manufacturer", sent, more=parties)["transaction"] is None

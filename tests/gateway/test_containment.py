@@ -34,7 +34,12 @@ async def running(world: World) -> AsyncIterator[Gateway]:
     hospital = world.a
     wallets = DemoWallets(world.path / "patients", b"secret", hospital.submitter.random)
     gateway = Gateway(
-        hospital.submitter, hospital.vault, hospital.local_log, wallets, hospital.directory
+        hospital.submitter,
+        hospital.vault,
+        hospital.local_log,
+        wallets,
+        hospital.directory,
+        update_service_wallet=lambda change: change(hospital.submitter.wallet),
     )
     task = asyncio.create_task(gateway.run())
     await asyncio.sleep(0)

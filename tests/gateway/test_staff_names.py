@@ -9,8 +9,11 @@ from client.builder import ProxyScope
 from client.errors import NotForUs
 from client.note import open_note
 from client.wallet import Wallet, card, new_wallet
+from gateway.keys.encrypted_map import EncryptedMap
+from gateway.keys.sealed_file import FileKeys
 from gateway.records.staff_names import ReaderIntroducer, StaffNames, read_names
 from ledger import patient_queries
+from storage.disk import RealDisk
 from tests.gateway.following import Consumers, log, soon
 from tests.gateway.gateway_world import World
 
@@ -23,6 +26,12 @@ def staff(world: World, tmp_path: Path) -> Path:
     path = tmp_path / "staff.toml"
     path.write_text(f'{world.b.clinician.principal.hex()} = "{NAME}"\n')
     return path
+
+
+def names_in(path: Path) -> StaffNames:
+    """Those of a file; nobody has signed in with an identity provider."""
+    beside = path.with_suffix(".signed-in")
+    return StaffNames(path, EncryptedMap(RealDisk(), beside, FileKeys(bytes(32)), os.urandom))
 
 
 def name_for(world: World, reader: Wallet, reading: Wallet) -> str:
@@ -42,7 +51,7 @@ async def test_a_reader_is_named_to_the_patient_once(world: World, staff: Path) 
     assert (await world.finish(builder)).ok
     consent = await world.grant()
     consumers = Consumers(world, world.b)
-    introducer = ReaderIntroducer(world.b.submitter, StaffNames(staff))
+    introducer = ReaderIntroducer(world.b.submitter, names_in(staff))
     async with consumers.following(introducer):
         await log(world, world.b, consent, records=[record])
         await soon(
@@ -71,7 +80,7 @@ async def test_nobody_is_named_without_a_name_or_by_another_organisation(
     consent = await world.grant()
     for hospital, path in ((world.a, staff), (world.b, staff.with_name("absent.toml"))):
         consumers = Consumers(world, hospital)
-        async with consumers.following(ReaderIntroducer(hospital.submitter, StaffNames(path))):
+        async with consumers.following(ReaderIntroducer(hospital.submitter, names_in(path))):
             before = world.height()
             await log(world, world.b, consent, records=[record])
             await consumers.settled()
@@ -81,7 +90,7 @@ async def test_nobody_is_named_without_a_name_or_by_another_organisation(
 def test_the_file_is_read_again_when_it_has_changed(
     staff: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    names = StaffNames(staff)
+    names = names_in(staff)
     assert list(names.current().values()) == [NAME]
     staff.write_text("not TOML")
     os.utime(staff, ns=(1, 1))
@@ -98,7 +107,7 @@ def test_a_file_that_cannot_be_read_names_nobody(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """An `OSError` would end the node at the next logged access."""
-    names = StaffNames(tmp_path)
+    names = names_in(tmp_path)
     assert names.current() == names.current() == {}
     assert len(caplog.records) == 1
 

@@ -12,6 +12,7 @@ PLACES = (
     "storage",
     "node",
     "gateway/*.py",
+    "gateway/oidc",
     "gateway/records",
     "gateway/supply",
 )
@@ -214,6 +215,7 @@ GROWING = {
         "Follower._states": OWN,
     },
     "gateway/gateway.py": {"Gateway._followers": OWN},
+    "gateway/oidc/sessions.py": {"StaffSessions._sessions": "staff sessions"},
     "gateway/records/access_log.py": {
         "_Call.entries": "accesses to log",
         "AccessLogger._waiting": "accesses to log",

@@ -16,6 +16,7 @@ from gateway.supply import product_keys
 from gateway.supply.supply import EpcisSettings
 from ledger import queries
 from ledger.schema.goods import EVENT, ITEM, PartyRegister, ProductRegister, event_key, item_key
+from ledger.schema.identity import OrganizationRekey
 from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
@@ -174,6 +175,22 @@ async def test_the_same_event_for_its_parties_twice_is_once(market: Market) -> N
     reply = await market.a.post("/events", document(other), headers=PARTIES)
     assert (reply.status, problem(reply)["code"]) == (409, "supply.event_exists")
     assert market.entry(3) is None
+
+
+async def test_an_event_of_an_earlier_epoch_is_known_and_can_be_declared_wrong(
+    market: Market, caplog: pytest.LogCaptureFixture
+) -> None:
+    await market.a.captured(commissioned(1))
+    assert (await market.a.post("/events", document(shipment(2)), headers=PARTIES)).status == 201
+    new = await market.world.b.gateway.service_keys.prepare_organization_key()
+    await market.world.submit(market.world.b.staff["administrator"], OrganizationRekey(new, 0))
+    wrong = shipment(2, errorDeclaration={"declarationTime": "2023-11-14T22:13:20Z"})
+    with no_complaint(caplog):
+        for each in (wrong, wrong, shipment(2)):
+            reply = await market.a.post("/events", document(each), headers=PARTIES)
+            assert reply.status == 201, reply.body
+        await market.settled()
+    assert (market.entry(2).error, market.entry(3).content.epoch, market.entry(4)) == (3, 1, None)
 
 
 async def test_it_is_once_as_well_where_the_index_is_behind(

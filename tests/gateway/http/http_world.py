@@ -21,6 +21,7 @@ from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
 from gateway.records.demo_wallets import DemoWallets
+from gateway.oidc.provider import OidcSettings
 from gateway.records.local_log import LocalLog
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings
@@ -233,7 +234,11 @@ class World:
 
 @asynccontextmanager
 async def served(
-    hospitals: Hospitals, path: Path, *, epcis: EpcisSettings = DEFAULTS
+    hospitals: Hospitals,
+    path: Path,
+    *,
+    epcis: EpcisSettings = DEFAULTS,
+    oidc: OidcSettings | None = None,
 ) -> AsyncIterator[World]:
     solo = Solo(hospitals, path, Clock())  # type: ignore[arg-type]
     solo.autocommit = True
@@ -243,7 +248,7 @@ async def served(
         session = await opened.enter_async_context(aiohttp.ClientSession(timeout=timeout))
         opened_hospitals = [
             await opened.enter_async_context(
-                hospital(hospitals, path, solo, member, session, epcis)
+                hospital(hospitals, path, solo, member, session, epcis, oidc=oidc)
             )
             for member in ("hospital-a", "hospital-b")
         ]
@@ -258,12 +263,14 @@ async def hospital(
     member: str,
     session: aiohttp.ClientSession,
     epcis: EpcisSettings,
+    *,
+    oidc: OidcSettings | None = None,
 ) -> AsyncIterator[Hospital]:
     """As if each hospital had its own node, caught up with every block."""
     backend = copy.copy(solo)
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
-    gateway = open_gateway(hospitals, path, backend, member, epcis=epcis)
+    gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc)
     app = make_app(backend, development=False, clock=solo.clock, extension=extension_of(gateway))
     async with open_port(app) as runner:
         there = Hospital(member, backend, gateway, runner, session, staff)
@@ -275,7 +282,13 @@ async def hospital(
 
 
 def open_gateway(
-    hospitals: Hospitals, path: Path, backend: Solo, member: str, *, epcis: EpcisSettings = DEFAULTS
+    hospitals: Hospitals,
+    path: Path,
+    backend: Solo,
+    member: str,
+    *,
+    epcis: EpcisSettings = DEFAULTS,
+    oidc: OidcSettings | None = None,
 ) -> Gateway:
     """Opens the gateway with the files of its previous run."""
     wallet = hospitals.staff[member]["service"]
@@ -284,8 +297,16 @@ def open_gateway(
     vault = Vault(folder, b"vault key of".ljust(32, b"."), submitter.owner, submitter.random)
     log = LocalLog(folder, vault.derive(b"local log"))
     wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
-    settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis)
-    gateway = Gateway(submitter, vault, log, wallets, folder, settings)
+    settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)
+    gateway = Gateway(
+        submitter,
+        vault,
+        log,
+        wallets,
+        folder,
+        settings,
+        update_service_wallet=lambda change: change(submitter.wallet),
+    )
     gateway.catalogue.load()
     return gateway
 

@@ -46,6 +46,7 @@ ALLOWED = {
     "getReceipt": SUBMITTERS,
     "listBlocks": STAFF,
     "getBlock": UNRESTRICTED,
+    "listStaff": UNRESTRICTED,
     "getStateEntry": UNRESTRICTED,
     "putAttachment": SUBMITTERS,
     "getAttachment": STAFF | {"patient"},

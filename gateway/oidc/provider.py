@@ -1,0 +1,276 @@
+"""The gateway as a client of an OpenID Connect provider: the code flow with PKCE, and refreshing.
+
+OpenID Connect Core 1.0 §3.1 and §12, Discovery 1.0, RFC 7636. Must not know the ledger.
+"""
+
+import base64
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from hashlib import sha256
+from http import HTTPStatus
+from typing import Any, Final, TypeVar
+from urllib.parse import quote_plus, urlencode
+
+import aiohttp
+import jwt
+import msgspec
+
+from ledger.schema.identity import LeasedKind
+from node.operator.config import is_private_url
+
+T = TypeVar("T")
+ALGORITHMS: Final = (
+    "RS256",
+    "RS384",
+    "RS512",
+    "PS256",
+    "PS384",
+    "PS512",
+    "ES256",
+    "ES384",
+    "ES512",
+    "EdDSA",
+)
+ANSWER_BYTES_MAX: Final = 256 << 10
+TIMEOUT_S: Final = 10.0
+CACHE_S: Final = 300.0
+"""How long the provider's addresses and keys are used without asking again."""
+LEEWAY_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class OidcSettings:
+    """The table [oidc] of node.toml. `roles` has, for each kind of staff, the values of
+    `roles_claim` that give it."""
+
+    issuer: str
+    client_id: str
+    client_secret: str | None = field(repr=False)
+    scopes: tuple[str, ...]
+    name_claim: str
+    roles_claim: str
+    roles: Mapping[LeasedKind, tuple[str, ...]]
+
+
+class NotAccepted(Exception):  # noqa: N818 - what it is
+    """The provider does not accept this person, or this code."""
+
+
+class ProviderError(Exception):
+    """The provider cannot be reached, or its answer cannot be used. The message is a fixed
+    sentence for the operator, without anything that the provider sent."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Person:
+    """Whom the provider has just accepted; `kinds` is empty if they have no configured role."""
+
+    subject: str
+    name: str | None
+    kinds: tuple[LeasedKind, ...]
+    refresh_token: str
+
+
+class _Metadata(msgspec.Struct):
+    issuer: str
+    authorization_endpoint: str
+    token_endpoint: str
+    jwks_uri: str
+    userinfo_endpoint: str | None = None
+
+
+class _KeySet(msgspec.Struct):
+    keys: list[dict[str, Any]]
+
+
+class _Tokens(msgspec.Struct):
+    access_token: str = ""
+    id_token: str | None = None
+    refresh_token: str | None = None
+    error: str | None = None
+
+
+class Provider:
+    """Every method raises `ProviderError`. `clock` gives seconds since 1970."""
+
+    def __init__(self, settings: OidcSettings, clock: Callable[[], float]) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._metadata: _Metadata | None = None
+        self._key_set: _KeySet | None = None
+        self._fetched_s = 0.0
+
+    async def authorization_url(self, redirect: str, state: str, nonce: str, verifier: str) -> str:
+        """Where a browser goes to sign in."""
+        challenge = base64.urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=")
+        query = {
+            "response_type": "code",
+            "client_id": self._settings.client_id,
+            "redirect_uri": redirect,
+            "scope": " ".join(dict.fromkeys(("openid", *self._settings.scopes))),
+            "state": state,
+            "nonce": nonce,
+            "code_challenge": challenge.decode(),
+            "code_challenge_method": "S256",
+            # Computers on a ward are shared: the session at the provider may be somebody else's.
+            "prompt": "login",
+        }
+        endpoint = (await self._discovered()).authorization_endpoint
+        return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
+
+    async def redeem(self, code: str, redirect: str, nonce: str, verifier: str) -> Person:
+        """The person to whom the provider gave `code`. Raises `NotAccepted`."""
+        tokens = await self._tokens(
+            grant_type="authorization_code",
+            code=code,
+            redirect_uri=redirect,
+            code_verifier=verifier,
+        )
+        claims = await self._verified(tokens.id_token or "")
+        if claims.get("nonce") != nonce:
+            raise NotAccepted
+        if not tokens.refresh_token:
+            raise ProviderError("it gives no refresh token; try offline_access in oidc.scopes")
+        return await self._person(claims, tokens.access_token, tokens.refresh_token)
+
+    async def refresh(self, person: Person) -> Person:
+        """What the provider says about `person` now. Raises `NotAccepted`."""
+        tokens = await self._tokens(grant_type="refresh_token", refresh_token=person.refresh_token)
+        claims = {"sub": person.subject}
+        if tokens.id_token is not None:
+            claims = await self._verified(tokens.id_token)
+        if claims["sub"] != person.subject:
+            raise ProviderError("its ID token is about somebody else")
+        refresh_token = tokens.refresh_token or person.refresh_token
+        return await self._person(claims, tokens.access_token, refresh_token)
+
+    async def _person(
+        self, claims: dict[str, Any], access_token: str, refresh_token: str
+    ) -> Person:
+        settings = self._settings
+        endpoint = (await self._discovered()).userinfo_endpoint
+        wanted = (settings.roles_claim, settings.name_claim)
+        if endpoint is not None and any(_claim(claims, each) is None for each in wanted):
+            more = await _ask(
+                dict[str, Any], "user information", endpoint, f"Bearer {access_token}"
+            )
+            if more.get("sub") != claims["sub"]:
+                raise ProviderError("its user information is about somebody else")
+            claims = more | claims
+        roles, name = (_claim(claims, each) for each in wanted)
+        held = roles if isinstance(roles, list) else [roles]
+        kinds = tuple(
+            kind for kind, values in settings.roles.items() if any(each in held for each in values)
+        )
+        return Person(claims["sub"], name if isinstance(name, str) else None, kinds, refresh_token)
+
+    async def _tokens(self, **form: str) -> _Tokens:
+        settings, authorization = self._settings, None
+        if settings.client_secret is None:
+            form["client_id"] = settings.client_id
+        else:
+            # RFC 6749 §2.3.1.
+            both = f"{quote_plus(settings.client_id)}:{quote_plus(settings.client_secret)}"
+            authorization = f"Basic {base64.b64encode(both.encode()).decode()}"
+        endpoint = (await self._discovered()).token_endpoint
+        tokens = await _ask(_Tokens, "tokens", endpoint, authorization, form)
+        if tokens.error == "invalid_grant":
+            raise NotAccepted
+        if tokens.error is not None or not tokens.access_token:
+            raise ProviderError("it gives this gateway no tokens; check client id and secret")
+        return tokens
+
+    async def _verified(self, id_token: str) -> dict[str, Any]:
+        """The claims of an ID token (Core §3.1.3.7)."""
+        claims = self._signed(id_token)
+        if claims is None:
+            # The provider may have a new key.
+            self._key_set = await _ask(_KeySet, "keys", (await self._discovered()).jwks_uri)
+            claims = self._signed(id_token)
+        if claims is None:
+            raise ProviderError("its ID token has a wrong signature, issuer, audience or subject")
+        client_id = self._settings.client_id
+        if claims.get("azp", claims["aud"]) not in (client_id, [client_id]):
+            raise ProviderError("its ID token was issued to another client")
+        expires_s = claims["exp"]
+        if not isinstance(expires_s, int | float) or not self._clock() - LEEWAY_S < expires_s:
+            raise ProviderError("its ID token has expired; check the clocks")
+        return claims
+
+    def _signed(self, id_token: str) -> dict[str, Any] | None:
+        for jwk in self._key_set.keys if self._key_set else ():
+            try:
+                claims = jwt.decode(
+                    id_token,
+                    jwt.PyJWK(jwk).key,
+                    ALGORITHMS,
+                    # Times are compared with the node's clock, which PyJWT cannot be given.
+                    {
+                        "require": ["exp", "sub"],
+                        "verify_exp": False,
+                        "verify_iat": False,
+                        "verify_nbf": False,
+                    },
+                    audience=self._settings.client_id,
+                    issuer=self._settings.issuer,
+                )
+            except (jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError):
+                continue
+            return claims if claims["sub"] else None
+        return None
+
+    async def _discovered(self) -> _Metadata:
+        if self._metadata is None or not 0 <= self._clock() - self._fetched_s < CACHE_S:
+            url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
+            found = await _ask(_Metadata, "configuration", url)
+            if found.issuer != self._settings.issuer:
+                raise ProviderError("it names another issuer than oidc.issuer")
+            if not all(
+                each is None or is_private_url(each) for each in msgspec.structs.astuple(found)
+            ):
+                raise ProviderError("one of its addresses does not begin with https://")
+            self._metadata, self._key_set, self._fetched_s = found, None, self._clock()
+        return self._metadata
+
+
+def _claim(claims: Mapping[str, Any], name: str) -> Any:
+    """The claim of that name, or else at that path ("realm_access.roles"); None if it is absent."""
+    found: Any = claims
+    for part in [name] if name in claims else name.split("."):
+        found = found.get(part) if isinstance(found, dict) else None
+    return found
+
+
+async def _ask(
+    shape: type[T],
+    what: str,
+    url: str,
+    authorization: str | None = None,
+    form: Mapping[str, str] | None = None,
+) -> T:
+    """The answer to a GET, or to a POST of `form`, whose refusals are documents too."""
+    headers = {"Accept": "application/json"}
+    if authorization is not None:
+        headers["Authorization"] = authorization
+    try:
+        async with aiohttp.request(
+            "GET" if form is None else "POST",
+            url,
+            data=form,
+            headers=headers,
+            allow_redirects=False,
+            timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
+        ) as response:
+            is_refusal = form is not None and response.status // 100 == 4
+            if response.status != HTTPStatus.OK and not is_refusal:
+                raise ProviderError(f"it answers {response.status} when asked for {what}")
+            body = b""
+            async for piece in response.content.iter_any():
+                body += piece
+                if len(body) > ANSWER_BYTES_MAX:
+                    raise ProviderError(f"it sends too much when asked for {what}")
+        return msgspec.json.decode(body, type=shape)
+    except (aiohttp.ClientError, OSError) as error:
+        raise ProviderError(f"it cannot be asked for {what} ({type(error).__name__})") from None
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        raise ProviderError(f"its answer is malformed when asked for {what}") from None

@@ -1,0 +1,206 @@
+"""Sessions of staff who signed in at the provider, and the leases of their keys.
+
+Nothing is stored for a sign-in that has only begun: anybody can begin one. The browser keeps a
+ticket, from which state, nonce and PKCE verifier follow by a secret of this process. So a code is
+of use only to the browser that asked for it. Must not know HTTP.
+"""
+
+import asyncio
+import hmac
+import json
+from dataclasses import dataclass, field
+from hashlib import sha256
+from itertools import count
+from typing import Final, NamedTuple
+
+from chain.errors import Rejected
+from gateway.oidc.provider import NotAccepted, OidcSettings, Person, Provider
+from gateway.records.staff_names import StaffNames
+from gateway.submitter import Submitter
+from ledger import queries
+from ledger.leases import LEASE_MS_MAX, may_lease
+from ledger.schema.identity import SIGNING_KEYS_MAX, KeyLease, LeasedKind
+from limits.occupancy import Filler, Occupancy
+from limits.table import FairTable
+
+LEASE_MS: Final = LEASE_MS_MAX - 30_000
+"""Short enough to have ended in time at a node whose clock is behind."""
+TICKET_MS: Final = 600_000
+SESSION_MS: Final = 14 * 3_600_000
+"""Longer than a shift."""
+SESSIONS_MAX: Final = 8_192
+SECRET_BYTES: Final = 48
+"""Of a ticket, and of a session's token."""
+_TIME_BYTES: Final = 8
+_ID_BYTES: Final = 16
+
+
+class NoRole(Exception):  # noqa: N818 - what it is
+    """The provider accepts the person, but names no role that gives this kind of principal."""
+
+
+class Lease(NamedTuple):
+    """The session's key signs for `principal`, for `valid_ms` from now."""
+
+    principal: bytes
+    valid_ms: int
+
+
+@dataclass(slots=True, repr=False)
+class _Session:
+    person: Person
+    signing_key: bytes
+    ends_ms: int
+    lease: KeyLease | None = None
+    """The last one that was submitted; the ledger may not have it."""
+    changing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Providers end a session whose refresh token is used twice."""
+
+
+class StaffSessions:
+    """Lives in the event loop. `id_key` is the lasting secret from which the ids of principals are
+    derived. Methods raise what `Provider` and `Submitter.commit` raise."""
+
+    def __init__(
+        self, settings: OidcSettings, submitter: Submitter, names: StaffNames, id_key: bytes
+    ) -> None:
+        self.issuer = settings.issuer
+        self._provider = Provider(settings, lambda: submitter.clock.wall_ms() / 1_000)
+        self._submitter = submitter
+        self._names = names
+        self._id_key = id_key
+        self._ticket_key = submitter.random(32)
+        self._sessions: FairTable[bytes, bytes, _Session] = FairTable(SESSIONS_MAX)
+
+    async def begin(self, redirect: str) -> tuple[str, bytes]:
+        """Where the browser goes, and the ticket that it keeps until it is back at `redirect`."""
+        ends_ms = self._submitter.clock.wall_ms() + TICKET_MS
+        ticket = ends_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
+        return await self._provider.authorization_url(redirect, *self._derived(ticket)), ticket
+
+    async def finish(
+        self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
+    ) -> tuple[bytes, Person]:
+        """The token of a new session for `signing_key`, and whose it is. Raises `NoRole`."""
+        now_ms = self._submitter.clock.wall_ms()
+        expected, nonce, verifier = self._derived(ticket)
+        is_ours = state.isascii() and hmac.compare_digest(state, expected)
+        if not is_ours or int.from_bytes(ticket[:_TIME_BYTES]) <= now_ms:
+            raise NotAccepted
+        person = await self._provider.redeem(code, redirect, nonce, verifier)
+        if not person.kinds:
+            raise NoRole
+        owner = self._id(person.subject)
+        token = owner + self._submitter.random(SECRET_BYTES - _ID_BYTES)
+        self._make_room(owner, now_ms)
+        self._sessions.put(*_place(token), _Session(person, signing_key, now_ms + SESSION_MS))
+        return token, person
+
+    async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
+        """Leases the session's key, if the provider still accepts its owner as `kind`. A session
+        keeps the kind of its first lease. Raises `NoRole`."""
+        async with self._session(token).changing:
+            session, submitter = self._session(token), self._submitter
+            if session.lease is not None and session.lease.kind != kind:
+                raise NoRole
+            subject, in_thread = session.person.subject, submitter.backend.in_thread
+            principal = await in_thread(lambda: self._principal(subject, kind))
+            # Whoever asks all the time must not fill the chain.
+            if await self._left_ms(principal, session.signing_key) < LEASE_MS // 2:
+                await self._lease(session, principal, kind)
+            return Lease(principal, await self._left_ms(principal, session.signing_key))
+
+    async def end(self, token: bytes) -> None:
+        """Signs out: ends the session, if there is one, and its lease."""
+        session = self._sessions.pop(*_place(token))
+        if session is not None:
+            async with session.changing:
+                if (last := session.lease) and await self._left_ms(
+                    last.principal, last.signing_key
+                ):
+                    await self._commit(KeyLease(last.principal, last.kind, last.signing_key, 0))
+
+    def occupancy(self) -> Occupancy:
+        """How many sessions there are."""
+        held = len(self._sessions)
+        return Occupancy("staff sessions", Filler.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
+
+    async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
+        # Counted from before the provider is asked, so that no delay makes a lease end later.
+        until_ms = self._submitter.next_block_ms() + LEASE_MS
+        try:
+            session.person = await self._provider.refresh(session.person)
+        except NotAccepted:
+            session.ends_ms = 0
+            raise
+        if kind not in session.person.kinds:
+            raise NoRole
+        if name := session.person.name:
+            # Before the lease: a patient is told the name when its bearer first reads.
+            await self._submitter.backend.in_thread(lambda: self._names.keep(principal, name))
+        before, session.lease = (
+            session.lease,
+            KeyLease(principal, kind, session.signing_key, until_ms),
+        )
+        try:
+            await self._commit(session.lease)
+        except Rejected:
+            session.lease = before
+            raise
+
+    async def _commit(self, lease: KeyLease) -> None:
+        builder = self._submitter.builder()
+        builder.add(lease)
+        await self._submitter.commit(builder)
+
+    async def _left_ms(self, principal: bytes, signing_key: bytes) -> int:
+        """For how long the ledger still accepts the key."""
+        backend = self._submitter.backend
+        entry = await backend.in_thread(lambda: queries.principal(backend.store.state, principal))
+        for key in entry.signing_keys if entry else ():
+            if key.public_key == signing_key:
+                return max(0, (key.valid_until_ms or 0) - self._submitter.next_block_ms())
+        return 0
+
+    def _session(self, token: bytes) -> _Session:
+        session = self._sessions.get(*_place(token))
+        if session is None or session.ends_ms <= self._submitter.clock.wall_ms():
+            raise NotAccepted
+        return session
+
+    def _make_room(self, owner: bytes, now_ms: int) -> None:
+        """Forgets the sessions that have ended, and the oldest of `owner` if they have as many as
+        the ledger takes keys."""
+        for anybody in self._sessions.owners():
+            for digest, session in list(self._sessions.entries(anybody)):
+                if session.ends_ms <= now_ms:
+                    self._sessions.pop(anybody, digest)
+        for digest, _ in list(self._sessions.entries(owner))[: 1 - SIGNING_KEYS_MAX]:
+            self._sessions.pop(owner, digest)
+
+    def _principal(self, subject: str, kind: LeasedKind) -> bytes:
+        """The first of the person's ids that is theirs or free. Another member could see an id in a
+        transaction that waits, and enrol it first."""
+
+        def is_usable(candidate: bytes) -> bool:
+            entry = queries.principal(self._submitter.backend.store.state, candidate)
+            return entry is None or may_lease(entry, self._submitter.member, kind)
+
+        return next(filter(is_usable, (self._id(subject, kind, attempt) for attempt in count())))
+
+    def _id(self, *parts: str | int) -> bytes:
+        named = json.dumps([self.issuer, *parts]).encode()
+        return hmac.digest(self._id_key, named, "sha256")[:_ID_BYTES]
+
+    def _derived(self, ticket: bytes) -> tuple[str, str, str]:
+        """State, nonce and PKCE verifier."""
+
+        def one(purpose: bytes) -> str:
+            return hmac.digest(self._ticket_key, ticket + purpose, "sha256").hex()
+
+        return one(b"state"), one(b"nonce"), one(b"verifier")
+
+
+def _place(token: bytes) -> tuple[bytes, bytes]:
+    """Owner and key of a session in the table, which does not hold the token itself."""
+    return token[:_ID_BYTES], sha256(token).digest()

@@ -1,0 +1,267 @@
+"""Staff sign in with their hospital's provider, and are out when it no longer accepts them."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import jwt
+import pytest
+from msgspec.structs import replace
+
+from chain.errors import InvalidMessage
+from client.note import open_note
+from client.wallet import card, new_wallet
+from gateway.oidc.provider import ANSWER_BYTES_MAX, CACHE_S, OidcSettings
+from gateway.oidc.sessions import SESSION_MS, TICKET_MS
+from ledger import patient_queries
+from ledger.schema.consent import AccessRequest
+from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate
+from tests.gateway.gateway_world import Hospitals
+from tests.gateway.http.http_world import Hospital, Reply, World, served
+from tests.identity_provider import (
+    CLIENT_ID,
+    CLIENT_SECRET,
+    IdentityProvider,
+    identity_provider,
+    new_key,
+)
+
+NAME = "Dr Ada Blüm"
+DISCOVERY = "/.well-known/openid-configuration"
+
+
+@pytest.fixture
+def provider() -> Iterator[IdentityProvider]:
+    with identity_provider() as provider:
+        provider.accounts["ada"] = {"name": NAME, "realm": {"roles": ["cooks", "doctors"]}}
+        yield provider
+
+
+@pytest.fixture
+async def world(
+    hospitals: Hospitals, tmp_path: Path, provider: IdentityProvider
+) -> AsyncIterator[World]:
+    roles: Any = {"clinician": ("doctors",), "auditor": ("privacy",), "administrator": ("it",)}
+    oidc = OidcSettings(provider.issuer, CLIENT_ID, CLIENT_SECRET, (), "name", "realm.roles", roles)
+    async with served(hospitals, tmp_path, oidc=oidc) as world:
+        provider.clock = world.clock
+        delegation = LeaseDelegate(world.a.staff["service"].principal, ("auditor", "clinician"))
+        await world.submit(world.a.staff["administrator"], delegation)
+        yield world
+
+
+class Browser:
+    """Does what the sign-in page does, at hospital A."""
+
+    def __init__(self, world: World, provider: IdentityProvider) -> None:
+        self._world, self._provider = world, provider
+        self.wallet = new_wallet("clinician", "hospital-a", os.urandom)
+        self.session = ""
+
+    async def post(self, step: str, **body: str) -> Reply:
+        url = f"{self._world.a.runner.url}/auth/oidc/{step}"
+        return await self._world.a.ask("POST", url, who=None, json=body or None)
+
+    async def come_back(self, user: str = "ada") -> dict[str, str]:
+        begun = (await self.post("begin")).document
+        own = {"ticket": begun["ticket"], "signing_key": self.wallet.signing_key.public.hex()}
+        return own | self._provider.authorize(begun["url"], user)
+
+    async def finish(self, back: dict[str, str] | None = None) -> str:
+        document = (await self.post("finish", **(back or await self.come_back()))).document
+        self.session = document.get("session", "")
+        return str(document.get("code", "ok"))
+
+    async def renew(self, kind: str = "clinician") -> str:
+        document = (await self.post("renew", session=self.session, kind=kind)).document
+        if "principal" in document:
+            self.wallet = replace(self.wallet, principal=bytes.fromhex(document["principal"]))
+        return str(document.get("code", "ok"))
+
+    async def sign_in(self) -> None:
+        assert (await self.finish(), await self.renew()) == ("ok", "ok")
+
+    async def get(self, hospital: Hospital, path: str = "/v1/members") -> int:
+        hospital.staff = {**hospital.staff, "browser": self.wallet}
+        return (await hospital.get(hospital.runner.url + path, who="browser")).status
+
+
+@pytest.fixture
+def browser(world: World, provider: IdentityProvider) -> Browser:
+    return Browser(world, provider)
+
+
+async def test_the_first_sign_in_enrols_and_the_patient_learns_the_name(
+    world: World, provider: IdentityProvider, browser: Browser, tmp_path: Path
+) -> None:
+    liz, her_wallet = await world.liz()
+    await browser.sign_in()
+    assert await browser.get(world.a, f"/fhir/R4/Patient/{liz.hex()}/$everything") == 200
+    await world.settled()
+    entry = patient_queries.reader(world.solo.store.state, liz, browser.wallet.principal)
+    assert entry is not None
+    raw, chain_id = world.solo.attachments.read(entry.note), world.hospitals.genesis.chain_id
+    assert open_note(raw, chain_id, liz, her_wallet.keyring()) == NAME
+    assert NAME.encode() not in (tmp_path / "hospital-a/gateway/staff-names").read_bytes()
+    another = Browser(world, provider)
+    await another.sign_in()
+    assert another.wallet.principal == browser.wallet.principal
+
+
+@pytest.mark.parametrize("refusal", ["oidc.not_accepted", "oidc.no_role", "oidc.provider_failed"])
+async def test_who_is_no_longer_accepted_can_do_nothing_five_minutes_later_at_any_node(
+    world: World, provider: IdentityProvider, browser: Browser, refusal: str
+) -> None:
+    liz, _ = await world.liz()
+    await browser.sign_in()
+    if refusal == "oidc.not_accepted":
+        del provider.accounts["ada"]
+    elif refusal == "oidc.no_role":
+        provider.accounts["ada"]["realm"] = {"roles": ["cooks"]}
+    else:
+        provider.changes["/token"] = b"down for maintenance"
+
+    async def write() -> None:
+        request = AccessRequest(liz + os.urandom(16), ("TREAT",), (), None, None)
+        await world.submit(browser.wallet, request)
+
+    world.clock.now_s += 100
+    await browser.renew()
+    world.clock.now_s += 100
+    assert await browser.renew() == refusal
+    # Tokens that would outlast the five minutes.
+    assert [await browser.get(each) for each in (world.a, world.b)] == [200, 200]
+    await write()
+    world.clock.now_s += 100
+    assert [await browser.get(each) for each in (world.a, world.b)] == [401, 401]
+    world.b.tokens.clear()
+    with pytest.raises(AssertionError, match=r"auth\.not_verified"):
+        await browser.get(world.b)
+    with pytest.raises(InvalidMessage, match="unknown_sender"):
+        await write()
+
+
+@pytest.mark.parametrize("refreshed", [{}, {"id_token": None}])
+async def test_a_lease_is_renewed_once_however_often_it_is_asked_for(
+    world: World, provider: IdentityProvider, browser: Browser, refreshed: dict[str, Any]
+) -> None:
+    await browser.sign_in()
+    provider.key, provider.changes["/token"] = new_key(), refreshed
+    world.clock.now_s += 200
+    before = world.solo.status()["height"]
+    assert await asyncio.gather(*(browser.renew() for _ in range(3))) == ["ok"] * 3
+    assert world.solo.status()["height"] == before + 1
+    world.clock.now_s += 200
+    assert await browser.get(world.b) == 200
+    world.clock.now_s += SESSION_MS / 1_000
+    assert await browser.renew() == "oidc.not_accepted"
+
+
+async def test_signing_out_ends_the_key_at_once(world: World, browser: Browser) -> None:
+    await browser.sign_in()
+    assert await browser.get(world.b) == 200
+    assert (await browser.post("end", session=browser.session)).status == 204
+    assert (await browser.get(world.b), await browser.renew()) == (401, "oidc.not_accepted")
+
+
+async def test_a_kind_needs_a_role_and_a_delegation(
+    provider: IdentityProvider, browser: Browser
+) -> None:
+    for realm in (None, "doctors", {"roles": "not doctors"}, {"roles": {"doctors": False}}):
+        provider.accounts["ada"]["realm"] = realm
+        assert await browser.finish() == "oidc.no_role"
+    provider.accounts["ada"]["realm"] = {"roles": ["privacy", "it"]}
+    assert await browser.finish() == "ok"
+    assert await browser.renew("clinician") == "oidc.no_role"
+    assert await browser.renew("administrator") == "lease.not_delegated"
+    assert await browser.renew("auditor") == "ok"
+
+
+async def test_a_code_serves_only_the_browser_that_asked_for_it(
+    world: World, browser: Browser
+) -> None:
+    for stolen in (["code"], ["state"], ["code", "state"]):
+        own, other = await browser.come_back(), await browser.come_back()
+        assert (
+            await browser.finish(own | {each: other[each] for each in stolen})
+            == "oidc.not_accepted"
+        )
+    late = await browser.come_back()
+    world.clock.now_s += TICKET_MS / 1_000
+    assert await browser.finish(late) == "oidc.not_accepted"
+
+
+async def test_an_id_token_is_checked(provider: IdentityProvider, browser: Browser) -> None:
+    provider.claims = {"nonce": "of another sign-in"}
+    assert await browser.finish() == "oidc.not_accepted"
+    wrong: list[dict[str, Any]] = [
+        {"iss": "https://other.example"},
+        {"aud": "other"},
+        {"aud": [CLIENT_ID, "other"]},
+        {"azp": "other"},
+        {"exp": 1},
+        {"exp": "never"},
+        {"sub": ""},
+        {"sub": 7},
+    ]
+    for provider.claims in wrong:
+        assert await browser.finish() == "oidc.provider_failed", provider.claims
+    provider.claims = {}
+    await browser.finish()
+    provider.claims = {"sub": "somebody else"}
+    assert await browser.renew() == "oidc.provider_failed"
+    provider.claims = {}
+    forgeries: Any = (("", "none"), (CLIENT_SECRET * 2, "HS256"), (new_key(), "RS256"))
+    for key, algorithm in forgeries:
+        provider.sign = partial(jwt.encode, key=key, algorithm=algorithm)
+        assert await browser.finish() == "oidc.provider_failed", algorithm
+
+
+async def test_a_provider_that_misbehaves_signs_nobody_in(
+    world: World, provider: IdentityProvider, browser: Browser
+) -> None:
+    del provider.accounts["ada"]["name"]
+    faults: list[Any] = [
+        {DISCOVERY: {"issuer": "https://other.example"}},
+        {DISCOVERY: {"authorization_endpoint": "javascript:alert(1)"}},
+        {DISCOVERY: {"token_endpoint": "http://127.0.0.1:1/token"}},
+        {"/keys": {"keys": [{"kty": "RSA", "n": 1, "e": []}, {"kty": "oct"}]}},
+        {"/token": {"refresh_token": None}},
+        {"/token": {"id_token": None}},
+        {"/token": {"access_token": "line\r\nbreak"}},
+        {"/token": {"padding": "x" * ANSWER_BYTES_MAX}},
+        {"/user": b'{"a":' + b"[" * 100_000},
+        {"/user": {"sub": "somebody else"}},
+    ]
+    for fault in faults:
+        provider.changes = {}
+        back = await browser.come_back()
+        world.clock.now_s += CACHE_S + 1
+        provider.changes = fault
+        assert await browser.finish(back) == "oidc.provider_failed", str(fault)[:80]
+
+
+async def test_who_signs_in_all_the_time_loses_only_their_own_sessions(
+    world: World, provider: IdentityProvider, browser: Browser
+) -> None:
+    await browser.finish()
+    provider.accounts["greedy"] = provider.accounts["ada"]
+    greedy = Browser(world, provider)
+    for _ in range(SIGNING_KEYS_MAX + 2):
+        assert await greedy.finish(await greedy.come_back("greedy")) == "ok"
+    held = {each.name: each.held for each in world.a.gateway.occupancy()}
+    assert (held["staff sessions"], await browser.renew()) == (SIGNING_KEYS_MAX + 1, "ok")
+
+
+async def test_a_member_that_takes_somebodys_id_does_not_keep_them_out(
+    world: World, browser: Browser
+) -> None:
+    sessions = world.a.gateway.staff_sessions
+    assert sessions is not None
+    builder = world.builder(world.b.staff["administrator"])
+    builder.enrol(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
+    await world.finish(builder)
+    await browser.sign_in()

@@ -1,0 +1,20 @@
+"""docs/keys.md as it stands, against a network of real processes."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.network.transcript import ROOT, blocks_of, reading
+
+pytestmark = pytest.mark.network
+
+
+def test_every_block_prints_what_it_says_and_the_keys_outlast_a_restart(tmp_path: Path) -> None:
+    blocks = blocks_of((ROOT / "docs" / "keys.md").read_text("utf-8"))
+    with reading(blocks, tmp_path) as shell:
+        for block in blocks[1:-1]:
+            shell.follow(block)
+        restarted = shell.type("medlock testnet restart hospital-a && echo done")
+        assert restarted.endswith("done\n"), restarted
+        assert shell.type("medlock record get $LATER --as doctor-again").startswith('{"code"')
+        assert "key was replaced" in shell.type("medlock status --node hospital-a")
