@@ -16,7 +16,7 @@ from cli.output import json_option, lines, print_document, table
 def status(options: ConnectionOptions) -> None:
     """Show a node's height, state root, view, peers and mempool."""
     document = _get(options, "/v1/status")
-    shown = {name: _short(value) for name, value in document.items()}
+    shown: dict[str, Any] = {name: _short(value) for name, value in document.items()}
     shown["reasons"] = _reasons(document)
     shown["tables"] = _tables(document)
     if document.get("gateway"):

@@ -25,6 +25,7 @@ from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.actions import Action
+from ledger.authority import organization_of
 from ledger.rekeying import check_interval, rekeyings
 from ledger.schema.identity import KeyRotate, OrganizationRekey
 from ledger.state import decoded
@@ -110,8 +111,10 @@ class ServiceKeys:
         )
 
     def _settled(self, wallet: Wallet) -> Wallet:
-        entry = queries.principal(self._submitter.backend.store.state, wallet.principal)
-        wallet = organization_settled(wallet, self._submitter.recipient.key)
+        state = decoded(self._submitter.backend.store.state)
+        entry = queries.principal(state, wallet.principal)
+        organization = organization_of(state, self._submitter.member)
+        wallet = organization_settled(wallet, organization.encryption_key)
         return wallet if entry is None else settled(wallet, entry)
 
     async def _change(self, change: Callable[[Wallet], Wallet]) -> Wallet:

@@ -18,8 +18,8 @@ from chain.errors import Rejected
 from client.category import Recipient
 from client.files import read_bounded
 from gateway.follower import FollowedBlock
-from gateway.keys.resealing import KEY_CHANGES, with_new_keys
 from gateway.keys.encrypted_map import EncryptedMap
+from gateway.keys.resealing import KEY_CHANGES, with_new_keys
 from gateway.submitter import Submitter
 from ledger import patient_queries, queries
 from ledger.actions import Action

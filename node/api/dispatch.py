@@ -47,7 +47,9 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
         ):
             request[HELD] = held
             arguments = parameters.read(
-                route.parameters, request, whole_query=route.interface is None
+                route.parameters,
+                request,
+                whole_query=route.interface is None and not route.any_query,
             )
             if route.method in BODILESS and not route.body:
                 _refuse_body(request)

@@ -58,6 +58,8 @@ class Route:
     problems: Sequence[int] = ()
     development: bool = False
     interface: Interface | None = None
+    any_query: bool = False
+    """Parameters that are not declared are ignored, not refused."""
 
     @property
     def pattern(self) -> str:

@@ -109,6 +109,8 @@ WEB_ROUTES: Final = (
         PUBLIC,
         (Answer(200, "the file", (Media("*/*", {}),)), Answer(304, "not changed")),
         (replace(named("file", str, "the file's path", "path"), has_slashes=True),),
+        # An identity provider sends the browser back with parameters for the page.
+        any_query=True,
         problems=(404,),
     ),
 )

@@ -11,13 +11,13 @@ from client.errors import NotForUs, Tampered
 from client.wallet import Wallet, card, new_wallet
 from gateway.keys.recoveries import complete_due
 from gateway.keys.resealing import KeyResealer
-from gateway.records.staff_names import ReaderIntroducer, StaffNames
+from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
 from ledger import patient_queries
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from tests.gateway.following import Consumers, log
 from tests.gateway.gateway_world import Hospital, World
-from tests.gateway.test_staff_names import name_for
+from tests.gateway.test_staff_names import name_for, names_in
 
 
 def new_phone(world: World, old: Wallet) -> Wallet:
@@ -46,7 +46,7 @@ async def follow(world: World) -> None:
     for hospital in (world.a, world.b):
         all_of = Consumers(world, hospital)
         resealer = KeyResealer(hospital.submitter, hospital.keyring, all_of.key_rotator)
-        introducer = ReaderIntroducer(hospital.submitter, StaffNames(world.path / "staff.toml"))
+        introducer = ReaderIntroducer(hospital.submitter, names_in(world.path / "staff.toml"))
         async with all_of.following(resealer, introducer, all_of.key_releaser, all_of.key_rotator):
             await all_of.settled()
         assert all_of.failures.occupancy().held == 0

@@ -16,5 +16,5 @@ def test_every_block_prints_what_it_says_and_the_keys_outlast_a_restart(tmp_path
             shell.follow(block)
         restarted = shell.type("medlock testnet restart hospital-a && echo done")
         assert restarted.endswith("done\n"), restarted
-        assert shell.type("medlock record get $LATER --as doctor-again").startswith('{"code"')
+        assert "valueQuantity" in shell.type("medlock record get $LATER --as doctor-again")
         assert "key was replaced" in shell.type("medlock status --node hospital-a")

@@ -52,6 +52,12 @@ export const SECTIONS = {
   account: {
     pages: {
       device: {},
+      replace: { kinds: ["administrator", "clinician", "auditor"] },
+      staff: { kinds: ["administrator"] },
+      devices: { kinds: ["administrator"] },
+      services: { kinds: ["administrator"] },
+      organization: { kinds: ["administrator"] },
+      "new-key": { public: true, unlisted: true },
       "sign-in": { public: true, unlisted: true },
     },
   },

@@ -20,8 +20,8 @@ from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
-from gateway.records.demo_wallets import DemoWallets
 from gateway.oidc.provider import OidcSettings
+from gateway.records.demo_wallets import DemoWallets
 from gateway.records.local_log import LocalLog
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings

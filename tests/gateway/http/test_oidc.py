@@ -160,6 +160,19 @@ async def test_a_lease_is_renewed_once_however_often_it_is_asked_for(
     assert await browser.renew() == "oidc.not_accepted"
 
 
+async def test_a_privacy_officer_without_a_wallet_reads_sealed_notes(
+    world: World, provider: IdentityProvider, browser: Browser
+) -> None:
+    liz, _ = await world.liz()
+    builder = world.builder(world.b.staff["clinician"])
+    note = builder.note("unconscious", liz, (world.a.gateway.submitter.recipient,))
+    builder.add(AccessRequest(liz + os.urandom(16), ("TREAT",), (), None, note))
+    await world.finish(builder)
+    provider.accounts["ada"]["realm"] = {"roles": "privacy"}
+    assert (await browser.finish(), await browser.renew("auditor")) == ("ok", "ok")
+    assert await browser.get(world.a, f"/v1/patients/{liz.hex()}/notes/{note.hex()}") == 200
+
+
 async def test_signing_out_ends_the_key_at_once(world: World, browser: Browser) -> None:
     await browser.sign_in()
     assert await browser.get(world.b) == 200

@@ -5,6 +5,7 @@ import { Session } from "../lib/session.js";
 import { Button, Choice, Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { unlock } from "../lib/wallet-file.js";
 import { dateTime, t } from "../lib/words.js";
+import { FromProvider } from "./provider.js";
 /** @import {Entry} from "../lib/device.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -17,6 +18,7 @@ export default function SignIn(props) {
   >
     ${(/** @type {Entry[]} */ entries) => html`
       ${entries.map((entry) => html`<${FromDevice} entry=${entry} ...${props} />`)}
+      <${FromProvider} ...${props} />
       <${FromFile} ...${props} />
     `}
   <//>`;

@@ -26,6 +26,8 @@ export class Session {
   #clockAheadMs = 0;
   /** @type {Member[]} */
   members = [];
+  /** True for staff who signed in with their organisation's identity provider. */
+  isLeased = false;
 
   /**
    * @param {Network} network @param {Wallet} wallet
@@ -158,6 +160,19 @@ export class Session {
   }
 
   async #newToken() {
+    try {
+      return await this.#askToken();
+    } catch (error) {
+      const isRefused = error instanceof Problem && error.code === "auth.not_verified";
+      if (!isRefused || !this.wallet.pendingSeeds.length) throw error;
+      // A replacement of the keys was interrupted, and may have taken effect.
+      const { settle } = await import("./key-replacement.js");
+      if (!(await settle(this))) throw error;
+      return this.#askToken();
+    }
+  }
+
+  async #askToken() {
     const { clock_ms, token_endpoint } = await askNetwork();
     this.#clockAheadMs = clock_ms - Date.now();
     const { principal, signingSeed } = this.wallet;

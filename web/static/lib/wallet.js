@@ -8,14 +8,15 @@ import { Problem } from "./problems.js";
 
 /** @typedef {{suite: number, secret: Bytes}} PrivateKey */
 /**
- * @typedef {object} Wallet The newest keys come first.
+ * @typedef {object} Wallet The keys in use come first.
  * @property {string | null} organization Null for patients and proxies.
  * @property {string} principal In hex.
  * @property {string} kind
  * @property {Bytes} signingSeed
  * @property {PrivateKey[]} encryptionKeys
  * @property {PrivateKey[]} organizationKeys
- * @property {unknown[]} rest The fields that only commands use.
+ * @property {unknown[]} categoryKeys Only commands use them.
+ * @property {Bytes[]} pendingSeeds Signing keys that wait for the ledger to accept them.
  */
 
 /** ML-KEM-768 with X25519. @returns {PrivateKey} */
@@ -29,7 +30,8 @@ export const newWallet = (kind, organization = null, principal = randomId()) => 
   signingSeed: random(32),
   encryptionKeys: [newPrivateKey()],
   organizationKeys: [],
-  rest: [[]],
+  categoryKeys: [],
+  pendingSeeds: [],
 });
 
 /** The id under which an organisation owns, writes and receives. @param {string} member */
@@ -59,7 +61,8 @@ export function encodeWallet(wallet) {
     wallet.kind,
     wallet.signingSeed,
     ...keys,
-    ...wallet.rest,
+    wallet.categoryKeys,
+    wallet.pendingSeeds,
   ]);
 }
 
@@ -68,7 +71,8 @@ export function decodeWallet(plain) {
   /** @param {[number, Bytes][]} list */
   const keys = (list) => list.map(([suite, secret]) => ({ suite, secret }));
   try {
-    const [organization, id, kind, signingSeed, own, shared, ...rest] = decode(plain);
+    const [organization, id, kind, signingSeed, own, shared, categoryKeys, pendingSeeds] =
+      decode(plain);
     return {
       organization,
       principal: hex(id),
@@ -76,7 +80,8 @@ export function decodeWallet(plain) {
       signingSeed,
       encryptionKeys: keys(own),
       organizationKeys: keys(shared),
-      rest,
+      categoryKeys,
+      pendingSeeds,
     };
   } catch (cause) {
     throw new Problem("wallet.malformed", { cause });

@@ -1,0 +1,240 @@
+"""Staff sign in with their work account, and stolen keys are replaced by clicking."""
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from client.builder import TransactionBuilder
+from client.files import write_whole
+from client.wallet import load_wallet
+from ledger.schema.identity import KeyLease
+from node.operator.directory import Directory
+from tests.identity_provider import CLIENT_ID, CLIENT_SECRET, IdentityProvider, identity_provider
+from tests.network.reconfigured import restart
+from tests.network.world import in_half_an_hour_ms
+from tests.web.checks import check
+from tests.web.world import Consortium, Devices, wait
+
+ADMINISTRATOR = "hospital-b-administrator"
+
+
+@pytest.fixture(scope="module")
+def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+    """One of its own: hospital A gets a provider, and hospital B new keys."""
+    own = Consortium(tmp_path_factory.mktemp("staff") / "testnet", program)
+    own.up()
+    yield own
+    own.down()
+
+
+@pytest.fixture
+def provider(consortium: Consortium, devices: Devices) -> Iterator[IdentityProvider]:
+    folder = consortium.path / "hospital-a"
+    before = (folder / "node.toml").read_text("utf-8")
+    with identity_provider() as provider:
+        devices.origins.append(provider.issuer)
+        write_whole(folder / "secret", CLIENT_SECRET.encode() + b"\n")
+        settings = before.replace("[api]", f'[api]\npublic_url = "{devices.proxy().url}"')
+        settings += f"""[oidc]
+            issuer = "{provider.issuer}"
+            client_id = "{CLIENT_ID}"
+            client_secret_file = "secret"
+            clinician_roles = ["doctors"]
+            administrator_roles = ["it"]"""
+        (folder / "node.toml").write_text(settings, "utf-8")
+        restart(Directory(folder))
+        yield provider
+    (folder / "node.toml").write_text(before, "utf-8")
+    restart(Directory(folder))
+
+
+def click(page: Page, name: str) -> None:
+    page.get_by_role("button", name=name).click()
+
+
+def log_in(page: Page, user: str) -> None:
+    click(page, "Sign in with my work account")
+    page.get_by_label("User").fill(user)
+    click(page, "Log in")
+
+
+def is_accepted(consortium: Consortium, who: str) -> bool:
+    try:
+        consortium.do(who, "organization", "list")
+    except AssertionError as refusal:
+        if "auth.not_verified" not in str(refusal):
+            raise
+        return False
+    return True
+
+
+def block(page: Page, principal: bytes) -> None:
+    page.get_by_role("combobox").select_option(principal.hex())
+    page.get_by_label("cannot be undone").check()
+    click(page, "Block the key")
+    expect(page.get_by_text("The old key is blocked")).to_be_visible()
+
+
+def save_new_file(page: Page, devices: Devices, consortium: Consortium, name: str) -> Path:
+    """Saves the new wallet as the demo wallet `name`."""
+    for label in ("New passphrase", "Repeat the passphrase"):
+        page.get_by_label(label).fill(consortium.passphrase)
+    check(page)
+    with page.expect_download() as saved:
+        click(page, "Save a new key file")
+    path = consortium.path / "wallets" / f"{name}.wallet"
+    saved.value.save_as(path)
+    devices.guard(load_wallet(path, consortium.passphrase.encode()))
+    return path
+
+
+def test_staff_work_with_their_account_for_as_long_as_the_provider_agrees(
+    devices: Devices, consortium: Consortium, provider: IdentityProvider
+) -> None:
+    provider.accounts = {
+        "cook": {"roles": ["cooks"]},
+        "ada": {"name": "Dr Ada Blum", "roles": ["doctors", "it"]},
+    }
+    sensor = consortium.new_staff("device", "hospital-a")
+    page = devices.open(None, "account/devices")
+    for user, said in (("nobody", "was not accepted"), ("cook", "has no permission")):
+        log_in(page, user)
+        expect(page.get_by_role("alert")).to_contain_text(said)
+    log_in(page, "ada")
+    click(page, "Administrator")
+    expect(page.get_by_role("alert")).to_contain_text("not yet allowed for your role")
+    check(page)
+    consortium.do("hospital-a-administrator", "gateway", "allow-sign-in", "administrator")
+    click(page, "Administrator")
+    block(page, consortium.wallet(sensor).principal)
+    assert page.url.endswith("/app/#/account/devices")
+    assert not is_accepted(consortium, sensor)
+    staff = consortium.do("hospital-a-administrator", "principal", "list")["staff"]
+    (ada,) = (each for each in staff if each["name"] == "Dr Ada Blum")
+
+    def keys() -> list[dict[str, Any]]:
+        return list(
+            consortium.do("wholesaler", "principal", "show", ada["id"])["principal"]["signing_keys"]
+        )
+
+    def end_lease() -> None:
+        """As the passing of time would."""
+        builder = TransactionBuilder(
+            consortium.network, consortium.wallet("hospital-a"), os.urandom
+        )
+        key = bytes.fromhex(keys()[-1]["public_key"])
+        builder.add(KeyLease(bytes.fromhex(ada["id"]), "administrator", key, 0))
+
+        async def submit() -> None:
+            async with consortium.api("wholesaler", "hospital-a") as api:
+                await api.submit(builder.sign(in_half_an_hour_ms()).raw)
+
+        wait(submit())
+        consortium.new_staff("device", "hospital-a")  # By now, hospital A has the block.
+
+    click(page, "Sign out")
+    provider.accounts["ada"]["roles"] = ["it"]
+    expect(page.get_by_label("Key file")).to_be_visible()
+    assert [each["valid_until_ms"] for each in keys()] == [0]
+    log_in(page, "ada")
+    page.get_by_role("link", name="Keys").click()
+    end_lease()
+    page.get_by_role("link", name="Devices").click()
+    expect(page.get_by_role("combobox")).to_be_visible()
+    del provider.accounts["ada"]
+    end_lease()
+    page.get_by_role("link", name="Staff").click()
+    expect(page.get_by_role("alert")).to_contain_text("Your sign-in has ended")
+
+
+def test_a_kept_key_is_replaced_even_if_the_answer_is_lost(
+    devices: Devices, consortium: Consortium
+) -> None:
+    def lose_answer(route: Route) -> None:
+        route.fetch()
+        route.abort()
+
+    doctor = consortium.new_staff("clinician", "hospital-b")
+    page = devices.open(doctor, "account/replace")
+    page.route("**/v1/transactions?*", lose_answer, times=1)
+    click(page, "Replace my key")
+    expect(page.get_by_role("alert")).to_contain_text("has not been confirmed")
+    assert not is_accepted(consortium, doctor)
+    page.reload()
+    click(page, "Replace my key")
+    expect(page.get_by_text("You have a new key")).to_be_visible()
+    page.reload()
+    expect(page.get_by_role("button", name="Sign out")).to_be_visible()
+
+
+def test_a_key_file_is_replaced_once_the_new_one_is_on_disk(
+    devices: Devices, consortium: Consortium
+) -> None:
+    doctor = consortium.new_staff("clinician", "hospital-b")
+    old = consortium.path / "wallets" / f"{doctor}.wallet"
+    page = devices.open(None, "account/replace", "hospital-b")
+    page.get_by_label("Key file").set_input_files(old)
+    page.get_by_label("Passphrase of the file").fill(consortium.passphrase)
+    click(page, "Open the file")
+    new = save_new_file(page, devices, consortium, f"{doctor}-new")
+    for file, said in ((old, "not the file that was just saved"), (new, "You have a new key")):
+        assert is_accepted(consortium, doctor)
+        page.get_by_label("The new key file").set_input_files(file)
+        click(page, "Replace my key")
+        expect(page.get_by_text(said)).to_be_visible()
+    assert (is_accepted(consortium, doctor), is_accepted(consortium, new.stem)) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"), [("clinician", "staff"), ("device", "devices"), ("service", "services")]
+)
+def test_an_administrator_blocks_a_lost_key_and_activates_a_new_one(
+    devices: Devices, consortium: Consortium, tmp_path: Path, kind: str, name: str
+) -> None:
+    lost = consortium.new_staff(kind, "hospital-b")
+    page = devices.open(ADMINISTRATOR, f"account/{name}")
+    block(page, consortium.wallet(lost).principal)
+    assert not is_accepted(consortium, lost)
+    check(page)
+    theirs = devices.new()
+    theirs.goto(page.get_by_role("link", name="new-key").inner_text())
+    new = save_new_file(theirs, devices, consortium, f"{lost}-new")
+    with theirs.expect_download() as card:
+        click(theirs, "Save the card file")
+    another = tmp_path / "another.json"
+    another.write_text(json.dumps(consortium.do(ADMINISTRATOR, "wallet", "show")), "utf-8")
+    page.get_by_label("I have made sure").check()
+    for file, said in (
+        (new, "This is not a card file"),
+        (another, "made for somebody else"),
+        (card.value.path(), "The new key works"),
+    ):
+        page.get_by_label("Card file").set_input_files(file)
+        click(page, "Activate the key")
+        expect(page.get_by_text(said)).to_be_visible()
+    assert is_accepted(consortium, new.stem)
+
+
+def test_the_keys_of_the_gateway_and_the_organisation_are_replaced(
+    devices: Devices, consortium: Consortium
+) -> None:
+    page = devices.open(ADMINISTRATOR, "account/services")
+    page.get_by_role("combobox").select_option(consortium.wallet("hospital-b").principal.hex())
+    click(page, "Replace the gateway's key")
+    expect(page.get_by_text("The gateway has a new key")).to_be_visible()
+    assert not is_accepted(consortium, "hospital-b")
+    page.get_by_role("link", name="replace the organisation's key").click()
+    page.get_by_label("No intruder").check()
+    check(page)
+    click(page, "Replace the organisation's key")
+    expect(page.get_by_text("Yes, the new key is in use")).to_be_visible()
+    click(page, "Deutsch")
+    expect(page.get_by_text("Ja, der neue Schlüssel")).to_be_visible()
+    check(page)
+    keys = consortium.do(None, "status", "--node", "hospital-b")["gateway"]["keys"]
+    assert (keys["has_service_key"], keys["has_organization_key"], keys["overlap"]) == (True,) * 3

@@ -1,0 +1,10 @@
+/** An administrator replaces the keys of services, the gateway among them. */
+
+import { html } from "../lib/ui.js";
+import { Principals } from "./principals.js";
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @param {PageProps} props */
+export default function Services({ session }) {
+  return html`<${Principals} session=${session} page="services" kinds=${["service"]} />`;
+}

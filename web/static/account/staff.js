@@ -1,0 +1,14 @@
+/** An administrator replaces the keys of the people who work for their organisation. */
+
+import { html } from "../lib/ui.js";
+import { Principals } from "./principals.js";
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @param {PageProps} props */
+export default function Staff({ session }) {
+  return html`<${Principals}
+    session=${session}
+    page="staff"
+    kinds=${["administrator", "auditor", "clinician"]}
+  />`;
+}

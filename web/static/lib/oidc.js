@@ -1,0 +1,104 @@
+/** Staff sign in with their organisation's OpenID Connect provider, and sign with a leased key. */
+
+import { hex } from "./bytes.js";
+import { publicKey } from "./crypto.js";
+import { request } from "./node.js";
+import { Problem } from "./problems.js";
+import { Session } from "./session.js";
+import { newWallet } from "./wallet.js";
+/** @import {Network} from "./node.js" */
+/** @import {Wallet} from "./wallet.js" */
+
+const ITEM = "sign-in";
+/** A lease is renewed so long before its end that a transaction still gets through. */
+const MARGIN_MS = 90_000;
+
+/** @param {string} step @param {unknown} [document] @param {RequestInit} [options] */
+const post = (step, document, options) =>
+  request(`/auth/oidc/${step}`, {
+    method: "POST",
+    headers: { "Content-Type": "application/json" },
+    body: JSON.stringify(document),
+    ...options,
+  });
+
+/** False also if the node cannot be asked: wallets open without it. */
+export const hasProvider = () =>
+  request("/auth/oidc").then(
+    async (response) => Boolean((await response.json()).issuer),
+    () => false,
+  );
+
+/** Leaves for the provider. */
+export async function begin() {
+  const { url, ticket } = await (await post("begin")).json();
+  sessionStorage.setItem(ITEM, JSON.stringify({ ticket, page: location.hash }));
+  location.assign(url);
+}
+
+/**
+ * If the provider has just sent the browser back: a session that has not started for each kind as
+ * which the person may work. Otherwise none.
+ * @param {Network} network @returns {Promise<Session[]>}
+ */
+export async function finish(network) {
+  const { code, state } = Object.fromEntries(new URLSearchParams(location.search));
+  if (!state) return [];
+  const { ticket, page = "" } = JSON.parse(sessionStorage.getItem(ITEM) ?? "{}");
+  sessionStorage.removeItem(ITEM);
+  history.replaceState(null, "", location.pathname + page);
+  if (!ticket || !code) throw new Problem("oidc.not_accepted");
+  const wallet = newWallet("", network.member);
+  const signing_key = hex(await publicKey("Ed25519", wallet.signingSeed));
+  /** @type {{session: string, kinds: string[]}} */
+  const { session, kinds } = await (
+    await post("finish", { ticket, state, code, signing_key })
+  ).json();
+  return kinds.map((kind) => new LeasedSession(network, { ...wallet, kind }, session));
+}
+
+/** Its key and token are in memory only: a closed tab on a shared computer cannot be restored. */
+class LeasedSession extends Session {
+  isLeased = true;
+  #token;
+  #endsMs = 0;
+  /** @type {Promise<void> | null} */
+  #renewal = null;
+
+  /** @param {Network} network @param {Wallet} wallet @param {string} token */
+  constructor(network, wallet, token) {
+    super(network, wallet);
+    this.#token = token;
+  }
+
+  /** @param {string} path @param {RequestInit} options */
+  async request(path, options = {}, mayRenew = true) {
+    // The second attempt follows a refused token: the lease may have ended early.
+    if (!mayRenew) this.#endsMs = 0;
+    if (Date.now() > this.#endsMs - MARGIN_MS) {
+      await (this.#renewal ??= this.#renew().finally(() => (this.#renewal = null)));
+    }
+    return super.request(path, options, mayRenew);
+  }
+
+  async end() {
+    // If the node does not hear of it, the lease ends by itself.
+    const options = { keepalive: true, signal: AbortSignal.timeout(3000) };
+    await post("end", { session: this.#token }, options).catch(() => {});
+    await super.end();
+  }
+
+  async #renew() {
+    const askedMs = Date.now();
+    try {
+      const response = await post("renew", { session: this.#token, kind: this.wallet.kind });
+      const { principal, valid_ms } = await response.json();
+      this.wallet.principal = principal;
+      this.#endsMs = askedMs + valid_ms;
+    } catch (error) {
+      // A short outage of the provider need not interrupt anybody.
+      if (!(error instanceof Problem && error.status >= 500 && Date.now() < this.#endsMs))
+        throw error;
+    }
+  }
+}
