@@ -215,7 +215,7 @@ def test_alerts_and_blocks_tell_of_a_rejected_attempt(
         expect(page.get_by_role("main")).to_contain_text(text)
     check(page)
     page.get_by_role("link", name="Blocks").click()
-    expect(page.get_by_role("listitem").first).to_contain_text("1 rejected supply.unknown_item")
+    expect(page.get_by_role("list")).to_contain_text("1 rejected supply.unknown_item")
     check(page)
 
 
@@ -278,6 +278,7 @@ def find_and_tell_the_patients(page: Page) -> None:
         click(page, "Find the patients")
         expect(page.get_by_text(sentence)).to_be_visible()
     expect(page.get_by_role("cell", name="bed")).to_have_text(["bed 14", "bed 15", "bed 12"])
+    expect(page.get_by_role("row", name="bed 14")).to_contain_text("1 piece, in part")
     for told, sentence in (
         ("-1", "Please fill in or correct"),
         ("4", "more patients than you found"),

@@ -61,8 +61,14 @@ def test_a_partition_appears_within_two_seconds(now: Page, consortium: Consortiu
 def test_a_partition_has_the_reasons_of_why_stalled(now: Page, consortium: Consortium) -> None:
     wait(partition(load_testnet(consortium.path), HALVES))
     expect(now.locator(".answer")).to_have_text(STOPPED)
-    said = consortium.do(ADMINISTRATOR, "why-stalled", "--node", "hospital-a")
-    expect(now.get_by_role("listitem")).to_have_text(said["explanation"])
+    # The explanation changes once more if the primary is in the other half, and is given up.
+    for _ in range(10):
+        said = consortium.do(ADMINISTRATOR, "why-stalled", "--node", "hospital-a")
+        now.wait_for_timeout(500)
+        shown = now.get_by_role("listitem").all_inner_texts()
+        if shown == said["explanation"]:
+            break
+    assert shown == said["explanation"]
     (reason,) = said["reasons"]
     expect(now.locator(".notice strong")).to_have_text(f"{reason['cause']}.")
     expect(now.get_by_role("row", name="Hospital B Connected")).to_contain_text("Only Hospital A")
@@ -71,7 +77,7 @@ def test_a_partition_has_the_reasons_of_why_stalled(now: Page, consortium: Conso
     expect(now.get_by_role("listitem").last).to_contain_text("mit dem Testschalter getrennt")
     check(now)
     consortium.testnet("heal")
-    expect(now.locator(".answer")).to_have_text("Ja, das Netzwerk funktioniert.")
+    expect(now.locator(".answer")).to_have_text("Ja, das Netz funktioniert.")
 
 
 def test_one_member_that_is_away_stops_nothing(now: Page, consortium: Consortium) -> None:
@@ -141,6 +147,7 @@ def test_a_validator_is_removed_and_admitted_with_proofs_of_readiness(
         others_agree(consortium, "hospital-b", "manufacturer", "regulator")
         vote(page)
         expect(page.get_by_role("alert")).to_contain_text("Yours is the deciding vote")
+        expect(page.get_by_text("3 in favour so far; 4 of 5 needed.")).to_be_visible()
         page.get_by_label("Proofs of readiness").set_input_files(ROOT / "package.json")
         vote(page)
         expect(page.get_by_role("alert")).to_contain_text("not a proof of readiness")

@@ -7,7 +7,7 @@ import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Field, Form, Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/words.js";
-import { goodsName, stockText } from "./wording.js";
+import { conditionText, goodsName, stockText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** Names in one request, as in `gateway/http/recalls.py`. */
@@ -75,6 +75,13 @@ async function matchesOf(session, id, text) {
   return [...found.values()];
 }
 
+/** @param {any} dispensing */
+function amountText(dispensing) {
+  const { disposition, conditions } = dispensing.event;
+  const part = [disposition, ...conditions].find((each) => each === "partially_dispensed");
+  return stockText(dispensing) + (part ? `, ${conditionText(part)}` : "");
+}
+
 /** @param {{matches: any[]}} props */
 function Matches({ matches }) {
   const open = matches.filter((each) => !each.patient).length;
@@ -84,7 +91,7 @@ function Matches({ matches }) {
       : t(readable ? "goods.patients.not_listed" : "goods.patients.unreadable"),
     dateTime(dispensing.event.event_time_ms),
     goodsName(dispensing.lot),
-    stockText(dispensing),
+    amountText(dispensing),
   ]);
   return html`
     <p class="notice ${open ? "warning" : "good"}">

@@ -104,7 +104,14 @@ function Stock({ session, lots }) {
   const load = useLoad(async () => {
     const rows = [];
     for (const lot of lots) {
-      const holders = await session.list(`/v1/lots/${encodeURIComponent(lot)}/holders`, "holders");
+      const holders = await session
+        .list(`/v1/lots/${encodeURIComponent(lot)}/holders`, "holders")
+        .catch((error) => {
+          if (![400, 404].includes(error.status)) throw error;
+          // The ledger accepts names that no label could have; these must not hide the other lots.
+          rows.push([goodsName(lot), "–", "–", t("goods.recall.not_counted")]);
+          return [];
+        });
       for (const each of holders) {
         const holder = each.receiver ?? (each.fate === "in hand" && each.organization);
         if (holder !== session.wallet.organization) continue;

@@ -82,7 +82,13 @@ export function Scanner({ label, submit, onCode, onStart }) {
       >
     </div>
     ${isFilming && html`<${Camera} take=${take} />`}
-    <${Field} label=${t("scanner.picture")} type="file" accept="image/*" onChange=${onPicture} />
+    <${Field}
+      label=${t("scanner.picture")}
+      type="file"
+      accept="image/*"
+      onClick=${preload}
+      onChange=${onPicture}
+    />
   </div>`;
 }
 
@@ -102,6 +108,9 @@ const loadReader = () =>
   import("./barcodes.js").catch((cause) => {
     throw new Problem("node.unreachable", { cause });
   });
+
+/** While somebody chooses or takes a picture. A failure is shown when the reader is needed. */
+const preload = () => loadReader().catch(() => {});
 
 /** @param {File} picture */
 async function codeIn(picture) {

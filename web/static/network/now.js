@@ -77,16 +77,16 @@ function Parts({ session, condition, blocks }) {
       ${newest && t("network.now.newest", { height: newest.height, ago: relative(newest.timestamp_ms) })}
     </p>
     <${Reasons} reasons=${reasons} />
+    <h2 id="explanation">${t("network.now.explanation")}</h2>
+    <ul aria-labelledby="explanation">
+      ${statements.map(({ code, values }) => html`<li>${t(`network.statements.${code}`, values)}</li>`)}
+    </ul>
     <h2>${t("network.now.voters")}</h2>
     <${Table}
       rows=${rows}
       titles=${["member", "link", "hears", "height", "signed"].map((each) => t(`network.columns.${each}`))}
     />
     <p class="muted">${t("network.now.legend")}</p>
-    <h2 id="explanation">${t("network.now.explanation")}</h2>
-    <ul aria-labelledby="explanation">
-      ${statements.map(({ code, values }) => html`<li>${t(`network.statements.${code}`, values)}</li>`)}
-    </ul>
   `;
 }
 

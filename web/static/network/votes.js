@@ -57,7 +57,13 @@ function Proposal({ session, consortium, reload, found }) {
   async function vote({ side }, all) {
     const files = /** @type {File[]} */ (all.getAll("readiness")).filter((file) => file.name);
     const readiness = await readinessOf(session, keys, files);
-    await session.submit([{ type: "proposal.vote", proposal: id, side, readiness }]);
+    await session
+      .submit([{ type: "proposal.vote", proposal: id, side, readiness }])
+      .catch(async (error) => {
+        // Others may have voted since the page was loaded, which made this vote the deciding one.
+        if (error.code === "validator.not_ready") await reload();
+        throw error;
+      });
     await reload();
   }
   const save = async () =>
