@@ -35,6 +35,10 @@ class StoreTooNew(StoreProblem):
     """A later release wrote this store."""
 
 
+class StoreTooOld(StoreProblem):
+    """A version before the first release wrote this store."""
+
+
 class AttachmentMissing(Exception):  # noqa: N818 - named for what it is
     """No such attachment is stored."""
 

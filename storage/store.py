@@ -12,13 +12,12 @@ from typing import Final
 
 from chain.block import ZERO_HASH, Block, Header, Result
 from chain.certificate import Certificate
-from chain.codec import FORMAT_VERSION
 from chain.transaction import SIGNED
 from storage import keyspace
 from storage.blocks import BlockReader, Changes, block_changes
 from storage.bucket_files import BucketFolder
 from storage.buckets import Buckets, find_value, split
-from storage.errors import StoreDamaged, StoreExists, StoreTooNew
+from storage.errors import StoreDamaged, StoreExists, StoreTooNew, StoreTooOld
 from storage.known_keys import KnownKeys
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import KeyValueReader, KeyValues, Proven, StagedState, StoredTip
@@ -96,7 +95,7 @@ class LedgerStore(BlockReader):
         pairs.write_batch(
             [
                 (keyspace.BUCKETS, buckets.to_bytes(4, "big")),
-                (keyspace.FORMAT, bytes([FORMAT_VERSION])),
+                (keyspace.FORMAT, bytes([keyspace.FORMAT_VERSION])),
             ]
         )
         return LedgerStore(
@@ -115,11 +114,13 @@ class LedgerStore(BlockReader):
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:
             raise StoreDamaged("store.format_lost", "the format version is gone")
-        if version[0] > FORMAT_VERSION:
+        if version[0] > keyspace.FORMAT_VERSION:
             raise StoreTooNew(
                 "store.too_new",
-                f"the store has format {version[0]}, this release reads {FORMAT_VERSION}",
+                f"the store has format {version[0]}, this release reads {keyspace.FORMAT_VERSION}",
             )
+        if version[0] < keyspace.FORMAT_VERSION:
+            raise StoreTooOld("store.too_old", "a development version of Medlock wrote this store")
         if pairs.get(keyspace.TIP) is not None and pairs.get(keyspace.TRANSACTIONS_COUNT) is None:
             raise StoreDamaged("store.count_lost", "the number of transactions is gone")
         count = int.from_bytes(buckets, "big")

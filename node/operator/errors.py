@@ -190,6 +190,11 @@ ERRORS: Final[dict[str, Explained]] = {
         "a node that cannot write what it says must not vote",
         "make room on the disk; where that needs the node, delete DIR/reserve first",
     ),
+    "E029": _config(
+        "a development version of Medlock wrote this store",
+        "formats have changed since, and stores from before the first release are not converted",
+        "start a new network; for a test network: medlock testnet down --purge",
+    ),
     "E030": Explained(
         Exit.DENIED,
         "the node refuses this caller",
@@ -350,6 +355,7 @@ whole directory: it would bring back an old vote record, and the node could vote
 _STORE_CODES: Final = {
     "store.other_genesis": "E017",
     "store.too_new": "E027",
+    "store.too_old": "E029",
     "vault.too_new": "E027",
 }
 

@@ -11,7 +11,7 @@ from node.operator.errors import of_store
 from storage.errors import StoreDamaged
 
 ROOT = Path(__file__).parents[2]
-RAISED = frozenset(("StoreDamaged", "StoreMissing", "StoreTooNew"))
+RAISED = frozenset(("StoreDamaged", "StoreMissing", "StoreTooNew", "StoreTooOld"))
 
 
 def codes() -> list[str]:

@@ -21,6 +21,7 @@ from storage.errors import (
     StoreMissing,
     StoreProblem,
     StoreTooNew,
+    StoreTooOld,
 )
 from storage.integrity import check_store, create_store, mark_path, open_store
 from storage.leveldb import LevelKeyValues
@@ -249,8 +250,14 @@ def test_a_deleted_store_starts_from_nothing_again(grown: Chain) -> None:
 
 
 def test_a_newer_format_is_refused(grown: Chain) -> None:
-    grown.store._all.write_batch([(keyspace.FORMAT, bytes([2]))])
+    grown.store._all.write_batch([(keyspace.FORMAT, bytes([keyspace.FORMAT_VERSION + 1]))])
     with pytest.raises(StoreTooNew, match="this release reads"):
+        LedgerStore.open(grown.store._all)
+
+
+def test_a_format_from_before_the_first_release_is_refused(grown: Chain) -> None:
+    grown.store._all.write_batch([(keyspace.FORMAT, bytes([1]))])
+    with pytest.raises(StoreTooOld, match="a development version"):
         LedgerStore.open(grown.store._all)
 
 
