@@ -16,8 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import sync_playwright
 
 from tests.cli.help_cost import check_help
+from tests.web.every_page import every_page
+from tests.web.world import Consortium, Devices, launch
+from web.libraries import NODE_JS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 ROOT = Path(__file__).parents[2]
@@ -49,7 +53,7 @@ class Project:
     @property
     def environ(self) -> dict[str, str]:
         kept = {name: text for name, text in os.environ.items() if not name.startswith(OURS)}
-        return kept | {"PATH": f"{self.programs}:{os.environ['PATH']}"}
+        return kept | {"PATH": str(self.programs)}  # so there is no Node.js
 
     def run(self, *command: str | Path, exit_code: int = 0) -> str:
         """What the command prints; it must end with `exit_code`."""
@@ -79,7 +83,9 @@ class Project:
 
 def made(path: Path) -> Project:
     subprocess.run([sys.executable, "-m", "venv", path / ".venv"], check=True)
-    return Project(path)
+    project = Project(path)
+    (project.programs / "git").symlink_to(shutil.which("git") or "git")
+    return project
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +98,9 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Project:
     shutil.copytree(ROOT, path, ignore=left_out)
     project = made(path)
     settings = tomllib.loads((path / "pyproject.toml").read_text("utf-8"))
-    project.pip("install", *settings["build-system"]["requires"])
+    project.pip("install", *settings["build-system"]["requires"], NODE_JS)
+    for name in ("node", "npm", "npx"):
+        assert not (project.programs / name).exists()
     return project
 
 
@@ -132,6 +140,18 @@ def test_a_network_runs_with_its_samples_and_stories(testnet: Project) -> None:
     assert "Committed demo-patient.json" in testnet.run("medlock", "testnet", "up", "--detach")
     assert "steps: held" in testnet.run("medlock", "testnet", "demo")
     assert "steps: held" in testnet.run("medlock", "testnet", "demo", "supply")
+
+
+@pytest.mark.skipif(shutil.which("chromium") is None, reason="chromium is not on the PATH")
+def test_every_page_is_served_without_node_js(testnet: Project) -> None:
+    printed = testnet.run("medlock", "testnet", "up", "--detach")
+    consortium = Consortium(testnet.path / ".medlock" / "testnet", testnet.programs / "medlock")
+    with sync_playwright() as playwright, launch(playwright) as browser:
+        devices = Devices(browser, consortium)
+        for page in every_page(devices, printed, "en-GB"):
+            if "/goods/scan" in page.url:  # what is loaded only when somebody scans
+                page.evaluate("import('/app/lib/barcodes.js').then(Boolean)")
+        assert devices.faults() == []
 
 
 def test_the_simulator_runs_seeds_and_scenarios_and_draws_its_page(installed: Project) -> None:

@@ -4,6 +4,8 @@ from playwright.sync_api import Page, expect
 
 from tests.web.world import ROOT
 
+expect.set_options(timeout=30_000)
+
 AXE = ROOT / "node_modules" / "axe-core" / "axe.min.js"
 PHONE = {"width": 375, "height": 740}
 FINDINGS = """async (options) => (await axe.run({...options, resultTypes: ["violations"]}))

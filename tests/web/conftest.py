@@ -5,12 +5,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Playwright, expect, sync_playwright
+from playwright.sync_api import Browser, Playwright, sync_playwright
 
 from tests.network.zygote import serving
 from tests.web.world import Consortium, Devices, launch
 
-expect.set_options(timeout=30_000)
 pytest.register_assert_rewrite("tests.web.checks")
 
 

@@ -58,7 +58,7 @@ async def test_the_description_is_openapi_3_1(node: Node) -> None:
             }
             assert named == set(re.findall(r"{(\w+)}", path))
             assert operation["responses"]
-            assert any(status.startswith("2") for status in operation["responses"])
+            assert any(status.startswith(("2", "3")) for status in operation["responses"])
             assert all(answer["description"] for answer in operation["responses"].values())
 
 

@@ -28,6 +28,7 @@ ABOUT_PATIENTS = {"patients", "records", "consents", "careplans"}
 ABOUT_OTHER_THINGS = {
     "cosignings",
     "genesis",
+    "network",
     *("transactions", "receipts", "blocks", "state", "attachments", "members", "proposals"),
     *("principals", "events", "status", "time", "readiness", "evidence", "consensus", "peers"),
     *("why-stalled", "gateway", "dev", "organizations", "items", "products", "parties"),
