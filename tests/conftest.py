@@ -1,5 +1,6 @@
 """Options of the whole suite, which of its tests run when, and which never at the same time."""
 
+import gc
 import os
 import signal
 import unittest
@@ -102,6 +103,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if left_out:
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [item for item in items if item not in left_out]
+
+
+def pytest_collection_finish() -> None:
+    """The collected tests stay to the end. Searching them for garbage again and again would stop
+    the process for longer than the deadlines in some tests."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(tryfirst=True)

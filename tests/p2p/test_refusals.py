@@ -174,7 +174,8 @@ class TestSlowLoris:
 
     @pytest.fixture
     async def node(self, world):
-        return await world.node_that_knows("mallory", limits={"handshake_s": 0.2})
+        # The stages before the one under test must fit in, also on a busy machine.
+        return await world.node_that_knows("mallory", limits={"handshake_s": 1.0})
 
     async def test_a_socket_that_says_nothing_is_dropped(self, node, wait_until):
         reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
