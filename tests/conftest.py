@@ -53,6 +53,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="N",
         help="how many packs a recall over real nodes is of: thousands, in five pallets",
     )
+    parser.addoption("--pictures", type=Path, metavar="DIR", help="keep the README's pictures here")
     parser.addoption(
         "--rewrite-transcripts",
         action="store_true",

@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 
+from cli.sample_goods import PACKS
 from tests.web.checks import check, loaded
 from tests.web.every_page import every_page
-from tests.web.world import Consortium, Devices
+from tests.web.patients import REQUEST, Patient, shows
+from tests.web.world import ROOT, Consortium, Devices
 
 
 @pytest.fixture(scope="module")
@@ -42,3 +44,37 @@ def test_the_keyboard_alone_leads_to_another_page(devices: Devices, consortium: 
     page.keyboard.press("Enter")
     expect(page.locator("h1")).not_to_have_text(first)
     expect(page.locator("h1")).to_be_focused()
+
+
+def test_the_pictures_of_the_readme_can_be_taken(
+    devices: Devices, consortium: Consortium, pytestconfig: pytest.Config, tmp_path: Path
+) -> None:
+    folder = pytestconfig.getoption("--pictures") or tmp_path
+
+    def take(name: str, page: Page, *texts: str) -> None:
+        shows(page, *texts)
+        loaded(page)
+        page.screenshot(path=folder / f"{name}.png")
+
+    patient = Patient(consortium, devices)
+    doctor = consortium.new_staff("clinician", "hospital-b")
+    staff = f"{consortium.wallet(doctor).principal.hex()} = 'Dr Bo Lind'"
+    (consortium.path / "hospital-b" / "staff.toml").write_text(staff, "utf-8")
+    patient.ask()
+    phone = {"viewport": {"width": 375, "height": 760}, "device_scale_factor": 1.5}
+    take("home", patient.open("home", **phone), REQUEST)
+
+    patient.do("consent", "grant", "hospital-b")
+    records = patient.do("record", "list")["records"]
+    for reader, record in zip((doctor, doctor, "demo-doctor"), records, strict=False):
+        consortium.member("record", "get", record["id"], "--as", reader)
+    wide = phone | {"viewport": {"width": 900, "height": 760}}
+    take("who-looked", patient.open("accesses", **wide), "Dr Bo Lind", "Dr Alex Moreau")
+
+    scanner = devices.open("demo-pharmacist", "goods/scan", color_scheme="dark", **phone)
+    scanner.get_by_role("textbox").fill(PACKS["recalled"].barcode)
+    scanner.keyboard.press("Enter")
+    take("scan", scanner, "recall")
+
+    named = re.findall(r"docs/pictures/([\w.-]+)", (ROOT / "README.md").read_text("utf-8"))
+    assert sorted(named) == sorted(path.name for path in folder.iterdir())
