@@ -31,14 +31,9 @@ def test_a_document_names_tests_and_links_to_files_that_exist(document: Path) ->
 
 
 def test_every_promise_about_privacy_names_its_test() -> None:
-    """Of each table of docs/privacy.md that says what it is tested by."""
-    promises, tested = 0, False
-    for line in (ROOT / "docs" / "privacy.md").read_text().splitlines():
-        if not line.startswith("|"):
-            tested = False
-        elif line.endswith("| tested by |"):
-            tested = True
-        elif tested and not line.startswith("|---"):
-            promises += 1
-            assert "`tests/" in line.split("|")[-2], line
-    assert promises > 40
+    """In the last column of every row, in every table of docs/privacy.md."""
+    page = (ROOT / "docs" / "privacy.md").read_text()
+    tables = re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE)
+    rows = [row for table in tables for row in table.splitlines()[2:]]
+    assert len(rows) > 40
+    assert [row for row in rows if "`tests/" not in row.split("|")[-2]] == []

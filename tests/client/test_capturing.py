@@ -150,6 +150,20 @@ async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(world:
     assert event_key(done.id, other) != done.key, "only who holds the key makes the same"
 
 
+async def test_the_facts_and_the_readers_of_an_event_are_open_whoever_it_is_for(
+    world: World,
+) -> None:
+    await world.captured(observed(), "parties", "hospital-a", "wholesaler")
+    entry = world.entry(1)
+    assert (entry.organization, entry.kind, entry.step) == ("hospital-a", "object", "commissioning")
+    stored = b"".join(world.ledger.attachments.values())
+    assert {each for each in ALL if organization_owner(each) in stored} == {
+        "hospital-a",
+        "wholesaler",
+    }
+    assert b"9521141000038" not in stored + EVENT.encode(entry), "the place is in the document only"
+
+
 async def test_a_category_is_opened_once_and_its_next_epoch_where_somebody_joins(
     world: World,
 ) -> None:

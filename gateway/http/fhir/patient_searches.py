@@ -8,7 +8,8 @@ search everything that their organisation may see.
 """
 
 import logging
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -27,6 +28,7 @@ from gateway.fhir.search.criteria import (
     TextOperand,
     TokenOperand,
 )
+from gateway.fhir.search.documents import DOCUMENTS_MAX
 from gateway.fhir.search.index import Found, Position
 from gateway.fhir.search.parameters import ID, Parameter
 from gateway.fhir.search.query import Query
@@ -48,16 +50,28 @@ _ASKING: Final = ("_has:", ID.name)
 """Parameters with an underscore that select what is found."""
 _DAY_MS: Final = 86_400_000
 _LETTERS_MIN: Final = 2
+NAMED_PATIENTS_MAX: Final = 50
+"""Details that fit more patients name none of them: `name=mr` fits nearly everybody."""
 
 
 def find(exchange: Exchange, view: View, query: Query, position: Position | None = None) -> Found:
     """The page of `query` at `position`. For a person: about the patients whom the query names, or
-    about none. Raises `FhirProblem` (403) as `check_names_patient`."""
+    about none. Raises `FhirProblem` (403) as `check_names_patient`, and if it names too many."""
     if not _is_person(exchange):
         return view.find(query, position)
     if not _names_patient(view.state, query):
         _check_administrative(query)
         return view.find(query, position, patients=False)
+    if not _names_few(view, query):
+        _log(exchange, query, "refused, too many patients fit")
+        raise problem(
+            403,
+            "search.many_patients",
+            f"more than {NAMED_PATIENTS_MAX} patients fit these details",
+            "http.query",
+            code="too-costly",
+            fix="add the patient's birth date or number, or more of their name",
+        )
     found = view.find(query, position)
     owners = {owner_of(each) for each in found.matches}
     about = {each for owner in owners for each in same_person(view.state, owner)}
@@ -79,11 +93,14 @@ def check_names_patient(exchange: Exchange, view: View, query: Query) -> None:
 def log_search(exchange: Exchange, query: Query, found: int) -> None:
     """Logs a person's search, of whichever type: `_has` can ask about patients by any of them."""
     if _is_person(exchange):
-        asked = {name for name, _ in query.used}
-        names = sorted(each for each in asked if each[0] != "_" or each.startswith(_ASKING))
-        reader = exchange.requester.principal.hex()
-        by = ", ".join(names)
-        _LOG.info("%s searched for %s by %s: %d found", reader, query.type, by, found)
+        _log(exchange, query, f"{found} found")
+
+
+def _log(exchange: Exchange, query: Query, outcome: str) -> None:
+    asked = {name for name, _ in query.used}
+    names = sorted(each for each in asked if each[0] != "_" or each.startswith(_ASKING))
+    reader = exchange.requester.principal.hex()
+    _LOG.info("%s searched for %s by %s: %s", reader, query.type, ", ".join(names), outcome)
 
 
 def _check_administrative(query: Query) -> None:
@@ -109,16 +126,61 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
     return any(_names(state, query.type, each) for each in query.criteria)
 
 
+def _names_few(view: View, query: Query) -> bool:
+    """True if the details by which `query` names patients fit few of them. Its other criteria do
+    not count, or `Condition?patient.name=mr&code=…` would list everybody with a rare diagnosis."""
+    by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
+    for criterion in query.criteria:
+        if _names(view.state, query.type, criterion):
+            types, filters = zip(*_filters(query.type, criterion), strict=True)
+            if all(map(_is_by_id, filters)):
+                return True
+            by_types[types].append(filters)
+    for types, rows in by_types.items():
+        owners = {
+            owner_of(record)
+            for resource_type, *wanted in zip(types, *rows, strict=True)
+            for record in view.find(
+                Query(resource_type, tuple(wanted), count=DOCUMENTS_MAX)
+            ).matches
+        }
+        if len(owners) <= NAMED_PATIENTS_MAX:
+            return True
+    return False
+
+
+def _is_by_id(wanted: Filter) -> bool:
+    return wanted.parameter is ID or (wanted.parameter.kind == "reference" and not wanted.modifier)
+
+
+def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Filter]]:
+    """The filters at the ends of a criterion's chains, each with the type that it applies to."""
+    match criterion:
+        case Filter():
+            yield resource_type, criterion
+        case Chain():
+            for branch in _leading(criterion):
+                yield from _filters(*branch)
+        case Has(type=source, criterion=inner):
+            yield from _filters(source, inner)
+        case _:
+            return
+
+
+def _leading(chain: Chain) -> list[tuple[str, Criterion]]:
+    """Whose record it is can only be a patient, whatever else the reference may lead to."""
+    return [
+        each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
+    ]
+
+
 def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> bool:
     """True if only what is about certain patients can fit `criterion`."""
     match criterion:
         case Filter():
             return _filter_names(state, resource_type, criterion)
-        case Chain(parameter=parameter, branches=branches):
-            # Whose record it is can only be a patient, whatever else the reference may lead to.
-            leading = [
-                each for each in branches if each[0] == "Patient" or not parameter.compartment
-            ]
+        case Chain():
+            leading = _leading(criterion)
             return bool(leading) and all(_names(state, *each) for each in leading)
         case Has(type=source, criterion=inner):
             return _names(state, source, inner)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gateway.http.fhir import patient_searches
 from tests.gateway.http.http_world import World, observation, patient, synthea, transaction
 from tests.samples import FHIR
 
@@ -202,3 +203,39 @@ async def test_no_other_type_chain_or_include_lists_the_patients(world: World) -
         if not patients:
             listed = await world.a.get(f"/{query}", who="service")
             assert any(each[:32] in listed.body.decode() for each in ids.values()), query
+
+
+async def test_what_fits_many_patients_names_none_of_them(
+    world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 2, raising=False)
+    caplog.set_level("INFO", "medlock.gateway")
+    for day, family in enumerate(("Ames", "Brook", "Cole"), start=1):
+        name = [{"family": family, "prefix": ["Mrs."]}]
+        person = patient(family, name=name, birthDate=f"1970-01-0{day}")
+        seen = [observation(effectiveDateTime=f"2020-01-0{day}")] * 3
+        if family == "Ames":
+            seen.append({"resourceType": "Condition", "subject": seen[0]["subject"]})
+        assert (await world.a.post("", transaction(person, *seen))).status == 200
+    for everybody in (
+        "Patient?name=mr",
+        "Patient?name=mr&_count=1",
+        "Patient?name=mr&_summary=count",
+        "Patient?family=am,br,co",
+        "Patient?birthdate=1970-01-01,1970-01-02,1970-01-03",
+        # These find one patient, but by what is wrong with them and not by who they are.
+        "Observation?patient.name=mr&date=2020-01-01",
+        "Condition?patient.name=mr",
+    ):
+        caplog.clear()
+        reply = await world.a.get(f"/{everybody}")
+        assert reply.status == 403, everybody
+        assert reply.reason == "search.many_patients"
+        assert any("searched for" in each and "refused" in each for each in caplog.messages)
+        assert (await world.a.get(f"/{everybody}", who="service")).status == 200
+    for somebody, total in (
+        ("Patient?family=am,br", 2),
+        ("Patient?name=mr&birthdate=1970-01-02", 1),
+        ("Observation?patient.name=mr&patient.family=cole", 3),
+    ):
+        assert (await world.a.get(f"/{somebody}")).document["total"] == total, somebody
