@@ -112,6 +112,7 @@ def test_continuous_integration_installs_what_a_bare_machine_lacks(
     program(machine.bin / "id", "echo 0")
     program(machine.bin / "apt-get", "echo apt-get $*")
     program(machine.bin / "git", "")
+    program(machine.bin / "wfuzz", "")
 
     def run() -> list[str]:
         command = [BASH, str(project / ".ci" / "run"), "-x"]

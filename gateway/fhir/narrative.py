@@ -112,7 +112,7 @@ def displayable(value: Value) -> Value:
     """`value`, in which every narrative that is not valid is replaced by one that says so: its
     author's software may have checked nothing."""
     match value:
-        case {"div": str(div)} if fault(div) is not None:
+        case {"div": div} if not isinstance(div, str) or fault(div) is not None:
             return {"status": "empty", "div": _HIDDEN}
         case dict():
             return {name: displayable(each) for name, each in value.items()}

@@ -2,13 +2,17 @@
 
 import re
 from collections.abc import Iterator
+from html import escape
+from pathlib import Path
 from typing import Final
+from urllib.parse import unquote
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from selectolax.lexbor import LexborHTMLParser
 
+from client.fhir_json import Value
 from gateway.fhir.narrative import DEPTH_MAX, displayable, fault
 
 
@@ -168,6 +172,36 @@ def test_a_browser_finds_nothing_to_run_in_an_accepted_narrative(pieces: list[st
     div = f"<div>a{''.join(pieces)}</div>"
     if fault(div) is None:
         assert list(active_content(div)) == []
+
+
+XSS_INPUTS: Final = Path("/usr/share/wfuzz/wordlist/Injections/XSS.txt")
+"""A public collection, from the Debian package wfuzz."""
+
+
+def spellings(attack: str) -> Iterator[str]:
+    """Most known attacks are not well-formed XML, and would be refused for that alone. So each is
+    also tried with its tag closed, and as the well-formed elements that a browser makes of it."""
+    yield attack
+    yield attack.lower().removesuffix(">") + "/>"
+    for node in LexborHTMLParser(f"<body>{attack}").css("body *"):
+        pairs = (f' {name}="{escape(value or "")}"' for name, value in node.attributes.items())
+        yield f"<{node.tag}{''.join(pairs)}/>"
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not XSS_INPUTS.exists(), reason="wfuzz is not installed")
+def test_known_attacks_are_refused() -> None:
+    attacks = map(unquote, XSS_INPUTS.read_text("latin-1").splitlines())
+    divs = {f"<div>a{each}</div>" for attack in attacks for each in spellings(attack)}
+    active = [div for div in divs if any(active_content(div))]
+    assert len(active) > 50
+    assert [div for div in active if fault(div) is None] == []
+
+
+@pytest.mark.parametrize("div", [["<img src=a onerror=a()>"], [["<img src=a onerror=a()>"]]])
+def test_a_narrative_that_is_not_a_string_is_not_displayed(div: Value) -> None:
+    """JavaScript turns an array into its text when it is assigned to `innerHTML`."""
+    assert "onerror" not in str(displayable({"text": {"status": "generated", "div": div}}))
 
 
 def test_what_others_wrote_is_displayed_only_if_it_is_safe() -> None:
