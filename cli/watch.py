@@ -19,6 +19,7 @@ def status(options: ConnectionOptions) -> None:
     shown: dict[str, Any] = {name: _short(value) for name, value in document.items()}
     shown["reasons"] = _reasons(document)
     shown["tables"] = _tables(document)
+    shown["disk"] = _disk(document.get("disk"))
     if document.get("gateway"):
         shown["gateway"] = document["gateway"] | {"failures": _failures(document["gateway"])}
         if "keys" in document["gateway"]:
@@ -40,6 +41,7 @@ def peers(options: ConnectionOptions) -> None:
         "round trip",
         "sent",
         "received",
+        "disk",
         "last error",
     )
     rows = [
@@ -51,6 +53,7 @@ def peers(options: ConnectionOptions) -> None:
             "-" if peer["round_trip_ms"] is None else f"{peer['round_trip_ms']} ms",
             peer["bytes_out"],
             peer["bytes_in"],
+            _disk(peer["disk"]),
             peer["last_error"] or "-",
         )
         for peer in document["peers"]
@@ -140,6 +143,14 @@ def _failures(gateway: dict[str, Any]) -> list[str]:
     ]
     more = failures["count"] - len(found)
     return [*found, f"and {more} more"] if more else found
+
+
+def _disk(report: dict[str, Any] | None) -> str:
+    if report is None:
+        return "-"
+    days = "" if report["days_left"] is None else f", {report['days_left']} d left"
+    warning = "" if report["room"] == "enough" else f" ({report['room']})"
+    return f"{report['free_percent']} % free{days}{warning}"
 
 
 def _yes(*, value: bool) -> str:

@@ -9,9 +9,9 @@ import asyncio
 import logging
 import os
 import shutil
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from enum import IntEnum
 from pathlib import Path
 from typing import Final, get_args
 
@@ -36,37 +36,71 @@ from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
+from p2p.wire import DAYS_LEFT_MAX, DiskReport, Room
 
 _LOG: Final = logging.getLogger("medlock.disk")
 WARN_PERCENT: Final = 15
+WARN_DAYS: Final = 30
 LOW_PERCENT: Final = 5
 FULL_PERCENT: Final = 1
 LOOK_S: Final = 2.0
 RETRY_S: Final = 60
+_HOUR_S: Final = 3_600
+_DAY_S: Final = 24 * _HOUR_S
+_WEEK_HOURS: Final = 7 * 24
 _ERASURES: Final = (ErasureRequest, ErasureApprove, ErasureAttest, HoldPlace, HoldRelease)
 _READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
 ALWAYS_TAKEN: Final = frozenset((*get_args(ConsortiumAction), *_ERASURES, *_READING))
 """Actions that are small, and without which nobody could decide, erase or read."""
 
 
-class Room(IntEnum):
-    """How much there is."""
+class Growth:
+    """How fast a disk fills, from hourly samples of the last week."""
 
-    ENOUGH = 0
-    SCARCE = 1
-    LOW = 2
-    FULL = 3
+    def __init__(self) -> None:
+        self._samples: deque[tuple[float, int]] = deque(maxlen=_WEEK_HOURS)
+        self._bytes_a_day = 0.0
+
+    def observe(self, now_s: float, used_bytes: int) -> None:
+        """Takes a sample if one is due."""
+        if self._samples and now_s - self._samples[-1][0] < _HOUR_S:
+            return
+        self._samples.append((now_s, used_bytes))
+        # Over a day at least, so that a busy hour is no trend. The steepest counts, so that files
+        # which were deleted meanwhile do not hide the growth since.
+        rates = (
+            (used_bytes - then_bytes) * _DAY_S / (now_s - then_s)
+            for then_s, then_bytes in self._samples
+            if now_s - then_s >= _DAY_S
+        )
+        self._bytes_a_day = max(rates, default=0.0)
+
+    def days_for(self, size: int) -> int | None:
+        """The whole days until `size` more bytes are used; None if no growth is known."""
+        if self._bytes_a_day <= 0:
+            return None
+        return min(int(max(size, 0) / self._bytes_a_day), DAYS_LEFT_MAX)
 
 
 class DiskSpace:
     """The disk of a node's directory."""
 
-    def __init__(self, directory: Directory, config: NodeConfig) -> None:
-        self.room = Room.ENOUGH
+    def __init__(
+        self, directory: Directory, config: NodeConfig, monotonic_s: Callable[[], float]
+    ) -> None:
+        self.report: DiskReport | None = None
+        """The result of the latest check; None if the operator has switched checks off."""
+        self._monotonic_s = monotonic_s
+        self._growth = Growth()
         self._path = directory.path
         self._reserve = directory.reserve_path
         self._reserve_bytes = config.storage_reserve_bytes
         self._quota_bytes = config.storage_quota_bytes
+
+    @property
+    def room(self) -> Room:
+        """As of the latest check."""
+        return "enough" if self.report is None else self.report.room
 
     def check(self) -> None:
         """Looks anew, in a thread; E028 where a node could not run. Makes the reserve, where it is
@@ -77,47 +111,60 @@ class DiskSpace:
         if not self._reserve.exists() and 100 * (free - self._reserve_bytes) > WARN_PERCENT * total:
             _allocate(self._reserve, self._reserve_bytes)
             free -= self._reserve_bytes
-        self._became(self._judge(total, free), 100 * free // total)
-        if self.room is Room.FULL:
+        self._growth.observe(self._monotonic_s(), total - free)
+        days_left = self._growth.days_for(free - LOW_PERCENT * total // 100)
+        # Some network file systems report more free bytes than they have, which peers would refuse.
+        percent = min(100 * free // total, 100)
+        self._became(DiskReport(self._judge(total, free, days_left), percent, days_left))
+        if self.room == "full":
             raise OperatorError(
                 "E028",
                 f"{self._path} is on a disk with {free >> 20} MiB free",
                 fix=f"make room on that disk; where that needs the node, rm {self._reserve} first",
             )
 
-    async def run(self) -> None:
-        """Looks from time to time, until cancelled. E028 ends the node in order."""
+    async def run(self, tell: Callable[[DiskReport], None]) -> None:
+        """Looks from time to time and tells the result, until cancelled. E028 ends the node in
+        order."""
         while True:
+            if self.report is not None:
+                tell(self.report)
             await asyncio.sleep(LOOK_S)
             await asyncio.to_thread(self.check)
 
     def refuse_writes(self) -> None:
         """`Busy` while there is too little room for what clients write."""
-        if self.room >= Room.LOW:
+        if self.room in {"low", "full"}:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
 
-    def _judge(self, total: int, free: int) -> Room:
+    def _judge(self, total: int, free: int, days_left: int | None) -> Room:
         full_bytes = FULL_PERCENT * total // 100
         if not self._reserve.exists():  # it was deleted to be used
             full_bytes = min(full_bytes, self._reserve_bytes // 4)
         if free < full_bytes:
-            return Room.FULL
+            return "full"
         if 100 * free < LOW_PERCENT * total:
-            return Room.LOW
-        return Room.SCARCE if 100 * free < WARN_PERCENT * total else Room.ENOUGH
+            return "low"
+        ends_soon = days_left is not None and days_left < WARN_DAYS
+        return "scarce" if ends_soon or 100 * free < WARN_PERCENT * total else "enough"
 
-    def _became(self, room: Room, percent: int) -> None:
-        if room is self.room:
+    def _became(self, report: DiskReport) -> None:
+        before, room = self.room, report.room
+        self.report = report
+        if room == before:
             return
-        self.room = room
         sentence = {
-            Room.ENOUGH: "the disk has room again",
-            Room.SCARCE: "the disk fills up",
-            Room.LOW: "the disk is nearly full: writes of clients are refused",
-            Room.FULL: "the disk is full: the node stops",
+            "enough": "the disk has room again",
+            "scarce": "the disk fills up",
+            "low": "the disk is nearly full: writes of clients are refused",
+            "full": "the disk is full: the node stops",
         }[room]
-        level = logging.INFO if room is Room.ENOUGH else logging.WARNING
-        _LOG.log(level, sentence, extra={"free_percent": percent})
+        level = logging.INFO if room == "enough" else logging.WARNING
+        _LOG.log(
+            level,
+            sentence,
+            extra={"free_percent": report.free_percent, "days_left": report.days_left},
+        )
 
 
 class SparingBackend(NodeBackend):

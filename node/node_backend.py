@@ -5,6 +5,8 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from importlib.metadata import version
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import asdict
+
 from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
 from consensus.evidence import Conviction
@@ -195,6 +197,7 @@ class NodeBackend:
             "equivocators": list(node.witness.authors),
             "vote_override": None if node.vote_override is None else node.vote_override.document(),
             "attachments_missing": node.replication.missing,
+            "disk": self._disk(self.me),
             "syncing": node.sync.active,
             "lost_seat": self._lost_seat.document(replica),
             "reasons": [reason.document() for reason in self.reasons()],
@@ -232,11 +235,16 @@ class NodeBackend:
                 "banned_s": None
                 if peer.banned_until is None
                 else max(0.0, round(peer.banned_until - now, 3)),
+                "disk": self._disk(peer.member),
                 "cut": peer.cut,
                 "last_error": peer.last_error,
             }
             for peer in self._node.parts.mesh.peers()
         ]
+
+    def _disk(self, member: str) -> dict[str, Any] | None:
+        report = self._node.disks.get(member)
+        return None if report is None else asdict(report)
 
     def why_stalled(self) -> dict[str, Any]:
         """See `Backend.why_stalled`."""

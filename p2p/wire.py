@@ -5,7 +5,7 @@ what they mean. Requests carry a number that their answer repeats. Pure.
 """
 
 from enum import IntEnum
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
 
@@ -25,6 +25,7 @@ CERTIFICATE_BYTES_MAX: Final = 65_536
 ASKED_ATTACHMENTS_MAX: Final = 1_000
 EVIDENCE_ITEMS_MAX: Final = 64
 EVIDENCE_BYTES_MAX: Final = 1_024
+DAYS_LEFT_MAX: Final = 36_500
 CHUNK_BYTES_MAX: Final = 4 << 20
 """Of attachments in one answer."""
 
@@ -45,9 +46,10 @@ class Kind(IntEnum):
     ATTACHMENT_HAVE = 66
     ATTACHMENT_OFFER = 67
     EVIDENCE = 80
+    DISK_REPORT = 96
 
 
-DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE})
+DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT})
 """Hints that are said again: the first to go where a queue is full."""
 
 RequestNumber = Annotated[int, Meta(ge=0, le=2**32 - 1)]
@@ -167,6 +169,19 @@ class EvidenceShare(Record, frozen=True):
     ]
 
 
+Room = Literal["enough", "scarce", "low", "full"]
+"""On a disk. A node warns when it is scarce, refuses writes when it is low, and stops when full."""
+
+
+class DiskReport(Record, frozen=True):
+    """How full the sender's disk is. `days_left` is the time until it refuses writes, at the
+    present growth; None while it has seen none."""
+
+    room: Room
+    free_percent: Annotated[int, Meta(ge=0, le=100)]
+    days_left: Annotated[int, Meta(ge=0, le=DAYS_LEFT_MAX)] | None
+
+
 BulkMessage = (
     TransactionBatch
     | Announce
@@ -179,6 +194,7 @@ BulkMessage = (
     | AttachmentHave
     | AttachmentOffer
     | EvidenceShare
+    | DiskReport
 )
 _IDS_BYTES_MAX: Final = ANNOUNCED_IDS_MAX * 34 + 16
 
@@ -202,6 +218,7 @@ CODECS: Final[dict[Kind, Codec[Any]]] = {
     Kind.EVIDENCE: Codec(
         EvidenceShare, name="evidence", bytes_max=EVIDENCE_ITEMS_MAX * (EVIDENCE_BYTES_MAX + 3) + 16
     ),
+    Kind.DISK_REPORT: Codec(DiskReport, name="disk_report", bytes_max=64),
 }
 _KINDS: Final[dict[type[Record], Kind]] = {
     TransactionBatch: Kind.TRANSACTIONS,
@@ -215,6 +232,7 @@ _KINDS: Final[dict[type[Record], Kind]] = {
     AttachmentHave: Kind.ATTACHMENT_HAVE,
     AttachmentOffer: Kind.ATTACHMENT_OFFER,
     EvidenceShare: Kind.EVIDENCE,
+    DiskReport: Kind.DISK_REPORT,
 }
 
 

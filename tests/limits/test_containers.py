@@ -168,9 +168,11 @@ GROWING = {
         "Waiting._transactions": "HTTP requests",
         "Waiting._fresh": "FRESH_BLOCKS_MAX",
     },
+    "node/disk_space.py": {"Growth._samples": OWN},
     "node/member.py": {
         "Parts.addresses": SETTINGS,
         "MemberNode._requested": "requests",
+        "MemberNode.disks": MEMBERS,
     },
     "node/network/gossip.py": {
         "Gossip._committed": "COMMITTED_MAX",

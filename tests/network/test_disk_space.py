@@ -49,6 +49,17 @@ def await_words(directories: list[Directory], words: str, count: int = 1) -> Non
     assert wait_until(lambda: all(log(each).count(words) >= count for each in directories), WAIT_S)
 
 
+def await_reports(directory: Directory, room: str) -> None:
+    """Until one member sees that the disks of all others have that much room, as its own has."""
+
+    def rooms() -> set[str | None]:
+        peers = medlock("peers", "--json", "--dir", directory.path).document["peers"]
+        return {each["disk"] and each["disk"]["room"] for each in peers}
+
+    assert wait_until(lambda: rooms() == {room}, WAIT_S)
+    assert medlock("status", "--json", "--dir", directory.path).document["disk"]["room"] == room
+
+
 async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
     network: Testnet,
 ) -> None:
@@ -57,6 +68,8 @@ async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
     for each in directories:
         leave(each, 10)
     await_words(directories, "the disk fills up")
+    await_reports(directories[0], "scarce")
+    assert medlock("peers", "--dir", directories[0].path).out.count(b"% free (scarce)") == 3
     await network.agreement(await network.commit(AT))
 
     for each in directories:
@@ -71,6 +84,7 @@ async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
     for each in directories:
         (each.path / "ballast").unlink()
     await_words(directories, "the disk has room again")
+    await_reports(directories[0], "enough")
     await network.agreement(await network.commit(AT))
 
     full = Directory(network.path / AT)

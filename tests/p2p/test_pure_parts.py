@@ -34,6 +34,7 @@ MESSAGES = [
     wire.AttachmentChunk(1, (wire.AttachmentPart(None, b""),)),
     wire.AttachmentHave((HASH,) * wire.ANNOUNCED_IDS_MAX),
     wire.AttachmentOffer(HASH, 2**48 - 1),
+    wire.DiskReport("enough", 100, wire.DAYS_LEFT_MAX),
 ]
 
 

@@ -1,0 +1,66 @@
+"""When a node warns that its disk is filling up."""
+
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from node.disk_space import DiskSpace
+from node.operator.config import NodeConfig
+from node.operator.directory import Directory
+from p2p.wire import DiskReport
+
+PERCENT_BYTES = 24 << 20
+
+
+class Disk:
+    """A half-full disk, which a node checks every hour."""
+
+    def __init__(self, path: Path) -> None:
+        self.usage = SimpleNamespace(total=100 * PERCENT_BYTES, free=50 * PERCENT_BYTES)
+        self.now_s = 0.0
+        config = NodeConfig(storage_reserve_bytes=1)
+        directory = Directory(path)
+        directory.reserve_path.touch()
+        self.space = DiskSpace(directory, config, lambda: self.now_s)
+
+    def after(self, hours: int, percent_a_day: int) -> DiskReport | None:
+        self.space.check()
+        for _ in range(hours):
+            self.now_s += 3_600
+            self.usage.free -= percent_a_day * PERCENT_BYTES // 24
+            self.space.check()
+        return self.space.report
+
+
+@pytest.fixture
+def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
+    made = Disk(tmp_path)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: made.usage)
+    return made
+
+
+def test_a_node_warns_thirty_days_before_it_would_refuse_writes(
+    disk: Disk, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert disk.after(15 * 24, 1) == DiskReport("enough", 35, 30)
+    assert caplog.messages == []
+    assert disk.after(24, 1) == DiskReport("scarce", 34, 29)
+    assert caplog.messages == ["the disk fills up"]
+
+
+def test_a_busy_hour_is_not_taken_for_the_trend(disk: Disk) -> None:
+    assert disk.after(1, 24) == DiskReport("enough", 49, None)
+    assert disk.after(23, 0) == DiskReport("enough", 49, 44)
+
+
+def test_the_warning_ends_when_the_growth_does(disk: Disk) -> None:
+    assert disk.after(24, 15) == DiskReport("scarce", 35, 2)
+    assert disk.after(8 * 24, 0) == DiskReport("enough", 35, None)
+
+
+def test_deleting_other_files_does_not_hide_the_growth(disk: Disk) -> None:
+    disk.after(24, 5)
+    disk.usage.free += 40 * PERCENT_BYTES
+    assert disk.after(48, 5) == DiskReport("scarce", 75, 14)
