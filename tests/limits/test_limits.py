@@ -3,9 +3,8 @@
 import ast
 import time
 from collections.abc import Callable
+from itertools import count, islice
 from pathlib import Path
-
-import pytest
 
 from limits.budget import FairBudget
 from limits.queue import FairQueue
@@ -93,18 +92,22 @@ def _least(action: Callable[[], None]) -> float:
     return min(found)
 
 
-@pytest.mark.parametrize("turns", [1_000, 1_000_000], ids=lambda turns: f"after {turns}")
-def test_dropping_the_oldest_entry_costs_the_same_however_many_went_before(turns: int) -> None:
-    table: FairTable[str, int, None] = FairTable(1_000)
-    for number in range(turns):
-        table.put("a", number, None)
-    later = iter(range(turns, 2 * turns + 100_000))
+def _replacing_s(size: int) -> float:
+    """What 1,000 more entries cost in a full table, half of which has been replaced before."""
+    table: FairTable[str, int, None] = FairTable(size)
+    numbers = count()
 
-    def put() -> None:
-        for _ in range(1_000):
-            table.put("a", next(later), None)
+    def put(many: int = 1_000) -> None:
+        for number in islice(numbers, many):
+            table.put("a", number, None)
 
-    assert _least(put) < 0.02  # 20 us an entry; a dict needs milliseconds for each after a million
+    put(size + size // 2)
+    return _least(put)
+
+
+def test_dropping_the_oldest_entry_costs_the_same_however_many_went_before() -> None:
+    """The table has to be large: a small dict is compacted so often that it is fast, too."""
+    assert _replacing_s(100_000) < 4 * _replacing_s(100)
 
 
 def test_nowhere_is_the_oldest_entry_of_a_dict_looked_up_to_be_deleted() -> None:

@@ -78,7 +78,7 @@ def differ(one: Person, other: Person) -> bool:
     return bool(one.numbers and other.numbers) and set(one.numbers).isdisjoint(other.numbers)
 
 
-class Desk:
+class HospitalTransport:
     """The command line's connection to hospital A, with the clock of the test."""
 
     def __init__(self, hospital: Hospital) -> None:
@@ -188,8 +188,8 @@ class History:
             save_wallet(file, wallet, PASSPHRASE, random.Random(1).randbytes, FAST)
         unlocked = UnlockedWallet(wallet, file, PASSPHRASE)
         endpoint = Endpoint(self.world.a.runner.url, unlocked, None, None, 5.0)
-        desk: Any = Desk(self.world.a)
-        submitter = BundleSubmitter(endpoint, Api(desk), file, self.world.hospitals.network)
+        transport: Any = HospitalTransport(self.world.a)
+        submitter = BundleSubmitter(endpoint, Api(transport), file, self.world.hospitals.network)
         claimed = None
         if self.records and self.chance.random() < 0.3:
             claimed = bytes.fromhex(self.chance.choice(list(self.records))[:32])
@@ -302,8 +302,10 @@ async def test_records_of_two_people_never_mix_and_repairs_leave_each_their_own(
     assert len(history.records) > PEOPLE, "most writes are honest"
     await history.merge_all()
     for record, person in history.records.items():
+        # Where the Patient was deleted, nothing is left that could be offered as a match.
+        merged = {each[:32] for each, whose in history.records.items() if whose is person}
         assert await history.found(record) >= {
-            each for each in history.observations[person.name] if each[:32] == record[:32]
+            each for each in history.observations[person.name] if each[:32] in merged
         }
         others = set().union(
             *(seen for name, seen in history.observations.items() if name != person.name)
