@@ -4,7 +4,8 @@ An address stands here for what one party controls: a whole /64 of IPv6 (RFC 617
 IPv4.
 """
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import (
     IPv4Address,
     IPv4Network,
@@ -20,6 +21,8 @@ from aiohttp import web
 Address: TypeAlias = IPv4Address | IPv6Address
 Network: TypeAlias = IPv4Network | IPv6Network
 _PARTY_BITS: Final = 64
+_FORWARDING: Final = re.compile(r"\r\n(forwarded|x-forwarded-for):([^\r]*)")
+_FOR: Final = re.compile(r'(?:^|;)\s*for="?([^";]*)')
 
 
 def party_of(text: str) -> str:
@@ -39,7 +42,25 @@ def party(request: web.Request, trusted: Sequence[Network]) -> str:
     nearest = request.remote or ""
     if not is_trusted(nearest, trusted):
         return party_of(nearest)
-    told = {party_of(_caller(hops, nearest, trusted)) for hops in _lists(request)}
+    return _behind(nearest, _lists(request), trusted)
+
+
+def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> str:
+    """The same as `party`, from the first bytes that a trusted `proxy` has sent on a connection."""
+    head, end, _ = received.partition(b"\r\n\r\n")
+    if not end:  # The proxy's own header may be still to come, after one that the caller forged.
+        return party_of(proxy)
+    lists: dict[str, list[str]] = {}
+    for name, value in _FORWARDING.findall(head.decode("latin-1").lower()):
+        hops = value.split(",")
+        if name == "forwarded":
+            hops = [found[1] if (found := _FOR.search(each)) else "" for each in hops]
+        lists.setdefault(name, []).extend(_bare(each.strip()) for each in hops)
+    return _behind(proxy, lists.values(), trusted)
+
+
+def _behind(nearest: str, lists: Iterable[Sequence[str]], trusted: Sequence[Network]) -> str:
+    told = {party_of(_caller(hops, nearest, trusted)) for hops in lists}
     # A proxy writes one of the two headers and may pass on the other as the caller wrote it. Where
     # they differ, nobody knows which is which, and the request counts for the proxy.
     return told.pop() if len(told) == 1 else party_of(nearest)

@@ -12,6 +12,7 @@ import logging
 import socket as sockets
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import islice
 from ssl import SSLContext
@@ -20,7 +21,7 @@ from typing import Final, Protocol, cast
 from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable
 from node.api.access import Party
-from node.api.addresses import Network, is_trusted, party_of
+from node.api.addresses import Network, forwarded_party, is_trusted, party_of
 from node.api.limits import (
     ANONYMOUS_CONNECTIONS_FEW,
     ANONYMOUS_PARTIES_MAX,
@@ -39,6 +40,8 @@ A few are enough to spare those that connect once, at the same cost however many
 _ACCEPTED_AT_ONCE: Final = 4_096
 """Before other work has its turn. Most of a crowd is turned away, which takes microseconds; were
 the port slower than the crowd, an honest caller would wait behind it in the system's queue."""
+_PEEKED_BYTES: Final = 8_192
+"""Enough for the headers of an ordinary request."""
 _party_of: Final = lru_cache(4_096)(party_of)
 
 
@@ -114,6 +117,9 @@ class ConnectionLimiter:
         self._socket = socket
         self._make_protocol = make_protocol
         self._trusted_proxies = trusted_proxies
+        if trusted_proxies and hasattr(sockets, "TCP_DEFER_ACCEPT"):
+            # So that a proxy's request has arrived when `_count` looks for its caller.
+            socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_DEFER_ACCEPT, int(HANDSHAKE_S_MAX))
         self._anonymous_max = max(1, connections_max // 2)
         self._anonymous: OrderedDict[Slot, None] = OrderedDict()
         self._callers = FairTable[Party, Slot, Slot](max(1, connections_max - self._anonymous_max))
@@ -241,9 +247,7 @@ class ConnectionLimiter:
                 if arrived:
                     break  # these come first; the next attempt fails in the same way
                 raise
-            party = _party_of(address[0])
-            if not is_trusted(party, self._trusted_proxies):  # a proxy's are everybody's
-                self._recent.add(party, now_s)
+            party = self._count(accepted, address[0], now_s)
             if busiest is not None and self._is_busier(party, busiest):
                 accepted.close()
                 continue
@@ -251,6 +255,19 @@ class ConnectionLimiter:
             if len(arrived) >= self._anonymous_max:
                 break
         return arrived
+
+    def _count(self, accepted: sockets.socket, address: str, now_s: float) -> str:
+        """Counts a new connection for its party, which is returned. A proxy's connections have to
+        be told apart before any is turned away, or a crowd behind it would shut out all others."""
+        party = _party_of(address)
+        if is_trusted(address, self._trusted_proxies):
+            if self.context is not None:
+                return party  # The caller's address is encrypted; `hold_back` learns it later.
+            with suppress(OSError):
+                received = accepted.recv(_PEEKED_BYTES, sockets.MSG_PEEK | sockets.MSG_DONTWAIT)
+                party = forwarded_party(received, address, self._trusted_proxies)
+        self._recent.add(party, now_s)
+        return party
 
     def _busiest(self) -> Slot:
         """One of the oldest connections without a token: its party has connected most often."""

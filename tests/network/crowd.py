@@ -1,9 +1,10 @@
 """Callers without a token who crowd the HTTP port of a node, from a thousand addresses of loopback.
 
-    python -m tests.network.crowd HOST PORT STATE
+    python -m tests.network.crowd HOST PORT STATE [PROXY]
 
 Holds `CONNECTIONS` in one state, makes each anew that the node ends, and prints a line when all
-were there once. Goes on until it is killed.
+were there once. Goes on until it is killed. With PROXY, all connections come from that address,
+and each names its caller as a reverse proxy does.
 """
 
 import asyncio
@@ -102,19 +103,29 @@ STATES: dict[str, Act] = {
 """Every state of a connection, from the accepted socket to the answer that is being read."""
 
 
-async def crowd(host: str, port: int, act: Act) -> None:
+FORWARDED: dict[str, Callable[[bytes], Act]] = {
+    "body byte by byte": lambda by: dripping(POST + by + b"Content-Length: 10000\r\n\r\n", b"x"),
+    "idle after an answer": lambda by: saying(get("/healthz", by)),
+    "requests in a row": lambda by: asking(get("/healthz", by)),
+}
+"""States behind a proxy, which connects only when it has all headers of a request."""
+
+
+async def crowd(host: str, port: int, state: str, proxy: str | None = None) -> None:
     opening = asyncio.Semaphore(OPENING)
     arrived, everyone = count(1), asyncio.Event()
 
     async def hold(number: int) -> None:
         """One of them, for ever."""
         address = f"127.{1 + number % ADDRESSES // 250}.0.{1 + number % 250}"
+        forwarded_for = f"X-Forwarded-For: {address}\r\n".encode()
+        act = FORWARDED[state](forwarded_for) if proxy else STATES[state]
         first = True
         while True:
             with suppress(OSError):
                 async with opening:
                     reader, writer = await asyncio.open_connection(
-                        host, port, local_addr=(address, 0), limit=1 << 16
+                        host, port, local_addr=(proxy or address, 0), limit=1 << 16
                     )
                 if first and next(arrived) == CONNECTIONS:
                     everyone.set()
@@ -135,4 +146,4 @@ async def crowd(host: str, port: int, act: Act) -> None:
 
 if __name__ == "__main__":
     raise_limit()
-    asyncio.run(crowd(sys.argv[1], int(sys.argv[2]), STATES[sys.argv[3]]))
+    asyncio.run(crowd(sys.argv[1], int(sys.argv[2]), *sys.argv[3:]))

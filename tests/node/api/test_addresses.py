@@ -5,7 +5,7 @@ from ipaddress import ip_network
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from node.api.addresses import party, party_of
+from node.api.addresses import forwarded_party, is_trusted, party, party_of
 
 PROXIES = [ip_network("10.0.0.0/24"), ip_network("fd00::1")]
 
@@ -45,6 +45,17 @@ def test_only_what_a_trusted_proxy_has_added_is_believed(
     transport = FromAddress(nearest)
     request = make_mocked_request("GET", "/", headers=headers, transport=transport)
     assert party(request, PROXIES).removesuffix("/64") == expected
+    if is_trusted(nearest, PROXIES):
+        lines = ["GET / HTTP/1.1", *map(": ".join, headers.items()), "", "X-Forwarded-For: 2.2.2.2"]
+        received = "\r\n".join(lines).encode()
+        assert forwarded_party(received, nearest, PROXIES).removesuffix("/64") == expected
+
+
+def test_headers_are_believed_only_when_all_have_arrived() -> None:
+    forged = b"GET / HTTP/1.1\r\nX-Forwarded-For: 1.1.1.1\r\n"
+    assert forwarded_party(forged, "10.0.0.1", PROXIES) == "10.0.0.1"
+    whole = forged + b"x-forwarded-for: 192.0.2.9\r\n\r\n"
+    assert forwarded_party(whole, "10.0.0.1", PROXIES) == "192.0.2.9"
 
 
 def test_one_party_has_a_whole_network_of_ipv6() -> None:
