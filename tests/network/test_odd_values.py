@@ -1,20 +1,21 @@
-"""Odd values that the ledger accepts, for every field of every action, on four real nodes with
-gateways: whoever submits them, all nodes answer, and answer after a restart.
+"""Odd values for every field of every action, on four real nodes with gateways: whoever submits
+them, all nodes answer, and answer after a restart.
 
-`tests/ledger/test_odd_values.py` has the values that are refused.
+`tests/ledger/test_odd_values.py` pins which values are accepted, and the codes of the others.
 """
 
 import asyncio
 import os
 import time
 from collections.abc import Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from hashlib import sha256
 from itertools import cycle
 
 import pytest
 
 from chain.block import OK
+from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT
 from chain.transaction import BODY, SIGNED
 from client.api import Api
@@ -31,7 +32,7 @@ from ledger.schema.identity import PatientRegister, PrincipalEnrol
 from ledger.schema.record import CategoryOpen, CategoryRotate
 from tests.ledger.ledger_world import ENCRYPTION, key, person
 from tests.ledger.odd_stories import change_of_mind, founding, log_access_to_a_category, rekey
-from tests.ledger.odd_trials import Case, try_all
+from tests.ledger.odd_trials import Case, Tried, try_all
 from tests.ledger.odd_values import replaced, spots_of
 from tests.ledger.odd_world import A_LITTLE_MS, KINDS, ROLES, OddWorld, Step, Story
 from tests.network.gateways import Gateways
@@ -59,7 +60,7 @@ OVERTAKEN = {
 """Another story, or a gateway, has used the same odd id or done the same before."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
     """One of its own: what is committed here is in nobody else's way."""
     own = Testnet(tmp_path_factory.mktemp("odd") / "testnet")
@@ -123,7 +124,7 @@ class Teller:
         sealed to their author, so that its gateway can do what it would do for its patients."""
         named = {hashed for _, hashed in attachments_of(action)}
         for spot in spots_of(action):
-            if isinstance(spot.value, bytes) and spot.value in named:
+            if isinstance(spot.value, bytes) and spot.value in named and len(spot.value) == 32:
                 self._attachments += 1
                 content = f"attachment {self._attachments}".encode()
                 if spot.steps == ("seals",) and not isinstance(action, ProductRegister):
@@ -156,16 +157,17 @@ class Teller:
         """The result, and the time of the block."""
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
         raw = self.world.signed(step._replace(actions=actions))
-        body = BODY.decode(SIGNED.decode(raw).body)
+        contents = []
+        with suppress(InvalidMessage):  # It is for the node to refuse what cannot be decoded.
+            named = BODY.decode(SIGNED.decode(raw).body).attachments
+            contents = [self.world.contents.get(each.hash, b"?") for each in named]
         try:
-            done = await next(self._apis).submit(
-                raw, [self.world.contents[each.hash] for each in body.attachments]
-            )
+            done = await next(self._apis).submit(raw, contents)
         except ApiError as refusal:
             return refusal.code, 0
         assert done.result is not None
         assert done.receipt is not None
-        match ACTION.decode(body.actions[-1]):
+        match ACTION.decode(BODY.decode(SIGNED.decode(raw).body).actions[-1]):
             case AccessLog(deferred=Deferred(head=head)) if done.result.ok:
                 self.world.local_head = head
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
@@ -173,15 +175,8 @@ class Teller:
 
 async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet) -> None:
     # A new key of a member would end the epochs of all other stories, which run at the same time.
-    accepted = [each for each in try_all() if each.outcome == "ok" and each.story is not rekey]
-    async with AsyncExitStack() as stack:
-        apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
-        teller = Teller(network, apis)
-        await teller.enrol_staff()
-        await teller.found()
-        codes = await asyncio.gather(
-            *(teller.tell(each.case, str(run)) for run, each in enumerate(accepted, start=1))
-        )
+    accepted = [each for each in try_all() if each.outcome == "ok" and each.case.story is not rekey]
+    codes = await submit_all(network, accepted)
     refused = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
         for each, code in zip(accepted, codes, strict=True)
@@ -193,6 +188,34 @@ async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet
     network.down()
     network.up()
     await everybody_answers(network)
+
+
+@pytest.mark.long
+async def test_nodes_refuse_the_odd_values_that_the_ledger_refuses(network: Testnet) -> None:
+    refused = [each for each in try_all() if each.outcome != "ok"]
+    codes = await submit_all(network, refused)
+    differing = {
+        f"{each.tag} {each.case.field} {each.value!r:.80}: {code}, not {each.outcome}"
+        for each, code in zip(refused, codes, strict=True)
+        if code != each.outcome and code not in OVERTAKEN
+    }
+    assert not differing, "\n".join(sorted(differing))
+    await everybody_answers(network)
+    network.down()
+    network.up()
+    await everybody_answers(network)
+
+
+async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
+    """The code that each odd value gets from the nodes."""
+    async with AsyncExitStack() as stack:
+        apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
+        teller = Teller(network, apis)
+        await teller.enrol_staff()
+        await teller.found()
+        return await asyncio.gather(
+            *(teller.tell(each.case, str(run)) for run, each in enumerate(tried, start=1))
+        )
 
 
 async def unreadable(network: Testnet, runs: int) -> set[str]:

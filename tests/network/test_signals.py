@@ -5,7 +5,9 @@ import asyncio
 import json
 import os
 import re
+import select
 import signal
+import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -127,6 +129,19 @@ def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(whole: Testnet)
         last = log(directory).splitlines()[-1]
         assert json.loads(last)["code"] == "E003", "in the format of before, and at the end"
         assert directory.running() == process
+
+
+def test_a_reload_changes_the_address_of_a_peer(whole: Testnet) -> None:
+    peer = Directory(whole.path / OTHERS[0])
+    with reconfigured(whole) as directory, socket.create_server(("127.0.0.1", 0)) as moved:
+        with directory.config_path.open("a") as file:
+            file.write(f'\n[p2p.peers]\n{OTHERS[0]} = "127.0.0.1:{moved.getsockname()[1]}"\n')
+        outcome = medlock("reload", "--dir", directory.path, "--json").document
+        assert outcome["changed"] == ["p2p.peers"]
+        medlock("stop", "--dir", peer.path)
+        dialled, _, _ = select.select([moved], [], [], WAIT_S)
+        restart(peer)
+    assert dialled
 
 
 @pytest.mark.parametrize("name", RELOADING)

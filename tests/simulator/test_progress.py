@@ -205,6 +205,24 @@ def test_votes_do_not_wait_behind_all_that_one_member_says() -> None:
     assert deciding_s({"d": Talkative()}) <= 2 * deciding_s({})
 
 
+def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_many() -> None:
+    """Handed over at once: the simulated processor serves links in turn, so that by way of the
+    network no backlog reaches the engine."""
+    faulty = Adversary()
+    with World(4, byzantine={"d": faulty}) as world:
+        world.start()
+        world.advance(1)
+        process = world.machines["a"].process
+        assert process is not None
+        engine = process.node.engine
+        raw = faulty.frame("a", faulty.sign(ViewChange(1, 1, None))).payload
+        for _ in range(10_000):
+            engine.receive("d", raw)
+        assert engine.dropped_inputs > 0
+        engine.receive("b", raw)
+        assert {engine._next_input().member for _ in range(2)} == {"b", "d"}
+
+
 def test_of_the_blocks_that_one_member_sends_unasked_one_waits_at_a_time() -> None:
     with begun(4) as world:
         world.isolate("d", abrupt=True)
