@@ -111,8 +111,9 @@ def test_continuous_integration_installs_what_a_bare_machine_lacks(
     shutil.copy(ROOT / ".ci" / "run", project / ".ci")
     program(machine.bin / "id", "echo 0")
     program(machine.bin / "apt-get", "echo apt-get $*")
-    program(machine.bin / "git", "")
-    program(machine.bin / "wfuzz", "")
+    for line in (ROOT / ".ci" / "run").read_text().splitlines():
+        if line.startswith("needs ") and (name := line.split()[1]) != "ip":
+            program(machine.bin / name, "")
 
     def run() -> list[str]:
         command = [BASH, str(project / ".ci" / "run"), "-x"]
