@@ -293,6 +293,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The new key is already a key of this principal or organisation.",
             "Generate a new key.",
         ),
+        "key.just_replaced": Explanation(
+            "An earlier transaction of the same block has ended a signing key of the sender.",
+            "Sign again, with a key that is still valid.",
+        ),
         "key.leased": Explanation(
             "This principal signs in with the organisation's identity provider, and has no lasting "
             "key that could be replaced.",
@@ -329,8 +333,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Read the current epoch.",
         ),
         "lease.needs_wallet": Explanation(
-            "Only an administrator with a wallet enrols administrators, replaces their keys, and "
-            "decides who may sign in with the identity provider.",
+            "Only an administrator with a wallet enrols administrators, replaces their keys or "
+            "those of a service that signs staff in, and decides who may sign in that way.",
             "Have an administrator sign with their wallet.",
         ),
         "lease.not_delegated": Explanation(

@@ -3,7 +3,6 @@ opens ends, and what was released to it can be released again (ADR 0040)."""
 
 from typing import Final
 
-from chain.errors import Rejected
 from chain.types import PrincipalKind
 from ledger.notes import keep_note
 from ledger.request import Request
@@ -12,12 +11,10 @@ from ledger.schema.recovery import (
     HELD_KEYS,
     HELD_PATIENTS_MAX,
     KEY_CHANGE,
-    RECOVERY,
     HeldKeysEntry,
     KeyChangeEntry,
     held_keys_key,
     key_change_key,
-    recovery_key,
 )
 from ledger.scopes import end_epochs
 from ledger.state import EntryReader
@@ -47,15 +44,6 @@ def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
         # The weight of a key change has to be known. Whose epochs have ended needs no entry.
         end_epochs(request, others.pop(0), ())
     request.state.write(held_keys_key(proxy), HELD_KEYS, HeldKeysEntry((*others, patient)))
-
-
-def check_not_just_recovered(request: Request, person: bytes) -> None:
-    """Signatures are checked against the state before the block. So a stolen key still signs in the
-    block that completes a recovery, and must not undo it there."""
-    recovery = request.state.read(recovery_key(person), RECOVERY)
-    now_ms = request.block.timestamp_ms
-    if recovery is not None and (recovery.status, recovery.ended_ms) == ("completed", now_ms):
-        raise Rejected("key.just_recovered", "principal")
 
 
 def changed_ms(state: EntryReader, person: bytes) -> int:

@@ -5,8 +5,9 @@ from typing import Final
 from chain.errors import Rejected
 from ledger import key_changes
 from ledger.ids import organization_owner
-from ledger.request import Request
+from ledger.request import Request, valid_keys
 from ledger.schema.identity import (
+    DELEGATION,
     OWNER,
     PRINCIPAL,
     SIGNING_KEYS_MAX,
@@ -16,6 +17,7 @@ from ledger.schema.identity import (
     PrincipalEntry,
     StaffEntry,
     ValidKey,
+    delegation_key,
     organization_owner_key,
     principal_key,
     staff_prefix,
@@ -70,8 +72,9 @@ def rotate(request: Request, action: KeyRotate) -> None:
     entry = request.state.read(key, PRINCIPAL)
     if entry is None:
         raise Rejected("principal.unknown", "principal")
+    _check_not_just_replaced(request)
     if action.principal != request.sender:
-        _check_administrator_of(request, entry)
+        _check_administrator_of(request, action.principal, entry)
     if entry.leased:
         raise Rejected("key.leased", "principal")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
@@ -86,13 +89,22 @@ def rotate(request: Request, action: KeyRotate) -> None:
     encryption_key = action.encryption_key or entry.encryption_key
     renewed = PrincipalEntry(entry.organization, entry.kind, signing_keys, encryption_key)
     request.state.write(key, PRINCIPAL, renewed)
-    if entry.kind not in STAFF_KINDS:
-        key_changes.check_not_just_recovered(request, action.principal)
-        if action.encryption_key is not None:
-            key_changes.record_change(request, action.principal, entry.kind)
+    if entry.kind not in STAFF_KINDS and action.encryption_key is not None:
+        key_changes.record_change(request, action.principal, entry.kind)
 
 
-def _check_administrator_of(request: Request, entry: PrincipalEntry) -> None:
+def _check_not_just_replaced(request: Request) -> None:
+    """Signatures are checked against the state before the block. So a stolen key still signs in the
+    block that ends it, and must not undo that there."""
+    before = request.state.read_before(principal_key(request.sender), PRINCIPAL)
+    assert before is not None, "admissible"
+    now_ms = request.block.timestamp_ms
+    remaining = valid_keys(request.principal, now_ms)
+    if any(key not in remaining for key in valid_keys(before, now_ms)):
+        raise Rejected("key.just_replaced", "principal")
+
+
+def _check_administrator_of(request: Request, principal: bytes, entry: PrincipalEntry) -> None:
     """Only keys of staff: a hospital replaces a patient's keys only by a recovery."""
     administrator = request.principal
     if (
@@ -101,7 +113,9 @@ def _check_administrator_of(request: Request, entry: PrincipalEntry) -> None:
         or entry.kind not in STAFF_KINDS
     ):
         raise Rejected("key.not_permitted", "principal")
-    if entry.kind == "administrator":
+    # With the key of a service that leases, they could renew their own lease for ever.
+    leases = request.state.read(delegation_key(principal), DELEGATION) is not None
+    if entry.kind == "administrator" or leases:
         check_lasting(request, "principal")
 
 

@@ -4,6 +4,7 @@ A hospital never replaces a patient's keys at once: it announces the new ones, a
 """
 
 from itertools import islice, takewhile
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -36,6 +37,10 @@ from ledger.schema.recovery import (
 )
 from ledger.scopes import check_open
 from ledger.state import EntryReader, StateReader
+
+OVERRULE_MS_MAX: Final = 30 * 24 * 3_600_000
+"""How long an objection can be overruled. The announced keys may be an impostor's, and must not
+stay one signature away from counting."""
 
 
 def activate(request: Request, action: PatientActivate) -> None:
@@ -78,11 +83,17 @@ def check_may_give_keys(
 
 
 def cancel(request: Request, action: RecoveryCancel) -> None:
-    """Ends a recovery that waits; the patient keeps their keys."""
-    entry = _waiting(request, action.patient)
-    if _acts_for(request.principal, entry.organization):
+    """Ends a recovery that waits; the patient keeps their keys. The hospital can also withdraw one
+    after an objection, so that nobody can overrule that."""
+    entry = request.state.read(recovery_key(action.patient), RECOVERY)
+    if (
+        entry is not None
+        and entry.status in {"waiting", "objected"}
+        and _acts_for(request.principal, entry.organization)
+    ):
         _end(request, action.patient, entry, "withdrawn")
         return
+    entry = _waiting(request, action.patient)
     if not may_object(request.state, action.patient, request.sender, request.block.timestamp_ms):
         raise Rejected("recovery.not_party", "patient")
     if entry.overruled_by is not None:
@@ -105,6 +116,9 @@ def overrule(request: Request, action: RecoveryOverrule) -> None:
     if not may_judge(request, None, entry.organization):
         raise Rejected("recovery.not_judge", "patient")
     _check_same(entry, action.signing_key)
+    assert entry.ended_ms is not None, "an objection has its time"
+    if request.block.timestamp_ms >= entry.ended_ms + OVERRULE_MS_MAX:
+        raise Rejected("recovery.objection_final", "patient")
     again = replace(
         entry,
         due_ms=_due_ms(request),

@@ -8,10 +8,6 @@ from ledger.explanation import Explanation
 
 RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
-        "key.just_recovered": Explanation(
-            "A recovery has replaced the patient's keys in this block.",
-            "Sign with the new key.",
-        ),
         "key.not_present": Explanation(
             "The category key is not sealed to the encryption key that the patient has now.",
             "Read the patient's key and the time of its change again, and seal to that key.",
@@ -53,6 +49,10 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "recovery.not_waiting": Explanation(
             "No recovery of this patient is waiting.",
             "See where it stands: medlock recovery show.",
+        ),
+        "recovery.objection_final": Explanation(
+            "The objection was made 30 days ago or more, and can no longer be overruled.",
+            "Have the hospital check the patient's identity again, and open a new recovery.",
         ),
         "recovery.other_keys": Explanation(
             "The patient's latest recovery is for other keys.",

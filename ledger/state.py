@@ -125,6 +125,10 @@ class Overlay:
         entry: T | None = change[1]
         return entry
 
+    def read_before(self, key: bytes, codec: Codec[T]) -> T | None:
+        """The entry under `key` as it was before the block."""
+        return self._base.read(key, codec)
+
     def read_rare(self, prefix: bytes, key: bytes, codec: Codec[T]) -> T | None:
         """`read` for a `prefix` that mostly has no entries at all, which is then looked up once for
         all keys."""

@@ -88,3 +88,10 @@ def test_a_leased_administrator_cannot_stay_in_power(world: World) -> None:
     ):
         assert world.submit("ada", action).code == "lease.needs_wallet"
     assert world.submit("ada", KeyRotate(person("sensor-a"), kept, None, 0)) == OK
+
+
+def test_a_leased_administrator_cannot_take_over_the_service_that_leases(world: World) -> None:
+    assert world.submit("gateway-a", lease("ada", "administrator")) == OK
+    taken = KeyRotate(person("gateway-a"), key("kept").public, None, 0)
+    assert world.submit("ada", taken).code == "lease.needs_wallet"
+    assert world.submit("admin-a", taken) == OK

@@ -283,3 +283,17 @@ def test_keys_resolve_in_the_state_before_the_block(world: World) -> None:
 
 def test_an_administrator_replaces_lost_keys_from_a_card_alone(world: World) -> None:
     assert world.submit("admin-a", rotation("doctor-a")) == OK
+
+
+@pytest.mark.parametrize("sender", ["doctor-a", "admin-a"])
+def test_a_stolen_key_does_not_undo_its_replacement_in_the_same_block(
+    world: World, sender: str
+) -> None:
+    doctor = person("doctor-a")
+    honest, stolen = (
+        world.prepared(who, KeyRotate(doctor, new.public, None, 0), approvals=[("doctor-a", new)])
+        for who, new in ((sender, NEW), ("doctor-a", key("thief")))
+    )
+    done = world.commit(honest, stolen)
+    assert [each.code for each in done.results] == ["ok", "key.just_replaced"]
+    assert queries.sender_keys(world.state, doctor, world.timestamp_ms) == (NEW.public,)

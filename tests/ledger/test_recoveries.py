@@ -129,12 +129,25 @@ def test_a_thiefs_objection_is_overruled_from_outside(waiting: World) -> None:
     assert waiting.submit("gateway-a", COMPLETE).ok
 
 
+def test_the_hospital_withdraws_an_impostors_keys_after_an_objection(waiting: World) -> None:
+    assert waiting.submit("anna", CANCEL).ok
+    assert waiting.submit("anna", CANCEL).code == "recovery.not_waiting"
+    assert waiting.submit("nurse-a", CANCEL).ok
+    assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
+
+
+def test_an_objection_becomes_final_after_thirty_days(waiting: World) -> None:
+    assert waiting.submit("anna", CANCEL).ok
+    waiting.pass_time(30 * 24 * 3_600_000)
+    assert waiting.submit("auditor-b", OVERRULE).code == "recovery.objection_final"
+
+
 def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: World) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     back = KeyRotate(ANNA, key("thief").public, None, 0)
     stolen = waiting.prepared("anna", back, approvals=[("anna", key("thief"))])
     done = waiting.commit(waiting.prepared("gateway-a", COMPLETE), stolen)
-    assert [each.code for each in done.results] == ["ok", "key.just_recovered"]
+    assert [each.code for each in done.results] == ["ok", "key.just_replaced"]
 
 
 def test_an_epoch_is_resealed_once_for_each_key_and_all_seals_are_erased(world: World) -> None:
