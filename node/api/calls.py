@@ -4,7 +4,7 @@ Must not know any route.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -52,10 +52,10 @@ class Slots:
         self.budget = FairBudget(all_max)
 
     @contextmanager
-    def taken(self, client: Party, client_max: int) -> Iterator[None]:
+    def taken(self, client: Party, client_max: int, group: Hashable = None) -> Iterator[None]:
         """Reserves a slot for `client`; raises `Problem` (429) if it has `client_max` already, or
-        its share of all."""
-        path = (client,)
+        its share of all. The clients of a `group` divide one share."""
+        path = (client,) if group is None else (group, client)
         if self.budget.held(path) >= client_max or self.budget.room(path) < 1:
             raise Problem(
                 429,

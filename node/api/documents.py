@@ -22,6 +22,7 @@ from chain.types import (
     PrincipalKind,
     PublicKey,
     RecordId,
+    Role,
     Signature,
     TransactionId,
     Unsigned,
@@ -239,6 +240,21 @@ class StateEntry(Record, frozen=True):
     proof: StateProof | None
     certificate: Certificate | None
     lineage: Lineage | None
+
+
+class OrganizationDocument(Record, frozen=True):
+    """A member. `owner` is the id under which it writes, receives keys and is granted consents."""
+
+    id: MemberId
+    owner: PrincipalId
+    name: str
+    role: Role
+
+
+class OrganizationPage(Record, frozen=True):
+    """All members, without their keys, which take kilobytes for each."""
+
+    organizations: tuple[OrganizationDocument, ...]
 
 
 class MemberPage(Record, frozen=True):

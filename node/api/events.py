@@ -21,6 +21,7 @@ from aiohttp import web
 
 from chain.block import Header
 from chain.document import to_document
+from ledger.proxies import PROXY_KINDS
 from node.api.access import Scope
 from node.api.alerts import Alert, GoodsAlert, PatientAlert, alerts_of
 from node.api.calls import Call
@@ -71,7 +72,9 @@ def position_of(event_id: str) -> Position:
 
 async def events(call: Call) -> web.StreamResponse:
     """Streams until the client leaves, the node stops or the caller's token ends."""
-    with call.api.streams.taken(call.authenticated.party, EVENT_STREAMS_CALLER_MAX):
+    # Patients are many, and their open pages must leave streams for the hospital's software.
+    group = PROXY_KINDS if call.authenticated.kind in PROXY_KINDS else None
+    with call.api.streams.taken(call.authenticated.party, EVENT_STREAMS_CALLER_MAX, group):
         position = await _start(call)
         stream = _Stream(call)
         await stream.open()

@@ -7,7 +7,7 @@ from aiohttp import web
 
 from client.card_code import card_code
 from ledger import governance_queries, patient_queries, queries
-from ledger.ids import owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.proxies import PROXY_KINDS
 from ledger.schema.record import CategoryEntry, RecordEntry
 from ledger.state import StateReader
@@ -17,6 +17,8 @@ from node.api.documents import (
     CategoryPage,
     CountedProposal,
     MemberPage,
+    OrganizationDocument,
+    OrganizationPage,
     PrincipalDocument,
     ProposalDocument,
     ProposalPage,
@@ -28,6 +30,15 @@ from node.api.problems import not_found
 from node.api.visibility import check_owner, is_or_acts_for, may_see
 
 _ID_BYTES = 16
+
+
+async def organizations(call: Call) -> web.Response:
+    """The names and roles of all organisations."""
+    found = [
+        OrganizationDocument(each.id, organization_owner(each.id), each.name, each.role)
+        for each in await ask(call, queries.members)
+    ]
+    return call.reply(OrganizationPage(tuple(found)))
 
 
 async def members(call: Call) -> web.Response:

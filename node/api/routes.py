@@ -28,6 +28,7 @@ from node.api.documents import (
     CutLinks,
     EvidencePage,
     MemberPage,
+    OrganizationPage,
     PrincipalDocument,
     ProposalPage,
     ReadinessDocument,
@@ -263,6 +264,15 @@ ROUTES: Final = (
     STAFF_ROUTE,
     *DUTY_ROUTES,
     *SUPPLY_ROUTES,
+    Route(
+        "GET",
+        "/v1/organizations",
+        "listOrganizations",
+        "The names, roles and owner ids of the organisations",
+        ledger_reads.organizations,
+        _ANY_TOKEN,
+        answers(OrganizationPage),
+    ),
     Route(
         "GET",
         "/v1/members",

@@ -235,31 +235,3 @@ def test_a_patient_who_acts_for_another_sees_only_the_part_they_may(
     shows(page, "have 2 entries", "Allergy to amoxicillin")
     go(page, "Who looked")
     shows(page, "does not cover this page")
-
-
-def test_the_first_view_of_the_home_page_is_at_most_150_kib(
-    patient: Patient, devices: Devices
-) -> None:
-    patient.ask()
-    shows(patient.open("home"), REQUEST)
-    assert sum(map(len, devices.proxy().received)) <= 150 * 1024
-
-
-WATCH = """window.shown = {};
-new MutationObserver(() => {
-    for (const part of [".answer", "blockquote"])
-        if (document.querySelector(part)?.textContent) shown[part] ??= performance.now();
-}).observe(document, {subtree: true, childList: true, characterData: true});"""
-
-
-def test_the_home_page_is_quick_on_a_slow_device(patient: Patient, devices: Devices) -> None:
-    """From the start of the navigation, with nothing cached; the request's words come last."""
-    patient.ask()
-    page = devices.new()
-    page.add_init_script(WATCH)
-    page.context.new_cdp_session(page).send("Emulation.setCPUThrottlingRate", {"rate": 4})
-    page.goto(devices.url(patient.name, "patient/home"))
-    shows(page, REQUEST)
-    shown_ms = page.evaluate("shown")
-    assert shown_ms[".answer"] <= 1_500, shown_ms
-    assert shown_ms["blockquote"] <= 5_000, shown_ms

@@ -131,10 +131,10 @@ def test_an_ended_token_is_replaced_once_and_then_explained(devices: Devices, pa
         route.continue_(headers=route.request.headers | {"authorization": "Bearer ended"})
 
     page = devices.new()
-    page.route("**/v1/members", ended, times=1)
+    page.route("**/v1/organizations", ended, times=1)
     page.goto(devices.url(patient, PAGE))
     expect(page.get_by_role("button", name="Sign out")).to_be_visible()
-    page.route("**/v1/members", ended)
+    page.route("**/v1/organizations", ended)
     page.reload()
     expect(page.get_by_role("alert")).to_contain_text("Your sign-in has expired")
 

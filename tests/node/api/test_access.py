@@ -96,6 +96,7 @@ ALLOWED = {
     "listVerifications": STAFF,
     "listSupplyAlerts": STAFF,
     "listMembers": SUBMITTERS,
+    "listOrganizations": SUBMITTERS,
     "listProposals": STAFF,
     "getProposal": STAFF,
     "getPrincipal": SUBMITTERS,

@@ -1,6 +1,7 @@
 """What a patient's own software needs of the lists: order, periods, contents, names, proxies."""
 
 import re
+from contextlib import AsyncExitStack
 from hashlib import sha256
 from typing import Any
 
@@ -15,7 +16,7 @@ from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
 from node.api import record_lists
 from node.api.documents import ListedRecordDocument
-from node.api.limits import INLINE_BYTES_MAX
+from node.api.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import HOSPITAL_B, enrolled_at_b, granted, with_a_record
 from tests.node.api.test_events import listening
@@ -153,3 +154,14 @@ async def test_the_code_of_a_card_names_the_patient_and_their_key(node: Node) ->
     assert re.fullmatch(f"MEDLOCK:{owner.upper()}:[0-9A-F]{{32}}", code)
     own, other = card(node.cast.patient), card(node.cast.other_patient)
     assert code == card_code(own.id, own.encryption_key) != card_code(own.id, other.encryption_key)
+
+
+async def test_patients_and_proxies_leave_streams_for_the_staff(node: Node) -> None:
+    await with_a_record(node)
+    async with AsyncExitStack() as streams:
+        for _ in range(EVENT_STREAMS_MAX):
+            token = await node.token(await appointed(node, ProxyScope(("read",))))
+            headers = {"Authorization": f"Bearer {token}"}
+            asked = node.session.get(f"{node.runner.url}/v1/events", headers=headers)
+            await streams.enter_async_context(asked)
+        await streams.enter_async_context(listening(node))

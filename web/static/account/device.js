@@ -48,7 +48,7 @@ export default function Device({ session, network }) {
       <dl>
         <dt>${t(`kinds.${kind}`)}</dt>
         <dd><code>${principal}</code></dd>
-        <dt>${t("network.nav")}</dt>
+        <dt>${t("account.device.network")}</dt>
         <dd>${network.chain_id} <code>${network.genesis_hash}</code></dd>
       </dl>
     <//>

@@ -5,10 +5,10 @@ import { decrypt, encrypt, hmac, sha256, sign } from "./crypto.js";
 import { stored } from "./database.js";
 import { askNetwork, isUnreachable, request } from "./node.js";
 import { Problem } from "./problems.js";
-import { ownerId } from "./wallet.js";
+import { loadStaffWords } from "./words.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
-/** @import {EncryptionKey, Recipient} from "./hpke.js" */
+/** @import {Recipient} from "./hpke.js" */
 /** @import {Network} from "./node.js" */
 /** @import {Extras} from "./transactions.js" */
 /** @import {Wallet} from "./wallet.js" */
@@ -18,7 +18,7 @@ import { ownerId } from "./wallet.js";
  * @typedef {RequestInit & {offline?: boolean}} Options With `offline`, a device that keeps the
  *   wallet also keeps the answer, encrypted, and uses it while the node cannot be reached.
  */
-/** @typedef {{id: string, owner: string, name: string, role: string, encryption_key: EncryptionKey}} Member */
+/** @typedef {{id: string, owner: string, name: string, role: string}} Member */
 
 export class Session {
   /** @type {Promise<string> | null} */
@@ -41,13 +41,8 @@ export class Session {
 
   /** Signs in. Throws a `Problem` if the network does not know the wallet. */
   async start() {
-    const { members } = await this.get("/v1/members", { offline: true });
-    this.members = await Promise.all(
-      members.map(async (/** @type {Member} */ each) => ({
-        ...each,
-        owner: await ownerId(each.id),
-      })),
-    );
+    this.members = (await this.get("/v1/organizations", { offline: true })).organizations;
+    if (this.wallet.organization) await loadStaffWords();
     return this;
   }
 
@@ -142,8 +137,14 @@ export class Session {
    */
   async recipient(id) {
     // Asked anew: the key may have been replaced since the sign-in, because it was stolen.
-    const member = this.member(id) && (await this.start()).member(id);
-    if (member) return { id: member.owner, key: member.encryption_key };
+    const member = this.member(id);
+    if (member) {
+      const members = await this.list("/v1/members", "members");
+      return {
+        id: member.owner,
+        key: members.find((each) => each.id === member.id).encryption_key,
+      };
+    }
     return { id, key: (await this.get(`/v1/principals/${id}`)).principal.encryption_key };
   }
 

@@ -6,13 +6,29 @@ export const LANGUAGES = { en: "English", de: "Deutsch" };
 export let language = "en";
 let locale = language;
 /** @type {any} */
-let words = {};
+const words = {};
+/** Which parts of a language are needed; `web/files.py` makes them. */
+const parts = new Set(["common"]);
 
-/** @param {string} [chosen] Is remembered. Without it: the one chosen before, or the browser's. */
-export async function loadWords(chosen) {
+/** @param {string} tag @param {string} part */
+const fetchWords = async (tag, part) => (await fetch(`words/${tag}.${part}.json`)).json();
+
+/** Adds the words of the sections for staff. */
+export async function loadStaffWords() {
+  parts.add("staff");
+  Object.assign(words, await fetchWords(wantedLanguage(), "staff"));
+}
+
+/** The one chosen now or before, or the browser's. @param {string} [chosen] */
+function wantedLanguage(chosen) {
   const wanted = [chosen ?? localStorage.getItem("language") ?? "", ...navigator.languages];
-  const found = wanted.map((tag) => tag.split("-")[0]).find((tag) => tag in LANGUAGES) ?? "en";
-  words = await (await fetch(`words/${found}.json`)).json();
+  return wanted.map((tag) => tag.split("-")[0]).find((tag) => tag in LANGUAGES) ?? "en";
+}
+
+/** @param {string} [chosen] Is remembered. */
+export async function loadWords(chosen) {
+  const found = wantedLanguage(chosen);
+  Object.assign(words, ...(await Promise.all([...parts].map((part) => fetchWords(found, part)))));
   if (chosen) localStorage.setItem("language", chosen);
   document.documentElement.lang = language = found;
   // Some systems report tags such as en-US@posix, which Intl refuses.

@@ -80,8 +80,14 @@ export const patientPage = ({ name, power, load, answer, Body, isLive }) =>
 function keepOnce(patient) {
   if (!patient?.session.store || patient.appointment || keeping.has(patient.session)) return;
   keeping.add(patient.session);
-  const keep = async () => (await entriesModule()).keepForOffline(patient);
-  setTimeout(() => keep().catch(() => keeping.delete(patient.session)), KEEP_AFTER_MS);
+  const timer = setInterval(() => {
+    // What the patient is waiting for comes first.
+    if (document.querySelector("[aria-busy]")) return;
+    clearInterval(timer);
+    entriesModule()
+      .then(({ keepForOffline }) => keepForOffline(patient))
+      .catch(() => keeping.delete(patient.session));
+  }, KEEP_AFTER_MS);
 }
 
 /** The ledger has no names. People tell each other apart by this. @param {string} id */
