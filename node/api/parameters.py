@@ -16,7 +16,8 @@ from node.api.problems import Problem
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """`parse` gives the value, or raises ValueError; `schema` says the same to readers."""
+    """`parse` gives the value, or raises ValueError, or `InvalidMessage` with a better reason;
+    `schema` says the same to readers."""
 
     name: str
     place: Literal["path", "query"]

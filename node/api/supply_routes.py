@@ -46,6 +46,12 @@ def _thing(text: str) -> str:
         raise ValueError from None
 
 
+def _code(text: str) -> str:
+    """A code as it was scanned. `InvalidMessage` says why it is none: a scanner may be at fault."""
+    scan(text, dt.datetime.now(dt.UTC).year, "query.code")
+    return text
+
+
 def _item(text: str) -> str:
     """That of a single item. A class is refused: "there is none" would be a wrong answer."""
     name = _thing(text)
@@ -97,7 +103,7 @@ SUPPLY_ROUTES: Final = (
         _READ,
         answers(VerdictDocument),
         (
-            named("code", str, f"required; a pack or a lot: {_ANY_SPELLING}", "query"),
+            named("code", _code, f"required; a pack or a lot: {_ANY_SPELLING}", "query"),
             named(
                 "lot",
                 lambda text: _matching(_LOT, text),

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from chain.codec import FORMAT_VERSION
+from chain.errors import InvalidMessage
 from chain.transaction import SIGNED, SignedTransaction, Transaction, sign_transaction
 from client.wire import SUBMISSION, Submission
 from node.api.parameters import Parameter
@@ -115,7 +116,7 @@ def test_every_parameter_refuses_what_has_another_form() -> None:
 def takes(parameter: Parameter, text: str) -> bool:
     try:
         parameter.parse(text)
-    except ValueError:
+    except (ValueError, InvalidMessage):
         return False
     return True
 
