@@ -70,7 +70,8 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
 
 
 class Teller:
-    """Tells stories on the nodes, each transaction at another one."""
+    """Tells stories on the nodes, each story at one of them: another may be a block behind, and
+    refuse a step for want of the one before."""
 
     def __init__(self, network: Testnet, apis: list[Api]) -> None:
         self.world = OddWorld()
@@ -95,25 +96,27 @@ class Teller:
 
     async def found(self) -> None:
         """Commits what all stories need."""
+        api = next(self._apis)
         self._pass_time()
-        step = await self._until_example(founding(self.world))
-        assert (await self._enact(step))[0] == "ok"
+        step = await self._until_example(api, founding(self.world))
+        assert (await self._enact(api, step))[0] == "ok"
 
     async def tell(self, case: Case, run: str) -> str:
         """What becomes of the odd value: "ok", or the code of a refusal."""
+        api = next(self._apis)
         chained = case.story is log_access_to_a_category
         async with self._log if chained else self._places:
             self._pass_time()
-            step = await self._until_example(case.story(self.world, run))
-            code, _ = await self._enact(case.change(step))
+            step = await self._until_example(api, case.story(self.world, run))
+            code, _ = await self._enact(api, case.change(step))
             for afterwards in change_of_mind(run):
-                await self._enact(afterwards)
+                await self._enact(api, afterwards)
             return code
 
-    async def _until_example(self, story: Story) -> Step:
+    async def _until_example(self, api: Api, story: Story) -> Step:
         step = next(story)
         while not step.is_example:
-            code, at_ms = await self._enact(step)
+            code, at_ms = await self._enact(api, step)
             assert code == "ok", f"{code}: {step}"
             self._pass_time(at_ms)
             step = story.send(at_ms)
@@ -153,7 +156,7 @@ class Teller:
         """Stories take the time from their world: now, and after the block before."""
         self.world.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * A_LITTLE_MS)
 
-    async def _enact(self, step: Step) -> tuple[str, int]:
+    async def _enact(self, api: Api, step: Step) -> tuple[str, int]:
         """The result, and the time of the block."""
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
         raw = self.world.signed(step._replace(actions=actions))
@@ -162,7 +165,7 @@ class Teller:
             named = BODY.decode(SIGNED.decode(raw).body).attachments
             contents = [self.world.contents.get(each.hash, b"?") for each in named]
         try:
-            done = await next(self._apis).submit(raw, contents)
+            done = await api.submit(raw, contents)
         except ApiError as refusal:
             return refusal.code, 0
         assert done.result is not None
@@ -212,7 +215,9 @@ async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
         apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
         teller = Teller(network, apis)
         await teller.enrol_staff()
+        await network.agreement(await network.commit(NODES[0]))
         await teller.found()
+        await network.agreement(await network.commit(NODES[0]))
         return await asyncio.gather(
             *(teller.tell(each.case, str(run)) for run, each in enumerate(tried, start=1))
         )
