@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import sha256
 from typing import Any, Final
+from urllib.parse import quote
 
 import msgspec
 import pytest
@@ -47,13 +48,25 @@ AT: Final = "hospital-a"
 STAFF: Final = ("clinician", "auditor", "device")
 ROLES: Final = ("nobody", "administrator", "service", "patient", "foreign-administrator", *STAFF)
 WORKING: Final = ("service", "auditor")
-"""Between them they may use every operation."""
+"""Between them they may use every operation but those of `ELSEWHERE`."""
 CHECKS: Final = (
     not_a_server_error,
     status_code_conformance,
     content_type_conformance,
     response_schema_conformance,
 )
+ELSEWHERE: Final = {
+    # With an identity provider: tests/gateway/http/test_oidc.py.
+    *("beginSignIn", "finishSignIn", "renewLease", "signOut"),
+    # As an administrator: tests/gateway/http/test_key_replacement.py.
+    *("prepareServiceKeys", "prepareOrganizationKey"),
+    # With a second device: tests/node/api/test_cosigning.py.
+    *("openCosigning", "getCosigning", "cancelCosigning"),
+    *("postCosigningCard", "postCosigningDraft", "postCosigningSignature"),
+    # After a recall with a note, and a dispensing: tests/gateway/epcis/test_staff_routes.py.
+    *("findRecallPatients", "readRecallNote"),
+}
+"""Operations that succeed only as steps of an exchange, which other tests play."""
 ENDLESS: Final = "streamEvents"
 EXAMPLES: Final = 2
 """Requests of one role to one operation, in the suite."""
@@ -166,6 +179,8 @@ def founded(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[
             consent.hex(),
         ],
         "type": ["Patient"],
+        "file": ["app.js"],
+        "code": [bytes(16).hex()],
         "version": ["1"],
         "owner": [patient.principal.hex()],
         "other": [other.principal.hex()],
@@ -250,23 +265,25 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
     known = visit.known | {"hash": [sha256(upload).hexdigest(), *visit.known["hash"]]}
     # Of their own: chance may have deleted the others.
     known |= with_events(visit.base, visit.headers("service"), 3, "kept")
+    queries = {"getVerdict": f"?code={quote(names.sscc(1))}"}
     missing = []
     operations = [result.ok() for result in visit.schema.get_all_operations()]
     # What is deleted is there for the others first, and what hangs on it before itself.
     operations.sort(key=lambda each: (each.method.upper() == "DELETE", -each.path.count("/")))
     for operation in operations:
         name = operation.definition.raw["operationId"]
+        if name in ELSEWHERE:
+            continue
         body = bodies.get(name, {"data": None, "type": None})
         statuses = []
-        names = placeholders(operation.path)
         for attempt in range(max(map(len, known.values()))):
-            path = operation.path
-            for each in names:
+            path = operation.path + queries.get(name, "")
+            for each in placeholders(operation.path):
                 path = path.replace(f"{{{each}}}", known[each][attempt % len(known[each])])
             statuses += [status(visit, operation.method, path, body, role) for role in WORKING]
         if not any(200 <= each < 300 for each in statuses):
-            missing.append((name, statuses))
-    assert missing == [], missing
+            missing.append((name, set(statuses)))
+    assert missing == [], str(missing)
 
 
 def fhir_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
