@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from chain.document import schema
+from chain.genesis import Genesis
 from ledger.actions import Action
 from web.libraries import STATIC, VENDOR, import_map
 
@@ -25,7 +26,7 @@ _MEDIA_TYPES: Final = {
     ".wasm": "application/wasm",
     ".webmanifest": "application/manifest+json",
 }
-_STAFF_WORDS: Final = frozenset({"clinician", "goods", "network", "privacy"})
+_STAFF_WORDS: Final = frozenset({"cases", "clinician", "goods", "network", "privacy"})
 
 
 class File:
@@ -46,7 +47,7 @@ class File:
 def files() -> Mapping[str, File]:
     """All files by their path below `/app/`; none if the libraries are not installed.
 
-    Some are made here: `actions.json`, the schema by which the pages encode ledger actions, the
+    Some are made here: the schemas by which the pages encode ledger actions and genesis files, the
     parts of each language, and `files.json`, the digests of all others.
     """
     if not (STATIC / VENDOR).is_dir():
@@ -59,6 +60,7 @@ def files() -> Mapping[str, File]:
     for name in [name for name in contents if name.startswith("words/")]:
         contents |= _split_words(name, contents.pop(name))
     contents["actions.json"] = msgspec.json.encode(schema(Action))
+    contents["genesis-schema.json"] = msgspec.json.encode(schema(Genesis))
     found = {name: File(name, content) for name, content in contents.items()}
     digests = msgspec.json.encode({name: file.digest for name, file in found.items()})
     return found | {"files.json": File("files.json", digests)}

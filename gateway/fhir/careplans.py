@@ -23,7 +23,8 @@ from ledger.schema.care import CarePlanEntry, GoalReportEntry
 
 PLAN: Final = "care-plan"
 REPORT: Final = "goal-report"
-_OURS: Final = frozenset({EXTENSION + PLAN, EXTENSION + REPORT})
+_OURS: Final = (EXTENSION + PLAN, EXTENSION + REPORT)
+"""Not a set: what others sealed as a URL may be a list, which has no hash."""
 
 
 @dataclass(frozen=True, slots=True)

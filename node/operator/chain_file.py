@@ -205,20 +205,22 @@ def _frames(file: BinaryIO, progress: Callable[[int], None]) -> Iterator[bytes]:
     unpacker = msgpack.Unpacker(
         raw=True, max_buffer_size=ENTRY_BYTES_MAX + READ_BYTES, max_bin_len=ENTRY_BYTES_MAX
     )
-    done = 0
+    done = whole = 0
     while piece := file.read(READ_BYTES):
         try:
             unpacker.feed(piece)
             for frame in unpacker:
                 if not isinstance(frame, bytes):
                     raise OperatorError("E050", "the file contains something that is not a block")
+                # Later, `tell` also counts the header of a frame whose content is missing.
+                whole = unpacker.tell()
                 yield frame
         except (ValueError, msgpack.exceptions.UnpackException):
             raise OperatorError("E050", "the file is not a stream of blocks") from None
         done += len(piece)
         progress(done)
-    if unpacker.tell() != done:
-        raise OperatorError("E050", f"the file is cut off after byte {unpacker.tell()}")
+    if whole != done:
+        raise OperatorError("E050", f"the file is cut off after byte {whole}")
 
 
 def _broken(height: int, what: str) -> OperatorError:

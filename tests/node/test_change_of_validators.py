@@ -22,6 +22,7 @@ from ledger.actions import ACTION, Action
 from ledger.prepare import prepare
 from ledger.request import BlockContext
 from ledger.schema.consortium import NodeAnnounce
+from node.api.chain_reads import _block
 from node.assembly import begin_chain
 from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.execution import Executed, Executor, InvalidBlock
@@ -201,6 +202,8 @@ def test_the_block_that_admits_is_the_old_validators_and_the_next_one_the_new_on
         assert store.lineage(100) == [header.height]
         (step,) = store.lineage_steps(100)
         assert ValidatorSet.decode(step.validators).members == FOUR
+        served = (_block(store, header.height + n) for n in (-1, 0, 1))
+        assert [each.next_validators for each in served if each] == [None, step.validators, None]
 
 
 def test_a_receipt_from_after_a_change_convinces_who_has_the_genesis_file(chain: Chain) -> None:

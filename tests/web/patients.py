@@ -4,7 +4,7 @@ import json
 import os
 from typing import Any
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from client.builder import ProxyScope, TransactionBuilder
 from client.category import CategoryKey
@@ -78,7 +78,7 @@ class Patient:
         return name
 
 
-def press(page: Page, button: str) -> None:
+def press(page: Page | Locator, button: str) -> None:
     page.get_by_role("button", name=button, exact=True).click()
 
 

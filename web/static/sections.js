@@ -35,7 +35,13 @@ export const SECTIONS = {
   clinician: {
     kinds: ["clinician"],
     roles: ["hospital", "clinic"],
-    pages: {},
+    pages: {
+      find: {},
+      read: { unlisted: true },
+      emergency: { unlisted: true },
+      plan: { unlisted: true },
+      repair: { unlisted: true },
+    },
   },
   network: {
     kinds: ["administrator", "service"],
@@ -43,7 +49,12 @@ export const SECTIONS = {
   },
   privacy: {
     kinds: ["auditor", "administrator"],
-    pages: {},
+    pages: {
+      todo: { roles: ["hospital", "clinic", "regulator"] },
+      accesses: { kinds: ["auditor"], roles: ["hospital", "clinic", "pharmacy", "payer"] },
+      proof: {},
+      report: { kinds: ["auditor"] },
+    },
   },
   goods: {
     kinds: STAFF,

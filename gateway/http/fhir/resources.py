@@ -10,7 +10,7 @@ from chain.errors import InvalidMessage
 from client.content import HEADER_BYTES, content_id_of, reference_of
 from client.errors import ClientError
 from client.fhir_json import Value, parse
-from gateway.fhir.careplans import with_answer
+from gateway.fhir.careplans import with_answer, without_ledger_extensions
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
 from gateway.fhir.narrative import displayable
@@ -65,7 +65,8 @@ def presented(gateway: Gateway, opened: Opened) -> Resource:
                     continue
                 by = None if entry.answered_by is None else Parties(state).party(entry.answered_by)
                 return with_answer(resource, plan, entry, by)
-    return resource
+    # An author with software of their own could have sealed an answer that nobody gave.
+    return without_ledger_extensions(resource)
 
 
 def reference_in(gateway: Gateway, opened: Opened) -> bytes | None:

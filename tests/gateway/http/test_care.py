@@ -1,5 +1,6 @@
 """Ledger entries about a record that FHIR shows too: a patient's answer, an erasure."""
 
+import json
 from typing import Any
 
 from gateway.http.fhir.resources import reference_in
@@ -43,6 +44,19 @@ async def test_a_care_plan_says_what_the_patient_answered(world: World) -> None:
     assert "extension" not in again.document
     found = await world.a.get(f"/CarePlan?patient={pseudonym.hex()}")
     assert found.document["total"] == 1
+
+
+async def test_an_author_cannot_seal_an_answer_of_the_patient(world: World) -> None:
+    pseudonym, _ = await world.liz()
+    key = world.a.gateway.vault.current_key(pseudonym)
+    assert key is not None
+    answer = {"url": "answer", "valueCode": "accept"}
+    forged = [{"url": "urn:medlock:extension:care-plan", "extension": [answer]}, {"url": []}]
+    builder = world.builder(world.a.staff["service"])
+    record = builder.put(json.dumps(plan(pseudonym) | {"extension": forged}).encode(), key)
+    await world.finish(builder)
+    await world.settled()
+    assert (await world.a.get(f"/CarePlan/{record.hex()}")).document["extension"] == [{"url": []}]
 
 
 async def test_what_is_erased_is_gone_from_every_answer(world: World) -> None:

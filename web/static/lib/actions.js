@@ -31,8 +31,11 @@ function chosen(schema, value, tag) {
 /** @param {any} schema */
 const isHex = (schema) => schema.pattern?.startsWith("^[0-9a-f]{");
 
-/** @param {any} union @param {any} value @param {string} place @returns {any} */
-function toFields(union, value, place) {
+/**
+ * A document of the schema `union` in the form that `encode` takes.
+ * @param {any} union @param {any} value @param {string} place @returns {any}
+ */
+export function toFields(union, value, place) {
   const schema = chosen(union, value, value?.type);
   if (!schema) throw new TypeError(`${place} is missing or of an unknown type`);
   if (schema.properties) {

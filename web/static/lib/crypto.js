@@ -75,6 +75,12 @@ export async function x25519(secret, theirs) {
 export const sign = async (seed, message) =>
   new Uint8Array(await crypto.subtle.sign("Ed25519", await privateKey("Ed25519", seed), message));
 
+/** Ed25519. @param {Bytes} signer @param {Bytes} signature @param {Bytes} message */
+export async function verify(signer, signature, message) {
+  const key = await crypto.subtle.importKey("raw", signer, "Ed25519", false, ["verify"]);
+  return crypto.subtle.verify("Ed25519", key, signature, message);
+}
+
 /**
  * The bytes that a signature on the ledger covers, as in `chain/keys.py`.
  * @param {string} genesisHash @param {string} domain @param {Uint8Array} canonical

@@ -1,0 +1,56 @@
+"""What privacy officers and clinicians do on their pages, for several tests."""
+
+from playwright.sync_api import Locator, Page, expect
+
+from tests.web.patients import go, press, shows
+from tests.web.world import Consortium
+
+
+def named_clinician(consortium: Consortium, member: str, name: str) -> str:
+    """Enrols somebody whose name their hospital knows; the name of their wallet."""
+    wallet = consortium.new_staff("clinician", member)
+    with (consortium.path / member / "staff.toml").open("a", encoding="utf-8") as file:
+        file.write(f"\n{consortium.wallet(wallet).principal.hex()} = '{name}'\n")
+    return wallet
+
+
+def scan(page: Page, code: str) -> None:
+    """Types a card's code as a USB scanner does."""
+    go(page, "Patients")
+    page.get_by_label("Card code").fill(code)
+    page.keyboard.press("Enter")
+
+
+def open_emergency(page: Page, reason: str) -> None:
+    go(page, "Emergency access")
+    page.get_by_label("Reason").fill(reason)
+    press(page, "Open emergency access")
+    shows(page, "logged as emergency treatment")
+
+
+def propose_plan(page: Page, title: str, description: str) -> None:
+    go(page, "Care plans")
+    page.get_by_label("Title").fill(title)
+    page.get_by_label("What is to be done").fill(description)
+    press(page, "Propose the plan")
+    shows(page, "The plan is proposed")
+
+
+def case(page: Page, title: str, patient: str) -> Locator:
+    """A case on the page To do."""
+    return page.get_by_role("article", name=f"{title} · Patient {patient[:6]}")
+
+
+def judge(found: Locator, decision: str, explanation: str) -> None:
+    found.get_by_label(decision).check()
+    found.get_by_label("Your explanation").fill(explanation)
+    press(found, "Record my final decision")
+    expect(found).to_have_count(0)
+    expect(found.page.get_by_text("Your decision is recorded")).to_be_focused()
+
+
+def approve_erasure(page: Page, patient: str) -> None:
+    found = case(page, "Request for erasure", patient)
+    found.get_by_label("No law requires us to keep it").check()
+    press(found, "Erase at all members")
+    shows(page, "It is erased.")

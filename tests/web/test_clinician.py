@@ -1,0 +1,169 @@
+"""A clinician's pages. That none of them sends a key or a passphrase, `devices` checks."""
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from client.card_code import card_code
+from tests.web.checks import check
+from tests.web.patients import Patient, go, press, shows
+from tests.web.staff import open_emergency, propose_plan, scan
+from tests.web.world import STORY, Consortium, Devices
+
+
+@pytest.fixture(scope="module")
+def doctor(consortium: Consortium) -> str:
+    return consortium.new_staff("clinician", "hospital-a")
+
+
+def code_of(consortium: Consortium, patient: str) -> str:
+    wallet = consortium.wallet(f"patient-{patient}")
+    return card_code(wallet.principal, wallet.encryption_keys[0].public)
+
+
+def reads(consortium: Consortium, patient: str, doctor: str) -> set[tuple[str, str]]:
+    """Purposes and bases of the accesses by `doctor` that the patient sees."""
+    actor = consortium.wallet(doctor).principal.hex()
+    log = consortium.do(f"patient-{patient}", "access", "log", "--actor", actor)
+    return {(each["purpose"], each["basis"]) for each in log["accesses"]}
+
+
+def search(page: Page, name: str) -> None:
+    page.get_by_label("Name", exact=True).fill(name)
+    press(page, "Search")
+
+
+def test_a_stranger_gets_the_summary_in_an_emergency_and_nothing_unlogged(
+    devices: Devices, consortium: Consortium
+) -> None:
+    patient, stranger = consortium.new_patient(), consortium.new_staff("clinician", "hospital-b")
+    page = devices.open(None, node="hospital-b")
+    devices.guard(consortium.wallet(stranger))
+    page.get_by_label("Key file").set_input_files(
+        consortium.path / "wallets" / f"{stranger}.wallet"
+    )
+    page.get_by_label("Passphrase of the file").fill(consortium.passphrase)
+    press(page, "Open the file")
+    scan(page, code_of(consortium, patient))
+    shows(page, "This record is closed to you")
+    check(page)
+    assert reads(consortium, patient, stranger) == set()
+    assert not any(b"to amoxicillin" in each for each in devices.proxy("hospital-b").received)
+
+    devices.secrets.append(b"Unconscious, bleeding")
+    open_emergency(page, "Unconscious, bleeding")
+    expect(page.get_by_role("heading", level=2)).to_contain_text(["Allergies", "Medicines"])
+    shows(page, "amoxicillin", "arfarin")
+    assert reads(consortium, patient, stranger) == {("ETREAT", "emergency")}
+    check(page)
+    go(page, "Emergency access")
+    shows(page, "ends by itself in 4 hours", "a privacy officer of Hospital A")
+    check(page)
+    press(page, "End emergency access")
+    shows(page, "Emergency access has ended.")
+    check(page)
+    page.go_back()
+    shows(page, "This record is closed to you")
+
+
+def test_wrong_and_old_cards(devices: Devices, consortium: Consortium, doctor: str) -> None:
+    patient = consortium.new_patient()
+    code = code_of(consortium, patient)
+    page = devices.open(doctor, "clinician/find")
+    press(page, "Search")
+    shows(page, "Enter at least two letters")
+    scan(page, "(01)09521141101278")
+    shows(page, "This is not the code of a patient's card")
+    scan(page, code.replace(patient.upper(), "0" * 32))
+    shows(page, "This network does not know this patient")
+    scan(page, code[:-32] + "0" * 32)
+    shows(page, "Odalys Fenna Vantongeren (born 4 November 1971", "Check who the person is")
+    expect(page.get_by_role("heading", level=2)).to_contain_text(
+        ["Allergies", "Medicines", "results"]
+    )
+    check(page)
+    assert reads(consortium, patient, doctor) == {("TREAT", "author")}
+
+
+def test_an_entry_that_does_not_open_hides_no_allergy(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
+    patient = Patient(consortium, devices)
+    patient.write(b"sealed to the patient alone")
+    page = devices.open(doctor)
+    scan(page, code_of(consortium, patient.id))
+    shows(page, "One entry could not be opened", "amoxicillin", "Vantongeren")
+    scan(page, code_of(consortium, consortium.new_patient()))
+    go(page, "Mixed-up records")
+    shows(page, "like that of Odalys", f"Patient {patient.id[:6].upper()}")
+
+
+def test_a_plan_is_questioned_and_revised(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
+    patient = consortium.new_patient()
+
+    def as_patient(*arguments: str, stdin: str = "") -> Any:
+        return consortium.do(f"patient-{patient}", "careplan", *arguments, stdin=stdin)
+
+    page = devices.open(doctor)
+    scan(page, code_of(consortium, patient))
+    propose_plan(page, "Walking", "Walk every day.")
+    shows(page, "Vantongeren", "has not answered yet")
+    plan = as_patient("list")["plans"][0]["id"]
+    as_patient("respond", plan, "--ask", "--note-file", "-", stdin="How far?")
+    page.reload()
+    shows(page, "The patient has a question.", "How far?")
+    page.get_by_text("Change this plan").click()
+    page.get_by_role("article").get_by_label("What is to be done").fill("Walk two miles.")
+    check(page)
+    press(page, "Propose the new version")
+    shows(page, "Version 2", "has not answered yet")
+    document = as_patient("show", plan)["document"]
+    assert (document["title"], document["description"]) == ("Walking", "Walk two miles.")
+
+
+def test_records_are_separated_and_merged(
+    devices: Devices, consortium: Consortium, doctor: str, tmp_path: Path
+) -> None:
+    family = f"Mix{os.urandom(3).hex()}"
+
+    def put(name: str) -> str:
+        text = (STORY / f"{name}.json").read_text("utf-8")
+        file = tmp_path / "resource.json"
+        file.write_text(text.replace("Vantongeren", family).replace("STORY", family), "utf-8")
+        return consortium.do("hospital-a", "record", "put", file)["records"][0]["id"][:32]
+
+    _, brother, _ = map(put, ("patient", "brother", "mixed-up"))
+    page = devices.open(doctor, "clinician/find")
+    search(page, family)
+    shows(page, "2 patients were found.")
+    check(page)
+    page.get_by_role("link", name="Odalys").click()
+    shows(page, "This does not mean that there are none.")
+    go(page, "Mixed-up records")
+    search(page, f"{family}, Joris")
+    page.get_by_role("button", name="Joris").click()
+    page.get_by_label("This record").check()
+    press(page, "Merge the records")
+    shows(page, "These records differ")
+    page.get_by_label("Potassium").check()
+    page.get_by_label("I have checked this").check()
+    check(page)
+    press(page, "Move the entries")
+    shows(page, "One entry was moved.")
+    assert len(consortium.do(f"patient-{brother}", "record", "list")["records"]) == 2
+
+    scan(page, code_of(consortium, put("ambulance")))
+    go(page, "Mixed-up records")
+    shows(page, "One other record looks like")
+    check(page)
+    page.get_by_role("button", name=f"{family}-000231").click()
+    page.get_by_label("The other record").check()
+    press(page, "Merge the records")
+    shows(page, "The records are merged.", "No other record looks like")
+    go(page, "Back to the record")
+    shows(page, "Potassium")

@@ -1,0 +1,175 @@
+"""The browser judges receipts and exports as Python does, and says so in everyday words."""
+
+import io
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgpack
+import pytest
+from msgspec import msgpack as canonical
+from playwright.sync_api import Page, expect
+
+from chain.document import to_document
+from chain.errors import InvalidMessage
+from chain.receipt import RECEIPT, verify_receipt
+from node.operator.chain_file import verify_chain
+from node.operator.errors import OperatorError
+from tests.node.test_change_of_validators import (
+    FIRST,
+    GENESIS,
+    Chain,
+    admit_regulator,
+    announcement,
+    key,
+    plain,
+    vote,
+    votes_of,
+)
+from tests.web.checks import check, loaded
+from tests.web.world import Consortium, Devices
+
+GENESIS_FILE = json.dumps(to_document(GENESIS))
+JUDGE = """async ([text, files]) => {
+    const { readGenesis, verifyFile } = await import("/app/privacy/verifier.js");
+    const { hex, fromHex } = await import("/app/lib/bytes.js");
+    const genesis = await readGenesis(new Blob([text])), verdicts = [];
+    for (const file of files) {
+        const verifying = verifyFile(new Blob([fromHex(file)]), genesis, () => {});
+        verdicts.push(await verifying.then(({ block }) => hex(block.hash), () => null));
+    }
+    return verdicts;
+}"""
+
+
+@pytest.fixture
+def page(devices: Devices) -> Page:
+    opened = devices.open("hospital-a-administrator", "privacy/proof")
+    loaded(opened)
+    return opened
+
+
+@pytest.fixture
+def chain(tmp_path: Path) -> Chain:
+    """A fourth validator has joined, and the first has a new key."""
+    made = Chain(tmp_path)
+    admit_regulator(made)
+    made.commit(made.signed("admin-a", announcement(made, "hospital-a", 1)))
+    made.keys["hospital-a"] = key(votes_of("hospital-a", 1))
+    return made
+
+
+def five_receipts(chain: Chain) -> list[bytes]:
+    """Of one block, in which the first transaction takes effect and the others are refused."""
+    sent = [plain(chain), *(chain.signed("admin-b", vote(f"none {n}")) for n in range(4))]
+    chain.commit(*sent)
+    return [chain.receipt(each) for each in sent]
+
+
+def in_python(file: bytes) -> str | None:
+    """The hash of the block that a file proves."""
+    try:
+        if file.startswith(b"\1"):
+            return verify_receipt(RECEIPT.decode(file), GENESIS).block_hash.hex()
+        return verify_chain(io.BytesIO(file), GENESIS, lambda _: None).block_hash.hex()
+    except (InvalidMessage, OperatorError):
+        return None
+
+
+def valid_among(page: Page, files: list[bytes]) -> int:
+    """How many are valid; both sides must agree on each."""
+    verdicts = page.evaluate(JUDGE, [GENESIS_FILE, [each.hex() for each in files]])
+    assert verdicts == [in_python(each) for each in files]
+    return sum(each is not None for each in verdicts)
+
+
+def changes_of(value: Any) -> Iterator[Any]:
+    """`value` with one thing changed, at every depth: a bit, a type, a length or an order."""
+    match value:
+        case list():
+            yield from (value[1:], value[:-1], value[::-1], value + value[-1:], None)
+            yield value[:1] * len(value)
+            for index, item in enumerate(value):
+                for changed in changes_of(item):
+                    yield [*value[:index], changed, *value[index + 1 :]]
+        case bytes():
+            yield from (value[:-1] + bytes([value[-1] ^ 1]), list(value), None)
+        case int():
+            yield from (value + 1, value + 2**32, value + 0.5, str(value))
+        case _:
+            yield from ("other", [value])
+
+
+def tampered(raw: bytes) -> list[bytes]:
+    found = (b"\1" + canonical.encode(each) for each in changes_of(canonical.decode(raw[1:])))
+    return sorted({*found, raw + b"\0", raw[:-1]} - {raw})
+
+
+def test_no_change_to_a_receipt_goes_unnoticed(page: Page, chain: Chain) -> None:
+    receipts = five_receipts(chain)
+    assert len(RECEIPT.decode(receipts[0]).lineage) == 2
+    assert valid_among(page, receipts) == 5
+    assert valid_among(page, [*tampered(receipts[2]), b""]) == 0
+
+
+def test_no_change_to_an_export_goes_unnoticed(page: Page, chain: Chain) -> None:
+    five_receipts(chain)
+    whole = chain.export().read()
+    frames = list(msgpack.Unpacker(io.BytesIO(whole)))
+
+    def replaced(index: int, *others: bytes) -> bytes:
+        return b"".join(map(msgpack.packb, [*frames[:index], *others, *frames[index + 1 :]]))
+
+    assert valid_among(page, [whole, replaced(len(frames) - 1)]) == 2
+    files = [whole[:-1], whole + b"\xc4", replaced(1), replaced(2), replaced(2, *[frames[2]] * 2)]
+    head, admission = 0, 4
+    files += [replaced(at, each) for at in (head, admission) for each in tampered(frames[at])]
+    assert valid_among(page, files) == 0
+
+
+def test_a_replaced_key_certifies_nothing(page: Page, chain: Chain) -> None:
+    chain.keys["hospital-a"] = key(votes_of("hospital-a"))
+    sent = plain(chain)
+    chain.commit(sent, seals=FIRST)
+    assert valid_among(page, [chain.receipt(sent), chain.export().read()]) == 0
+
+
+def choose(page: Page, content: bytes, says: str, field: str = "Receipt or export") -> None:
+    page.get_by_label(field).set_input_files({"name": "file", "mimeType": "", "buffer": content})
+    expect(page.locator(".answer")).to_contain_text(says)
+
+
+def test_files_of_the_running_network(
+    page: Page, devices: Devices, consortium: Consortium, tmp_path: Path
+) -> None:
+    made = consortium.do("hospital-a", "access", "request", "--patient", consortium.new_patient())
+    consortium.do("hospital-a", "receipt", "get", made["transaction"], "-o", tmp_path / "receipt")
+    consortium.do("hospital-a", "chain", "export", "-o", tmp_path / "chain")
+    receipt, export = ((tmp_path / name).read_bytes() for name in ("receipt", "chain"))
+    devices.secrets.append(receipt[20:60])
+
+    choose(page, receipt, "This receipt is genuine: the transaction took effect")
+    expect(page.get_by_text("Hospital A has the same block")).to_be_visible()
+    expect(page.get_by_text("Whether the genesis file from Hospital A")).to_be_visible()
+    page.get_by_text("Details").click()
+    expect(page.get_by_text(made["request"])).to_be_visible()
+    check(page)
+    choose(page, receipt.replace(b"access.request", b"access.dispute"), "changed or damaged")
+    expect(page.get_by_text("What was checked")).to_have_count(0)
+    check(page)
+    choose(page, export[:-9], "cut off")
+    choose(page, export, "This export is genuine")
+    choose(page, export.replace(b"access.request", b"access.dispute"), "changed or damaged")
+
+    other = {"hash": "0" * 64, "header": {"height": made["height"]}}
+    page.route("**/v1/blocks?*", lambda route: route.fulfill(json={"blocks": [other]}))
+    choose(page, receipt, "contradicts what this server has recorded")
+
+
+def test_another_networks_receipt_needs_its_genesis_file(page: Page, chain: Chain) -> None:
+    choose(page, five_receipts(chain)[1], "another network")
+    choose(page, b"{}", "This is not a genesis file", "Your own genesis file")
+    choose(page, GENESIS_FILE.encode(), "the transaction was refused", "Your own genesis file")
+    for said in ("says nothing about this server's", "changed 2 times", "could not confirm"):
+        expect(page.get_by_text(said)).to_be_visible()

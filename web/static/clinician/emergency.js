@@ -1,0 +1,100 @@
+/** Is this an emergency? A reason and one button; then when it ends, and who reviews it. */
+
+import { randomId } from "../lib/bytes.js";
+import {
+  NoteField,
+  ifRefused,
+  regulators,
+  shortId,
+  submitWithNote,
+  useSuccess,
+} from "../lib/cases.js";
+import { Button, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { date, relative, t, time } from "../lib/words.js";
+import { aboutPatient } from "./patients.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PatientProps} from "./patients.js" */
+
+/** @typedef {Awaited<ReturnType<typeof loadEmergency>>} State */
+
+export default aboutPatient(Emergency);
+
+/** @param {PatientProps} props */
+function Emergency({ session, patient }) {
+  const load = useLoad(() => loadEmergency(session, patient));
+  const { notice, succeed } = useSuccess(load.reload);
+  const reading = href("clinician/read", { patient, purpose: "ETREAT" });
+
+  /** @param {string} words @param {string} home */
+  async function begin(words, home) {
+    const action = { type: "emergency.open", emergency: patient + randomId(), categories: [] };
+    await submitWithNote(session, action, {
+      words,
+      patient,
+      others: [home, ...regulators(session)],
+    }).catch((error) => {
+      // A colleague was faster, and their emergency serves the whole hospital.
+      if (error.code !== "emergency.open_already") throw error;
+    });
+    location.assign(reading);
+  }
+
+  /** @param {string} emergency */
+  async function end(emergency) {
+    await session.submit([{ type: "emergency.close", emergency }]);
+    await succeed(t("clinician.emergency.ended"));
+  }
+
+  /** @param {State} state */
+  const answer = ({ open }) =>
+    open
+      ? t("clinician.emergency.is_open", {
+          left: relative(open.emergency.ends_ms),
+          time: time(open.emergency.ends_ms),
+        })
+      : t("clinician.emergency.answer");
+
+  return html`<${Page} title=${t("clinician.emergency.title")} answer=${answer} load=${load}>
+    ${(/** @type {State} */ { home, open }) => html`
+      ${notice}
+      <p class="muted">${t("cases.patient", { id: shortId(patient) })}</p>
+      <p>
+        ${home === session.wallet.organization ? t("clinician.emergency.outside_review") : t("clinician.emergency.review", { name: session.nameOf(home) })}
+        ${open && ` ${t("clinician.emergency.review_by", { date: date(open.emergency.review_by_ms) })}`}
+      </p>
+      ${
+        open
+          ? html`<div class="actions">
+              <a class="button" href=${reading}>${t("clinician.emergency.read")}</a>
+              <${Button} kind="secondary" action=${() => end(open.id)}
+                >${t("clinician.emergency.end")}<//
+              >
+            </div>`
+          : html`<${Form}
+              kind="danger"
+              submit=${t("clinician.emergency.open")}
+              action=${(/** @type {any} */ { words }) => begin(words, home)}
+            >
+              <${NoteField}
+                required
+                label=${t("clinician.emergency.why")}
+                hint=${t("clinician.emergency.why_hint")}
+              />
+            <//>`
+      }
+    `}
+  <//>`;
+}
+
+/** The patient's hospital, and our open emergency. @param {Session} session @param {string} patient */
+async function loadEmergency(session, patient) {
+  const [{ principal }, all] = await Promise.all([
+    session.get(`/v1/principals/${patient}`),
+    session.list(`/v1/patients/${patient}/emergencies`, "emergencies").catch(ifRefused([])),
+  ]);
+  const open = all.find(
+    ({ emergency: { organization, closed_by, ends_ms } }) =>
+      organization === session.wallet.organization && !closed_by && session.nowMs() < ends_ms,
+  );
+  return { home: principal.organization, open };
+}

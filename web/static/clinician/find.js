@@ -1,0 +1,42 @@
+/** Which patient is it? */
+
+import { readCardCode } from "../lib/card.js";
+import { ifRefused } from "../lib/cases.js";
+import { Problem } from "../lib/problems.js";
+import { Scanner } from "../lib/scanner.js";
+import { Page, href, html } from "../lib/ui.js";
+import { t } from "../lib/words.js";
+import { PatientSearch } from "./patients.js";
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @param {PageProps} props */
+export default function Find({ session }) {
+  /** @param {string} text */
+  async function open(text) {
+    const card = readCardCode(text);
+    if (!card) throw new Problem("card.malformed");
+    const known = await session.get(`/v1/principals/${card.patient}`).catch(ifRefused(null));
+    if (known?.principal.kind !== "patient") throw new Problem("patient.unknown");
+    // An old card must still work: it may be all that an unconscious person has with them.
+    const warning = known.card_code !== card.code && { card: "old" };
+    location.assign(href("clinician/read", { patient: card.patient, ...warning }));
+  }
+
+  return html`<${Page} title=${t("clinician.find.title")} answer=${t("clinician.find.answer")}>
+    <section class="card">
+      <h2>${t("clinician.find.by_card")}</h2>
+      <${Scanner}
+        label=${t("clinician.find.code")}
+        submit=${t("clinician.find.open")}
+        onCode=${open}
+      />
+    </section>
+    <section class="card">
+      <h2>${t("clinician.find.by_name")}</h2>
+      <p class="muted">${t("clinician.find.logged")}</p>
+      <${PatientSearch} session=${session}>
+        ${(/** @type {string} */ patient, /** @type {string} */ person) => html`<a href=${href("clinician/read", { patient })}>${person}</a>`}
+      <//>
+    </section>
+  <//>`;
+}

@@ -1,0 +1,128 @@
+/** Finds and reads patients through the hospital's gateway, which logs each access first. */
+
+import { useState } from "preact/hooks";
+import { patientOf, shortId } from "../lib/cases.js";
+import { Problem } from "../lib/problems.js";
+import { Field, Form, Page, href, html } from "../lib/ui.js";
+import { date, t } from "../lib/words.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @typedef {PageProps & {patient: string}} PatientProps */
+
+/** Few, because everybody who is found gets an entry in their access log. */
+const FOUND_MAX = 10;
+
+/** A page that needs the `patient` of its address. @param {(props: PatientProps) => unknown} Content */
+export const aboutPatient = (Content) => (/** @type {PageProps} */ props) =>
+  /^[0-9a-f]{32}$/.test(props.query.patient)
+    ? html`<${Content} ...${props} patient=${props.query.patient} />`
+    : html`<${Page} title=${t("clinician.find.title")} answer=${t("clinician.nobody")}>
+        <a class="button" href=${href("clinician/find")}>${t("clinician.find.nav")}</a>
+      <//>`;
+
+/** @param {{patient: string}} props */
+export const BackToRecord = ({ patient }) =>
+  html`<p class="actions">
+    <a class="button secondary" href=${href("clinician/read", { patient })}
+      >${t("clinician.back")}</a
+    >
+  </p>`;
+
+/** @param {{entry?: any[]}} bundle */
+const resourcesOf = ({ entry = [] }) =>
+  entry.filter(({ search }) => search.mode === "match").map(({ resource }) => resource);
+
+/** All that the clinician may read of a patient. @param {Session} session @param {string} patient */
+export async function everything(session, patient, purpose = "TREAT") {
+  const headers = { "Purpose-Of-Use": purpose };
+  return resourcesOf(await session.get(`/fhir/R4/Patient/${patient}/$everything`, { headers }));
+}
+
+/**
+ * Sent as a form, so that names stay out of addresses and of the logs of proxies.
+ * @param {Session} session @param {string} type @param {string[][]} criteria
+ */
+export async function search(session, type, criteria) {
+  const bundle = await session.get(`/fhir/R4/${type}/_search`, {
+    method: "POST",
+    body: new URLSearchParams(criteria),
+  });
+  return { total: Number(bundle.total), resources: resourcesOf(bundle) };
+}
+
+/** Who a patient is; their card number if their details do not open. @param {Session} session @param {string} patient */
+export async function identify(session, patient) {
+  const found = await search(session, "Patient", [["_id", patient]]).catch(() => null);
+  return personOf(patient, found?.resources ?? []);
+}
+
+/**
+ * Name, birth date and number from the Patient among `resources`, which others may have written.
+ * @param {string} patient @param {any[]} resources
+ */
+export function personOf(patient, resources) {
+  const { name, birthDate, identifier } =
+    resources.find(
+      ({ resourceType, id }) => resourceType === "Patient" && patientOf(id) === patient,
+    ) ?? {};
+  /** @param {unknown[]} values */
+  const text = (...values) =>
+    values
+      .flat()
+      .filter((each) => typeof each === "string")
+      .join(" ");
+  const born = text(birthDate);
+  const isDay = /^\d{4}-\d\d-\d\d$/.test(born);
+  const called =
+    text(name?.[0]?.given, name?.[0]?.family) ||
+    text(name?.[0]?.text) ||
+    t("cases.patient", { id: shortId(patient) });
+  const facts = [
+    born && t("clinician.born", { date: isDay ? date(Date.parse(`${born}T12:00`)) : born }),
+    text(identifier?.[0]?.value),
+  ].filter(Boolean);
+  return facts.length ? `${called} (${facts.join(", ")})` : called;
+}
+
+/**
+ * A search by name or number. Its child, a function, shows one of the patients found.
+ * @param {{session: Session, children: (patient: string, person: string) => unknown}} props
+ */
+export function PatientSearch({ session, children }) {
+  const [found, setFound] = useState(
+    /** @type {{total: number, resources: any[]} | null} */ (null),
+  );
+
+  /** @param {{name: string, birthdate: string, identifier: string}} values */
+  async function find({ name, birthdate, identifier }) {
+    setFound(null);
+    const criteria = [
+      ...name.split(/[\s,]+/).map((word) => ["name", word]),
+      ["birthdate", birthdate],
+      ["identifier", identifier.trim()],
+    ]
+      .filter(([, value]) => value)
+      .map(([key, value]) => [key, value.replace(/[\\$|,]/g, "\\$&")]);
+    if (!criteria.length) throw new Problem("search.no_person");
+    setFound(await search(session, "Patient", [...criteria, ["_count", String(FOUND_MAX)]]));
+  }
+
+  const resources = found?.resources ?? [];
+  const patients = [...new Set(resources.map(({ id }) => patientOf(id)))];
+  return html`
+    <div class="filter">
+      <${Form} submit=${t("clinician.search.submit")} action=${find}>
+        <${Field} name="name" autocomplete="off" label=${t("clinician.search.name")} />
+        <${Field} name="birthdate" type="date" label=${t("clinician.search.born")} />
+        <${Field} name="identifier" autocomplete="off" label=${t("clinician.search.number")} />
+      <//>
+    </div>
+    <p aria-live="polite">
+      ${found && (found.total > FOUND_MAX ? t("clinician.search.too_many") : t("clinician.search.found", { count: patients.length }))}
+    </p>
+    <ul class="list">
+      ${patients.map((each) => html`<li key=${each}>${children(each, personOf(each, resources))}</li>`)}
+    </ul>
+  `;
+}

@@ -1,0 +1,154 @@
+/** Which care have we agreed on? Proposes and revises plans, and shows the patient's answers. */
+
+import { useRef } from "preact/hooks";
+import { base64url, fromHex, randomId } from "../lib/bytes.js";
+import { StaffNote, useSuccess } from "../lib/cases.js";
+import { Resource } from "../lib/fhir.js";
+import { Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import { date, t } from "../lib/words.js";
+import { BackToRecord, aboutPatient, identify, search } from "./patients.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PatientProps} from "./patients.js" */
+
+/** @typedef {{id: string, plan: any, resource?: any}} Plan */
+/** @typedef {Awaited<ReturnType<typeof loadPlans>>} Plans */
+/** @typedef {{session: Session, patient: string, succeed: (text: string) => unknown}} Context */
+
+const ON_LEDGER = "urn:medlock:extension:care-plan";
+const CATEGORY = "urn:medlock:category";
+
+export default aboutPatient(CarePlans);
+
+/** @param {PatientProps} props */
+function CarePlans({ session, patient }) {
+  const load = useLoad(() => loadPlans(session, patient));
+  const { notice, succeed } = useSuccess(load.reload);
+  const context = { session, patient, succeed };
+  /** @param {Plans} loaded */
+  const answer = ({ person, plans }) => t("clinician.plan.answer", { person, count: plans.length });
+  return html`<${Page} title=${t("clinician.plan.title")} answer=${answer} load=${load}>
+    ${(/** @type {Plans} */ { plans }) => html`
+      ${notice}
+      ${plans.map((each) => html`<${Proposed} key=${each.id + each.plan.version} ...${context} current=${each} />`)}
+      <h2>${t("clinician.plan.new")}</h2>
+      <${PlanForm} key=${plans.length} ...${context} />
+      <${BackToRecord} patient=${patient} />
+    `}
+  <//>`;
+}
+
+/** The own hospital's plans, newest first. @param {Session} session @param {string} patient */
+async function loadPlans(session, patient) {
+  const [person, listed, { resources }] = await Promise.all([
+    identify(session, patient),
+    session.list(`/v1/patients/${patient}/careplans`, "plans"),
+    search(session, "CarePlan", [
+      ["patient", patient],
+      ["_count", "500"],
+    ]),
+  ]);
+  /** @type {Plan[]} */
+  const plans = listed
+    .filter(({ plan }) => plan.organization === session.wallet.organization)
+    .map((each) => ({
+      ...each,
+      resource: resources.find((resource) => isContentOf(each, resource)),
+    }))
+    .sort((a, b) => b.plan.proposed_ms - a.plan.proposed_ms);
+  return { person, plans };
+}
+
+/** The gateway adds a plan's id and version to its CarePlan. @param {Plan} listed @param {any} resource */
+function isContentOf({ id, plan }, resource) {
+  const parts = /** @type {any[]} */ (
+    Array.isArray(resource.extension) ? resource.extension : []
+  ).find((each) => each?.url === ON_LEDGER)?.extension;
+  return (
+    parts?.[0].valueId === base64url(fromHex(id)).replaceAll("_", ".") &&
+    parts[1].valuePositiveInt === plan.version
+  );
+}
+
+/** @param {Context & {current: Plan}} props */
+function Proposed(props) {
+  const {
+    session,
+    patient,
+    current: { plan, resource },
+  } = props;
+  return html`<article class="notice ${plan.answer === "accept" ? "good" : "warning"}">
+    <h2>${t("clinician.plan.version", { version: plan.version, date: date(plan.proposed_ms) })}</h2>
+    ${resource ? html`<${Resource} resource=${resource} />` : html`<p>${t("clinician.plan.unreadable")}</p>`}
+    <p><strong>${t(`clinician.plan.answers.${plan.answer ?? "none"}`)}</strong></p>
+    ${plan.note && html`<${StaffNote} session=${session} patient=${patient} hash=${plan.note} />`}
+    ${resource && html`<${Details} summary=${t("clinician.plan.change")}><${PlanForm} ...${props} /><//>`}
+  </article>`;
+}
+
+/** A new plan, or the next version of `current`. @param {Context & {current?: Plan}} props */
+function PlanForm({ session, patient, succeed, current }) {
+  // If the record was written and the proposal failed, another try must not write it again.
+  const written = useRef({ text: "", record: "" });
+
+  /** @param {{title: string, description: string}} values */
+  async function propose(values) {
+    const text = JSON.stringify(values);
+    if (written.current.text !== text) {
+      const { id } = await session.post(
+        "/fhir/R4/CarePlan",
+        carePlan(patient, values, current?.resource),
+      );
+      written.current = { text, record: id };
+    }
+    const { reference: document } = await session.get(
+      `/v1/records/${written.current.record}/reference`,
+    );
+    await session.submit([
+      current
+        ? { type: "careplan.revise", plan: current.id, version: current.plan.version + 1, document }
+        : { type: "careplan.propose", plan: patient + randomId(), document },
+    ]);
+    await succeed(t("clinician.plan.done"));
+  }
+
+  return html`<${Form}
+    submit=${current ? t("clinician.plan.revise") : t("clinician.plan.propose")}
+    action=${propose}
+  >
+    <${Field}
+      name="title"
+      required
+      label=${t("clinician.plan.name")}
+      defaultValue=${current?.resource.title}
+    />
+    <${Field}
+      name="description"
+      type="textarea"
+      rows="5"
+      required
+      label=${t("clinician.plan.description")}
+      defaultValue=${current?.resource.description}
+    />
+  <//>`;
+}
+
+/**
+ * A plan has a category of its own, so that the patient can share it apart from the rest.
+ * @param {string} patient @param {object} values @param {any} [earlier] The version before.
+ */
+function carePlan(patient, values, earlier) {
+  return {
+    resourceType: "CarePlan",
+    status: "active",
+    intent: "plan",
+    ...(earlier && {
+      ...earlier,
+      id: undefined,
+      text: undefined,
+      replaces: [{ reference: `CarePlan/${earlier.id}` }],
+    }),
+    meta: { tag: earlier?.meta.tag ?? [{ system: CATEGORY, code: randomId() }] },
+    subject: { reference: `Patient/${patient}` },
+    ...values,
+  };
+}

@@ -1,0 +1,156 @@
+/** What must I know about this patient? Allergies and medicines come first. */
+
+import { randomId } from "../lib/bytes.js";
+import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
+import { Resources, groupOf } from "../lib/fhir.js";
+import { Problem } from "../lib/problems.js";
+import { Button, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { t } from "../lib/words.js";
+import { aboutPatient, everything, personOf } from "./patients.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PatientProps} from "./patients.js" */
+
+const ASKED_DAYS = [30, 7, 365];
+/** Each is an entry of its own in the access log. */
+const ONE_BY_ONE_MAX = 100;
+
+export default aboutPatient(Read);
+
+/** @param {PatientProps} props */
+function Read({ session, patient, query }) {
+  const isEmergency = query.purpose === "ETREAT";
+  const load = useLoad(() => readRecord(session, patient, isEmergency ? "ETREAT" : "TREAT"));
+  const resources = load.data && load.data.resources;
+  const missing = load.data?.missing ?? 0;
+  const { allergies, medicines, ...others } = Object.groupBy(resources ?? [], (each) =>
+    groupOf(each.resourceType),
+  );
+  const answer = () =>
+    resources
+      ? t("clinician.read.answer", {
+          person: personOf(patient, resources),
+          allergies: t("clinician.read.allergy_count", { count: allergies?.length ?? 0 }),
+          medicines: t("clinician.read.medicine_count", { count: medicines?.length ?? 0 }),
+        })
+      : t("clinician.read.closed");
+  /** @param {string} page */
+  const link = (page, kind = "secondary") =>
+    html`<a class="button ${kind}" href=${href(`clinician/${page}`, { patient })}
+      >${t(`clinician.${page}.nav`)}</a
+    >`;
+  const ask = html`<${Ask} session=${session} patient=${patient} />`;
+
+  // The way to emergency access stays outside of the page's content: it is there if reading fails.
+  return html`
+    <${Page} title=${t("clinician.read.title")} answer=${answer} load=${load}>
+      ${missing > 0 && html`<p class="notice bad">${t("clinician.read.missing", { count: missing })}</p>`}
+      ${query.card === "old" && html`<p class="notice warning">${t("clinician.read.old_card")}</p>`}
+      ${
+        resources &&
+        html`
+          <p class="muted">
+            ${isEmergency ? t("clinician.read.logged_emergency") : t("clinician.read.logged")}
+          </p>
+          <${Essential} name="allergies" resources=${allergies} />
+          <${Essential} name="medicines" resources=${medicines} />
+        `
+      }
+    <//>
+    <div class="actions">
+      ${link("emergency", resources ? "secondary" : "danger")}
+      ${resources && !isEmergency && [link("plan"), link("repair")]}
+      ${resources === null && html`<${Button} kind="secondary" action=${load.reload}>${t("clinician.read.again")}<//>`}
+    </div>
+    ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
+    ${
+      resources === null &&
+      html`<section class="card">
+        <h2>${t("clinician.ask.title")}</h2>
+        ${ask}
+      </section>`
+    }
+    <${Resources} resources=${Object.values(others).flat()} />
+  `;
+}
+
+/**
+ * Null if the record is closed. The gateway gives everything or nothing; but one damaged entry, or
+ * one author whose node is down, must not hide an allergy.
+ * @param {Session} session @param {string} patient @param {string} purpose
+ */
+async function readRecord(session, patient, purpose) {
+  try {
+    return { resources: await everything(session, patient, purpose), missing: 0 };
+  } catch (error) {
+    if (!(error instanceof Problem)) throw error;
+    if (error.code.startsWith("access.denied")) return null;
+    if (![413, 422, 503].includes(error.status)) throw error;
+    const found = await oneByOne(session, patient, purpose);
+    if (!found.resources.length) throw error;
+    return found;
+  }
+}
+
+/**
+ * The emergency summary first, then the newest entries.
+ * @param {Session} session @param {string} patient @param {string} purpose
+ */
+async function oneByOne(session, patient, purpose) {
+  const { emergencySummary } = await import("../lib/records.js");
+  const summary = await emergencySummary(patient);
+  /** @param {any} each */
+  const rank = ({ record }) => Number(record.content.category !== summary);
+  const listed = (await session.list(`/v1/patients/${patient}/records?limit=200`, "records"))
+    .filter(({ record }) => record.content)
+    .sort((a, b) => rank(a) - rank(b) || b.record.timestamp_ms - a.record.timestamp_ms);
+  let closed = 0;
+  const opened = await Promise.all(
+    listed.slice(0, ONE_BY_ONE_MAX).map(({ id }) =>
+      session.get(`/v1/records/${id}/content?purpose=${purpose}`).then(
+        (resource) => ({ ...resource, id }),
+        ({ status }) => {
+          if ([403, 410].includes(status)) closed++;
+        },
+      ),
+    ),
+  );
+  const resources = opened.filter((each) => typeof each?.resourceType === "string");
+  return { resources, missing: listed.length - closed - resources.length };
+}
+
+/** Says so if there are none. @param {{name: string, resources?: any[]}} props */
+const Essential = ({ name, resources }) =>
+  resources
+    ? html`<${Resources} resources=${resources} />`
+    : html`<section class="notice warning">
+        <h2>${t(`fhir.groups.${name}`)}</h2>
+        <p>${t("clinician.read.none_seen")}</p>
+      </section>`;
+
+/** @param {{session: Session, patient: string}} props */
+function Ask({ session, patient }) {
+  const { notice, succeed } = useSuccess();
+  /** @param {{words: string, days: string}} values */
+  async function ask({ words, days }) {
+    const request = {
+      type: "access.request",
+      request: patient + randomId(),
+      purposes: ["TREAT"],
+      categories: [],
+      valid_until_ms: session.nowMs() + Number(days) * 86_400_000,
+    };
+    await submitWithNote(session, request, { words, patient });
+    await succeed(t("clinician.ask.done"));
+  }
+  return (
+    notice ||
+    html`<${Form} submit=${t("clinician.ask.submit")} action=${ask}>
+      <${NoteField} required label=${t("clinician.ask.why")} />
+      <${Field}
+        name="days"
+        label=${t("clinician.ask.how_long")}
+        options=${ASKED_DAYS.map((count) => [count, t("clinician.ask.days", { count })])}
+      />
+    <//>`
+  );
+}

@@ -1,0 +1,148 @@
+/** Have records been mixed up? Merges two records of one person, and separates two people. */
+
+import { useState } from "preact/hooks";
+import { useSuccess } from "../lib/cases.js";
+import { describe } from "../lib/fhir.js";
+import { Problem } from "../lib/problems.js";
+import { Button, Choice, Choices, Form, Page, html, useLoad } from "../lib/ui.js";
+import { dateTime, t } from "../lib/words.js";
+import {
+  BackToRecord,
+  PatientSearch,
+  aboutPatient,
+  everything,
+  identify,
+  personOf,
+} from "./patients.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PatientProps} from "./patients.js" */
+
+/** @typedef {{patient: string, person: string}} Person */
+/** @typedef {Awaited<ReturnType<typeof loadRecord>>} Loaded */
+/** @typedef {Loaded & {session: Session, other: Person, finish: (text: string) => unknown}} RepairProps */
+
+export default aboutPatient(Repair);
+
+/** @param {PatientProps} props */
+function Repair({ session, patient }) {
+  const load = useLoad(() => loadRecord(session, patient));
+  const [other, setOther] = useState(/** @type {Person | null} */ (null));
+  const { notice, succeed } = useSuccess(load.reload);
+  const chosen = useSuccess();
+  /** @param {string} text */
+  const finish = (text) => succeed(text).then(() => setOther(null));
+  /** @param {Person} one */
+  function choose(one) {
+    setOther(one);
+    return chosen.succeed(t("clinician.repair.chosen", one));
+  }
+  /** @param {string} id @param {string} person */
+  const offer = (id, person) =>
+    id === patient
+      ? t("clinician.repair.this", { person })
+      : html`<${Button} kind="link" action=${() => choose({ patient: id, person })}>${person}<//>`;
+  /** @param {Loaded} loaded */
+  const answer = ({ own, alike }) => t("clinician.repair.answer", { ...own, count: alike.length });
+
+  return html`<${Page} title=${t("clinician.repair.title")} answer=${answer} load=${load}>
+    ${(/** @type {Loaded} */ loaded) => html`
+      ${
+        other
+          ? html`${chosen.notice}
+              <${Button} kind="link" action=${() => setOther(null)}
+                >${t("clinician.repair.another")}<//
+              >
+              <${Merge} ...${{ ...loaded, session, other, finish }} />
+              <${Separate} ...${{ ...loaded, session, other, finish }} />`
+          : html`${notice}
+              <h2>${t("clinician.repair.choose")}</h2>
+              <ul class="list">
+                ${loaded.alike.map((each) => html`<li>${offer(each.patient, each.person)}</li>`)}
+              </ul>
+              <p>${t("clinician.repair.search")}</p>
+              <${PatientSearch} session=${session}>${offer}<//>`
+      }
+      <${BackToRecord} patient=${patient} />
+    `}
+  <//>`;
+}
+
+/** A hospital moves only what it has written. @param {Session} session @param {string} patient */
+async function loadRecord(session, patient) {
+  const [resources, records, { duplicates }] = await Promise.all([
+    everything(session, patient),
+    session.list(`/v1/patients/${patient}/records?limit=200`, "records"),
+    session.get(`/v1/gateway/patients/duplicates?patient=${patient}`),
+  ]);
+  const ours = new Set(
+    records
+      .filter(({ record }) => record.organization === session.wallet.organization)
+      .map(({ id }) => id),
+  );
+  const others = /** @type {any[]} */ (duplicates).map((each) =>
+    each.patient === patient ? each.other : each.patient,
+  );
+  return {
+    own: { patient, person: personOf(patient, resources) },
+    movable: resources.filter(({ id }) => ours.has(id)),
+    alike: await Promise.all(
+      others.map(async (each) => ({ patient: each, person: await identify(session, each) })),
+    ),
+  };
+}
+
+/** @param {RepairProps} props */
+function Merge({ session, own, other, finish }) {
+  /** @param {{into: string}} values */
+  async function merge({ into }) {
+    const patient = into === own.patient ? other.patient : own.patient;
+    await session.post("/v1/gateway/patients/merge", { patient, into });
+    await finish(t("clinician.repair.merged"));
+  }
+  const options = [
+    [own.patient, t("clinician.repair.this", own)],
+    [other.patient, t("clinician.repair.chosen", other)],
+  ];
+  return html`<section class="card">
+    <h2>${t("clinician.repair.one_person")}</h2>
+    <p>${t("clinician.repair.merge_effect")}</p>
+    <${Form} submit=${t("clinician.repair.merge")} action=${merge}>
+      <${Choices} name="into" legend=${t("clinician.repair.into")} options=${options} />
+    <//>
+  </section>`;
+}
+
+/** @param {RepairProps} props */
+function Separate({ session, own, other, movable, finish }) {
+  /** @param {unknown} _ @param {FormData} all */
+  async function separate(_, all) {
+    const records = all.getAll("records");
+    if (!records.length) throw new Problem("patient.no_records");
+    const { moved, unclear } = await session.post("/v1/gateway/patients/separate", {
+      patient: own.patient,
+      other: other.patient,
+      records,
+    });
+    const left = unclear.length
+      ? ` ${t("clinician.repair.unclear", { count: unclear.length })}`
+      : "";
+    await finish(t("clinician.repair.moved", { count: moved.length }) + left);
+  }
+  const options = movable.map((each) => [
+    each.id,
+    `${describe(each).title} (${dateTime(Date.parse(each.meta.lastUpdated))})`,
+  ]);
+  return html`<section class="card">
+    <h2>${t("clinician.repair.two_people")}</h2>
+    <p>${t("clinician.repair.separate_effect")}</p>
+    <${Form} kind="danger" submit=${t("clinician.repair.separate")} action=${separate}>
+      <${Choices}
+        several
+        name="records"
+        legend=${t("clinician.repair.which", other)}
+        options=${options}
+      />
+      <${Choice} name="sure" required label=${t("clinician.repair.sure")} />
+    <//>
+  </section>`;
+}

@@ -1,0 +1,187 @@
+/** What has our staff read, and is any of it unusual? */
+
+import { patientOf, shortId } from "../lib/cases.js";
+import { Details, Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, number, t } from "../lib/words.js";
+import { DAY_MS, InPortions, extentOf } from "./parts.js";
+import { NIGHT, SERIES, byReader, countPatients, unusualFirst } from "./unusual.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {Access} from "./unusual.js" */
+
+/** @typedef {{from: string, until: string, actor?: string}} Filter Days, both included. */
+/** @typedef {Awaited<ReturnType<typeof loadAccesses>>} Found */
+
+const LOADED_MAX = 20_000;
+const FLAGS = [
+  "no_encounter",
+  "colleague",
+  "same_family_name",
+  "series",
+  "night",
+  "emergency",
+  "disputed",
+];
+
+/** @param {PageProps} props */
+export default function Accesses({ session, query }) {
+  const period = {
+    from: dayOr(query.from, session.nowMs() - 6 * DAY_MS),
+    until: dayOr(query.until, session.nowMs()),
+  };
+  const filter = query.actor ? { ...period, actor: query.actor } : period;
+  const load = useLoad(() => loadAccesses(session, filter, Number(query.start) || 0));
+  /** @param {Found} found */
+  const answer = ({ accesses }) =>
+    accesses.length
+      ? t("privacy.accesses.answer", { count: unusual(accesses), total: accesses.length })
+      : t("privacy.accesses.none");
+
+  return html`<${Page} title=${t("privacy.accesses.title")} answer=${answer} load=${load}>
+    ${(/** @type {Found} */ { accesses, cutMs }) => html`
+      ${
+        cutMs &&
+        html`<p class="notice warning">
+          ${t("privacy.accesses.cut", { when: dateTime(cutMs) })}${" "}
+          <a href=${href("privacy/accesses", { ...filter, start: String(cutMs) })}
+            >${t("privacy.accesses.later")}</a
+          >
+        </p>`
+      }
+      <div class="filter">
+        <${Form}
+          kind="secondary"
+          submit=${t("privacy.show")}
+          action=${(/** @type {Filter} */ values) => location.assign(href("privacy/accesses", { ...filter, ...values }))}
+        >
+          <${Field}
+            type="date"
+            name="from"
+            required
+            label=${t("privacy.accesses.from")}
+            defaultValue=${period.from}
+          />
+          <${Field}
+            type="date"
+            name="until"
+            required
+            label=${t("privacy.accesses.until")}
+            defaultValue=${period.until}
+          />
+        <//>
+      </div>
+      ${query.actor && html`<p>${t("privacy.accesses.one_person")} <a href=${href("privacy/accesses", period)}>${t("privacy.accesses.everybody")}</a></p>`}
+      ${accesses.length > 0 && html`<${List} accesses=${accesses} /><${Totals} accesses=${accesses} period=${period} />`}
+    `}
+  <//>`;
+}
+
+/** `text` if it is a day, else the local day of `ms`. @param {string | undefined} text @param {number} ms */
+function dayOr(text, ms) {
+  if (text && Date.parse(`${text}T00:00`) >= 0) return text;
+  return new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 10);
+}
+
+/**
+ * `cutMs` is the time of the last access that was loaded, if more follow.
+ * @param {Session} session @param {Filter} filter @param {number} startMs
+ */
+async function loadAccesses(session, { from, until, actor }, startMs) {
+  const query = new URLSearchParams({
+    from: String(Math.max(startMs, Date.parse(`${from}T00:00`))),
+    until: String(Date.parse(`${until}T24:00`)),
+    limit: "200",
+    ...(actor && { actor }),
+  });
+  const listed = [];
+  let page;
+  do {
+    page = await session.get(`/v1/gateway/accesses?${query}`);
+    listed.push(...page.accesses);
+    query.set("after", page.next);
+  } while (page.next && listed.length < LOADED_MAX);
+  return { accesses: unusualFirst(listed), cutMs: page.next && listed.at(-1).logged.logged_ms };
+}
+
+/** @param {Access[]} accesses */
+const unusual = (accesses) => accesses.filter(({ flags }) => flags.length).length;
+
+/** @param {Access} access */
+const readerOf = ({ name, logged }) =>
+  name ?? `${t(`kinds.${logged.reader.kind}`)} ${shortId(logged.access.actor)}`;
+
+/** @param {string[]} names */
+const columns = (...names) => names.map((name) => t(`privacy.columns.${name}`));
+
+/** @param {{accesses: Access[]}} props */
+const List = ({ accesses }) => html`
+  <h2>${t("privacy.accesses.unusual_first")}</h2>
+  <${Details} summary=${t("privacy.accesses.what_is_unusual")}>
+    <p>${t("privacy.accesses.no_proof")}</p>
+    <dl>
+      ${FLAGS.map(
+        (flag) =>
+          html`<dt>${t(`privacy.flags.${flag}.name`)}</dt>
+            <dd>${t(`privacy.flags.${flag}.meaning`, { ...NIGHT, ...SERIES })}</dd>`,
+      )}
+    </dl>
+  <//>
+  <${InPortions} items=${accesses}>
+    ${(/** @type {Access[]} */ shown) => html`<${Table} titles=${columns("who", "what", "purpose", "unusual")} rows=${shown.map(rowOf)} />`}
+  <//>
+`;
+
+/** @param {Access} each */
+function rowOf(each) {
+  const { id, access } = each.logged;
+  return [
+    html`${readerOf(each)}
+      <div class="muted">${date(each.atMs, { dateStyle: "medium", timeStyle: "short" })}</div>`,
+    html`${extentOf(access)}<${Details} summary=${t("cases.patient", { id: shortId(id) })}
+        ><code>${patientOf(id)}</code><//
+      >`,
+    html`${t(`privacy.purposes.${access.purpose}`)}
+      <div class="muted">${t(`privacy.bases.${access.basis}`)}</div>`,
+    each.flags.length
+      ? each.flags.map(
+          (flag) =>
+            html`<span class="badge warning">${t(`privacy.flags.${flag}.name`)}</span>${" "}`,
+        )
+      : t("privacy.accesses.usual"),
+  ];
+}
+
+/** By person, by purpose and by hour. @param {{accesses: Access[], period: Filter}} props */
+function Totals({ accesses, period }) {
+  const people = [...byReader(accesses)].sort(
+    ([, a], [, b]) => unusual(b) - unusual(a) || b.length - a.length,
+  );
+  const purposes = [...Map.groupBy(accesses, ({ logged }) => logged.access.purpose)];
+  const hours = [...Map.groupBy(accesses, ({ atMs }) => new Date(atMs).getHours())].sort(
+    ([a], [b]) => a - b,
+  );
+  /** @param {string} by @param {[unknown, Access[]][]} groups */
+  const table = (by, groups) => html`
+    <h2>${t(`privacy.accesses.by_${by}`)}</h2>
+    <${InPortions} items=${groups}>
+      ${(/** @type {typeof groups} */ shown) => html`<div class="totals"><${Table} titles=${columns(by, "accesses", "patients", "unusual")} rows=${shown.map(([name, own]) => [name, ...[own.length, countPatients(own), unusual(own)].map((count) => number(count))])} /></div>`}
+    <//>
+  `;
+  return [
+    table(
+      "who",
+      people.map(([actor, own]) => [
+        html`<a href=${href("privacy/accesses", { ...period, actor })}>${readerOf(own[0])}</a>`,
+        own,
+      ]),
+    ),
+    table(
+      "purpose",
+      purposes.map(([purpose, own]) => [t(`privacy.purposes.${purpose}`), own]),
+    ),
+    table(
+      "when",
+      hours.map(([hour, own]) => [t("privacy.accesses.hour", { hour }), own]),
+    ),
+  ];
+}

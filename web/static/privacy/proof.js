@@ -1,0 +1,121 @@
+/** Is this receipt, or this export of the chain, genuine? */
+
+import { useState } from "preact/hooks";
+import { decodeAction } from "../lib/actions.js";
+import { hex } from "../lib/bytes.js";
+import { Problem, explain } from "../lib/problems.js";
+import { Details, Field, Page, html, useLoad } from "../lib/ui.js";
+import { dateTime, listed, t } from "../lib/words.js";
+import { readGenesis, verifyFile } from "./verifier.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {Block} from "./verifier.js" */
+
+/** @typedef {Awaited<ReturnType<typeof examine>>} Proof */
+
+/** @param {PageProps} props */
+export default function ProofPage({ session }) {
+  const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
+  const [genesis, setGenesis] = useState(/** @type {File | undefined} */ (undefined));
+  const [progress, setProgress] = useState(0);
+  const { data: proof, error } = useLoad(async () => {
+    setProgress(0);
+    return file && examine(session, file, genesis, setProgress);
+  }, [file, genesis]);
+  const waiting = file ? t("privacy.proof.checking") : t("privacy.proof.answer");
+
+  return html`<${Page}
+    title=${t("privacy.proof.title")}
+    answer=${error ? explain(error).sentences : proof ? verdict(proof) : waiting}
+  >
+    ${error && html`<${Details}><code lang="en">${explain(error).details}</code><//>`}
+    ${file && !proof && !error && html`<progress aria-label=${waiting} value=${progress} />`}
+    ${proof && html`<${Findings} session=${session} proof=${proof} isOwnGenesis=${Boolean(genesis)} />`}
+    <div class="no-print">
+      <${Field}
+        type="file"
+        class="drop"
+        label=${t("privacy.proof.file")}
+        hint=${t("privacy.proof.file_hint")}
+        onChange=${(/** @type {any} */ event) => setFile(event.target.files[0])}
+      />
+      <${Field}
+        type="file"
+        label=${t("privacy.proof.genesis")}
+        hint=${t("privacy.proof.genesis_hint")}
+        onChange=${(/** @type {any} */ event) => setGenesis(event.target.files[0])}
+      />
+    </div>
+  <//>`;
+}
+
+/**
+ * @param {Session} session @param {File} file @param {File | undefined} ownGenesis
+ * @param {(share: number) => void} onProgress
+ */
+async function examine(session, file, ownGenesis, onProgress) {
+  const genesis = await readGenesis(ownGenesis ?? new Blob([await session.bytes("/v1/genesis")]));
+  const verified = await verifyFile(file, genesis, onProgress);
+  const isOurs = genesis.hash === session.network.genesis_hash;
+  const isOnNode = isOurs && (await nodeHas(session, verified.block));
+  // A receipt stays valid even if a later release has written it, with actions unknown here.
+  const actions = await Promise.all(
+    (verified.receipt?.actions ?? []).map((raw) => decodeAction(raw).catch(() => hex(raw))),
+  );
+  return { ...verified, genesis, isOurs, isOnNode, actions };
+}
+
+/**
+ * Throws a `Problem` if the node has another block at this height: those who once were validators
+ * could sign a second history with their old keys.
+ * @param {Session} session @param {Block} block
+ */
+async function nodeHas(session, { height, hash }) {
+  const page = await session.get(`/v1/blocks?from=${height}&limit=1`).catch(() => null);
+  const known = page?.blocks[0];
+  if (known?.header.height !== height) return false;
+  if (known.hash !== hex(hash)) throw new Problem("proof.other_history");
+  return true;
+}
+
+/** @param {Proof} proof */
+function verdict({ block, receipt }) {
+  const values = { when: dateTime(block.timeMs), height: block.height };
+  if (!receipt) return t("privacy.proof.valid_chain", values);
+  return receipt.result === "ok"
+    ? t("privacy.proof.valid", values)
+    : t("privacy.proof.valid_refused", values);
+}
+
+/** @param {{session: Session, proof: Proof, isOwnGenesis: boolean}} props */
+function Findings({ session, proof, isOwnGenesis }) {
+  const { block, changes, receipt, chain, genesis, isOurs, isOnNode, actions } = proof;
+  const names = listed(block.signers.map((each) => (isOurs ? session.nameOf(each) : each)));
+  const details = {
+    genesis: genesis.hash,
+    block: hex(block.hash),
+    transaction: receipt && { ...receipt, actions },
+  };
+  return html`
+    ${!isOurs && html`<p class="notice warning">${t("privacy.proof.foreign")}</p>`}
+    <section class="notice good">
+      <h2>${t("privacy.proof.checked")}</h2>
+      <ul>
+        <li>${chain ? t("privacy.proof.blocks", chain) : t("privacy.proof.included")}</li>
+        <li>${t("privacy.proof.signers", { ...block, names, count: block.signers.length })}</li>
+        <li>${t("privacy.proof.changes", { count: changes })}</li>
+        ${isOnNode && html`<li>${t("privacy.proof.on_node", session.network)}</li>`}
+      </ul>
+      <${Details}><pre class="document" lang="en">${JSON.stringify(details, null, 2)}</pre><//>
+    </section>
+    <section class="card">
+      <h2>${t("privacy.proof.unchecked")}</h2>
+      <ul>
+        <li>${t("privacy.proof.rules")} <code lang="en">medlock chain verify</code></li>
+        <li>${chain ? t("privacy.proof.later_blocks") : t("privacy.proof.later")}</li>
+        ${!isOnNode && html`<li>${t("privacy.proof.not_on_node")}</li>`}
+        ${!isOwnGenesis && html`<li>${t("privacy.proof.node_genesis", session.network)}</li>`}
+      </ul>
+    </section>
+  `;
+}

@@ -1,0 +1,157 @@
+/** What happened in a month? Figures that name nobody, beside the clauses of docs/privacy.md. */
+
+import { Button, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, number, t } from "../lib/words.js";
+import { answerDueMs, supervised } from "./parts.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @typedef {Awaited<ReturnType<typeof loadReport>>} Report */
+/** @typedef {[label: string, count: number]} Row */
+
+/** Six years, for which HIPAA has such reports kept (§164.316(b)(2)(i)). */
+const MONTHS_OFFERED = 72;
+
+/** @param {PageProps} props */
+export default function ReportPage({ session, query }) {
+  const now = new Date(session.nowMs());
+  const months = Array.from({ length: MONTHS_OFFERED }, (_, back) =>
+    monthOf(now.getFullYear(), now.getMonth() - back),
+  );
+  const month = months.find(({ id }) => id === query.month) ?? months[0];
+  const members = supervised(session);
+  const member = members.includes(query.member) ? query.member : members[0];
+  const load = useLoad(() => loadReport(session, member, month));
+  /** @param {Report} report */
+  const answer = ({ counts, cases }) =>
+    t("privacy.report.answer", {
+      name: session.nameOf(member),
+      accesses: t("privacy.report.access_count", { count: sum(counts) }),
+      cases: t("privacy.report.case_count", {
+        count: cases.length,
+        open: cases.filter(isOpen).length,
+      }),
+    });
+
+  return html`<${Page} title=${t("privacy.report.title", month)} answer=${answer} load=${load}>
+    ${(/** @type {Report} */ report) => html`
+      <div class="filter">
+        <${Form}
+          kind="secondary"
+          submit=${t("privacy.show")}
+          action=${(/** @type {any} */ values) => location.assign(href("privacy/report", values))}
+        >
+          <${Field}
+            name="month"
+            label=${t("privacy.report.month")}
+            value=${month.id}
+            options=${months.map(({ id, name }) => [id, name])}
+          />
+          ${members.length > 1 && html`<${Field} name="member" label=${t("privacy.report.member")} value=${member} options=${members.map((id) => [id, session.nameOf(id)])} />`}
+        <//>
+        <${Button} action=${() => print()}>${t("privacy.report.print")}<//>
+      </div>
+      ${!report.isComplete && html`<p class="notice warning">${t("privacy.report.incomplete")}</p>`}
+      <div class="report">
+        ${Object.entries(figures(report, member)).map(([name, rows]) => html`<${Figures} name=${name} rows=${rows} />`)}
+      </div>
+      <p class="muted">
+        ${t("privacy.report.source", { ...session.network, height: report.height, when: dateTime(report.madeMs), zone: Intl.DateTimeFormat().resolvedOptions().timeZone })}
+        ${month === months[0] && ` ${t("privacy.report.running")}`}
+      </p>
+      <p class="signature">${t("privacy.report.signature")}</p>
+    `}
+  <//>`;
+}
+
+/** In the browser's time zone. @param {number} year @param {number} index From 0; may be negative. */
+function monthOf(year, index) {
+  const first = new Date(year, index);
+  return {
+    id: `${first.getFullYear()}-${String(first.getMonth() + 1).padStart(2, "0")}`,
+    name: date(first.getTime(), { month: "long", year: "numeric" }),
+    period: `from=${first.getTime()}&until=${new Date(year, index + 1).getTime()}`,
+  };
+}
+
+/** @param {Session} session @param {string} member @param {{period: string}} month */
+async function loadReport(session, member, { period }) {
+  const counting = `/v1/organizations/${member}/access-counts?${period}`;
+  let page = await session.get(counting);
+  const isComplete = page.complete;
+  const counts = [...page.counts];
+  while (page.next) {
+    page = await session.get(`${counting}&after=${page.next}`);
+    counts.push(...page.counts);
+  }
+  const cases = await session.list(
+    `/v1/organizations/${member}/cases?${period}&limit=200`,
+    "cases",
+  );
+  const { height } = await session.get("/v1/time");
+  return { counts, isComplete, cases, height, madeMs: session.nowMs() };
+}
+
+/** @param {{count: number}[]} counts */
+const sum = (counts) => counts.reduce((total, { count }) => total + count, 0);
+
+/** @param {{settled_ms: number | null}} each */
+const isOpen = (each) => each.settled_ms === null;
+
+/** The rows of each table. @param {Report} report @param {string} member @returns {Record<string, Row[]>} */
+function figures({ counts, cases, madeMs }, member) {
+  /** @param {string} name @param {number} count @returns {Row} */
+  const row = (name, count) => [t(`privacy.report.rows.${name}`), count];
+  /** @param {string} field @param {string} words @returns {Row[]} */
+  const by = (field, words) =>
+    [...Map.groupBy(counts, (each) => each[field])].map(([value, alike]) => [
+      t(`privacy.${words}.${value}`),
+      sum(alike),
+    ]);
+  /** @param {string} kind @param {"ours" | "others"} whose */
+  function outcomes(kind, whose, names = ["justified", "unjustified"]) {
+    const found = cases.filter(
+      (each) => each.kind === kind && (each.organization === member) === (whose === "ours"),
+    );
+    const late = found.filter(
+      (each) => (each.settled_ms ?? madeMs) > (each.due_ms ?? answerDueMs(each.opened_ms)),
+    );
+    return [
+      row("total", found.length),
+      ...names.map((name) => row(name, found.filter(({ outcome }) => outcome === name).length)),
+      row("open", found.filter(isOpen).length),
+      row("late", late.length),
+    ];
+  }
+  return {
+    purposes: [row("total", sum(counts)), ...by("purpose", "purposes")],
+    bases: [
+      row("total", sum(counts)),
+      ...by("basis", "bases"),
+      row("deferred", sum(counts.filter(({ deferred }) => deferred))),
+    ],
+    our_emergencies: outcomes("emergency", "ours"),
+    their_emergencies: outcomes("emergency", "others"),
+    our_disputes: outcomes("dispute", "ours"),
+    their_disputes: outcomes("dispute", "others"),
+    erasures: outcomes("erasure", "others", ["erased", "refused"]),
+  };
+}
+
+/** @param {{name: string, rows: Row[]}} props */
+const Figures = ({ name, rows }) =>
+  html`<section class="card">
+    <h2 id=${name}>${t(`privacy.report.${name}.title`)}</h2>
+    <p class="muted">${t(`privacy.report.${name}.clauses`)}</p>
+    <table aria-labelledby=${name}>
+      <tbody>
+        ${rows.map(
+          ([label, count]) =>
+            html`<tr>
+              <th scope="row">${label}</th>
+              <td>${number(count)}</td>
+            </tr>`,
+        )}
+      </tbody>
+    </table>
+  </section>`;

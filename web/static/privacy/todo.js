@@ -1,0 +1,285 @@
+/** What must I decide, and by when? */
+
+import { useId } from "preact/hooks";
+import { randomId } from "../lib/bytes.js";
+import { readCardCode } from "../lib/card.js";
+import {
+  NoteField,
+  StaffNote,
+  patientOf,
+  regulators,
+  shortId,
+  submitWithNote,
+  useSuccess,
+} from "../lib/cases.js";
+import { Problem } from "../lib/problems.js";
+import { Choice, Choices, Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, t } from "../lib/words.js";
+import { DAY_MS, InPortions, answerDueMs, extentOf, supervised } from "./parts.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+
+/** @typedef {{session: Session, succeed: (text: string) => Promise<void>}} Context */
+/** @typedef {Context & {item: any}} CaseProps `item` is as the node lists it; a task has `dueMs`. */
+/** @typedef {Awaited<ReturnType<typeof loadDuties>>} Duties */
+
+const SOON_DAYS = 3;
+
+/** @param {PageProps} props */
+export default function ToDo({ session }) {
+  const load = useLoad(() => loadDuties(session));
+  const { notice, succeed } = useSuccess(load.reload);
+  /** @param {any[]} items */
+  const cards = (items) =>
+    items.map(
+      (item) =>
+        html`<${item.Card} key=${item.Card.name + item.id} ...${{ session, succeed, item }} />`,
+    );
+
+  /** @param {Duties} duties */
+  function answer({ tasks }) {
+    const count = tasks.length;
+    const overdue = tasks.filter(({ dueMs }) => dueMs < session.nowMs()).length;
+    if (overdue) return t("privacy.todo.answer_overdue", { count, overdue });
+    return t("privacy.todo.answer", { count, date: count && date(tasks[0].dueMs) });
+  }
+
+  return html`<${Page} title=${t("privacy.todo.title")} answer=${answer} load=${load}>
+    ${(/** @type {Duties} */ { tasks, holds }) => html`
+      ${notice} ${tasks.length > 0 && html`<h2>${t("privacy.todo.urgent_first")}</h2>`}
+      <${InPortions} items=${tasks}>${cards}<//>
+      <h2>${t("privacy.holds.title")}</h2>
+      <p>${t("privacy.holds.count", { count: holds.length })}</p>
+      <${InPortions} items=${holds}>${cards}<//>
+      <${Details} key=${holds.length} summary=${t("privacy.holds.new")}
+        ><${PlaceHold} ...${{ session, succeed }}
+      /><//>
+    `}
+  <//>`;
+}
+
+/** Administrators decide about erasures and holds, and judge nobody. @param {Session} session */
+async function loadDuties(session) {
+  /** @param {string[]} members @param {string} list @param {string} name */
+  async function all(members, list, name = list) {
+    const lists = members.map((each) =>
+      session.list(`/v1/organizations/${each}/${list}?limit=200`, name),
+    );
+    return (await Promise.all(lists)).flat();
+  }
+  const judges = session.wallet.kind === "auditor" ? [String(session.wallet.organization)] : [];
+  const [reviews, disputes, erasures, holds] = await Promise.all([
+    all(judges, "reviews", "emergencies"),
+    all(judges, "disputes", "accesses"),
+    all(supervised(session), "erasures"),
+    all(supervised(session), "holds"),
+  ]);
+  const tasks = [
+    ...reviews.map((each) => ({ ...each, Card: Review, dueMs: each.emergency.review_by_ms })),
+    ...disputes.map((each) => ({
+      ...each,
+      Card: Dispute,
+      dueMs: answerDueMs(each.dispute.disputed_ms),
+    })),
+    ...erasures
+      .filter(({ held }) => !held)
+      .map((each) => ({ ...each, Card: Erasure, dueMs: answerDueMs(each.erasure.requested_ms) })),
+  ];
+  const blocked = new Set(erasures.filter(({ held }) => held).map(({ id }) => patientOf(id)));
+  return {
+    tasks: tasks.sort((a, b) => a.dueMs - b.dueMs),
+    holds: holds.map((each) => ({ ...each, Card: Hold, blocks: blocked.has(patientOf(each.id)) })),
+  };
+}
+
+/** @param {CaseProps & {title: string, by?: string, children: unknown}} props `by` is the reader. */
+function Case({ session, item, title, by, children }) {
+  const heading = useId();
+  const days = Math.floor((item.dueMs - session.nowMs()) / DAY_MS);
+  return html`<article
+    class="notice ${days < 0 ? "bad" : days < SOON_DAYS ? "warning" : ""}"
+    aria-labelledby=${heading}
+  >
+    <h3 id=${heading}>${title} · ${t("cases.patient", { id: shortId(item.id) })}</h3>
+    ${item.dueMs && html`<p><span class="badge">${days < 0 ? t("privacy.todo.overdue", { date: date(item.dueMs) }) : t("privacy.todo.days_left", { count: days })}</span></p>`}
+    ${children}
+    <${Details}>
+      <dl>
+        <dt>${t("cases.pseudonym")}</dt>
+        <dd>${patientOf(item.id)}</dd>
+        <dt>${t("privacy.todo.case")}</dt>
+        <dd>${item.id}</dd>
+        ${
+          by &&
+          html`<dt>${t("privacy.todo.reader")}</dt>
+            <dd>${by}</dd>`
+        }
+      </dl>
+    <//>
+  </article>`;
+}
+
+/** @param {CaseProps} props */
+function Review(props) {
+  const {
+    session,
+    item: { id, emergency, dueMs },
+  } = props;
+  const name = session.nameOf(emergency.organization);
+  const blocksUs = dueMs < session.nowMs() && emergency.reviewer === session.wallet.organization;
+  return html`<${Case} ...${props} title=${t("privacy.review.title")} by=${emergency.opened_by}>
+    ${blocksUs && html`<p><strong>${t("privacy.review.blocks")}</strong></p>`}
+    <p>${t("privacy.review.what", { name, when: dateTime(emergency.opened_ms) })}</p>
+    <${StaffNote} session=${session} patient=${patientOf(id)} hash=${emergency.note} />
+    ${emergency.recent > 1 && html`<p>${t("privacy.review.recent", { name, count: emergency.recent })}</p>`}
+    ${
+      emergency.closed_by === null && session.nowMs() < emergency.ends_ms
+        ? html`<p>${t("privacy.review.still_open", { when: dateTime(emergency.ends_ms) })}</p>`
+        : html`<${Judge}
+            ...${props}
+            action=${{ type: "emergency.review", emergency: id }}
+            others=${[emergency.organization, ...regulators(session)]}
+            hint=${t("privacy.review.note_hint", { name })}
+          />`
+    }
+  <//>`;
+}
+
+/** @param {CaseProps} props */
+function Dispute(props) {
+  const {
+    session,
+    item: { id, access, dispute, reader, logged_ms },
+  } = props;
+  const facts = {
+    who: [t(`kinds.${reader.kind}`), reader.organization].filter(Boolean).join(", "),
+    when: dateTime(logged_ms),
+    what: extentOf(access),
+    purpose: t(`privacy.purposes.${access.purpose}`),
+    basis: t(`privacy.bases.${access.basis}`),
+  };
+  return html`<${Case} ...${props} title=${t("privacy.dispute.title")} by=${access.actor}>
+    <p>${t("privacy.dispute.what", { date: date(dispute.disputed_ms) })}</p>
+    ${dispute.note && html`<${StaffNote} session=${session} patient=${patientOf(id)} hash=${dispute.note} />`}
+    <dl class="side-by-side">
+      ${Object.entries(facts).map(
+        ([name, text]) =>
+          html`<div>
+            <dt>${t(`privacy.columns.${name}`)}</dt>
+            <dd>${text}</dd>
+          </div>`,
+      )}
+    </dl>
+    <${Judge}
+      ...${props}
+      action=${{ type: "access.resolve", access: id }}
+      hint=${t("cases.note_hint")}
+    />
+  <//>`;
+}
+
+/** @param {CaseProps & {action: {type: string}, others?: string[], hint: string}} props */
+function Judge({ session, succeed, item, action, others, hint }) {
+  /** @param {{outcome: string, words: string}} values */
+  async function judge({ outcome, words }) {
+    await submitWithNote(
+      session,
+      { ...action, outcome },
+      { words, patient: patientOf(item.id), others },
+    );
+    await succeed(t("privacy.judge.done"));
+  }
+  return html`<${Form} submit=${t("privacy.judge.submit")} action=${judge}>
+    <${Choices}
+      legend=${t("privacy.judge.question")}
+      name="outcome"
+      options=${[
+        ["justified", t("privacy.judge.yes")],
+        ["unjustified", t("privacy.judge.no")],
+      ]}
+    />
+    <${NoteField} label=${t("privacy.judge.note")} hint=${hint} />
+  <//>`;
+}
+
+/** @param {CaseProps} props */
+function Erasure(props) {
+  const {
+    session,
+    succeed,
+    item: { id, erasure },
+  } = props;
+  const patient = patientOf(id);
+  const scope = erasure.record ? "record" : erasure.category ? "category" : "all";
+
+  /** A large erasure takes several transactions. */
+  async function approve() {
+    let entry;
+    do {
+      await session.submit([{ type: "erasure.approve", erasure: id }]);
+      const all = await session.list(`/v1/patients/${patient}/erasures`, "erasures");
+      entry = all.find((each) => each.id === id).erasure;
+    } while (entry.ended_ms === null);
+    if (entry.status === "refused") throw new Problem("erasure.retention_unmet");
+    await succeed(t("privacy.erasure.done"));
+  }
+
+  return html`<${Case} ...${props} title=${t("privacy.erasure.title")}>
+    <p>${t(`privacy.erasure.${scope}`, { date: date(erasure.requested_ms) })}</p>
+    ${
+      erasure.status === "requested"
+        ? html`<${Form} kind="danger" submit=${t("privacy.erasure.approve")} action=${approve}>
+              <${Choice} name="sure" required label=${t("privacy.erasure.sure")} />
+            <//>
+            <${Details} summary=${t("privacy.erasure.keep")}
+              ><${PlaceHold} ...${{ session, succeed, patient }} category=${erasure.category}
+            /><//>`
+        : html`<${Form} submit=${t("privacy.erasure.finish")} action=${approve}
+            ><p>${t("privacy.erasure.interrupted")}</p><//
+          >`
+    }
+  <//>`;
+}
+
+/** @param {CaseProps} props */
+function Hold(props) {
+  const {
+    session,
+    succeed,
+    item: { id, hold, blocks },
+  } = props;
+  const values = { name: session.nameOf(hold.organization), date: date(hold.placed_ms) };
+  const mayRelease = [hold.organization, ...regulators(session)].includes(
+    session.wallet.organization,
+  );
+  async function release() {
+    await session.submit([{ type: "hold.release", hold: id }]);
+    await succeed(t("privacy.holds.released"));
+  }
+  return html`<${Case} ...${props} title=${t("privacy.holds.hold")}>
+    <p>${hold.category ? t("privacy.holds.category", values) : t("privacy.holds.all", values)}</p>
+    ${hold.note && html`<${StaffNote} session=${session} patient=${patientOf(id)} hash=${hold.note} />`}
+    ${blocks && html`<p>${t("privacy.holds.blocks")}</p>`}
+    ${mayRelease && html`<${Form} kind="secondary" submit=${t("privacy.holds.release")} action=${release} />`}
+  <//>`;
+}
+
+/** Without `patient`, it asks for one. @param {Context & {patient?: string, category?: string}} props */
+function PlaceHold({ session, succeed, patient: given, category }) {
+  /** @param {{code: string, words: string}} values */
+  async function place({ code, words }) {
+    const patient = given ?? readCardCode(code)?.patient ?? code.trim().toLowerCase();
+    if (!/^[0-9a-f]{32}$/.test(patient)) throw new Problem("card.malformed");
+    const { principal } = await session.get(`/v1/principals/${patient}`);
+    await submitWithNote(
+      session,
+      { type: "hold.place", hold: patient + randomId(), category },
+      { words, patient, others: [principal.organization] },
+    );
+    await succeed(t("privacy.holds.placed"));
+  }
+  return html`<${Form} submit=${t("privacy.holds.place")} action=${place}>
+    ${!given && html`<${Field} name="code" required autocomplete="off" label=${t("privacy.holds.patient")} />`}
+    <${NoteField} required label=${t("privacy.holds.why")} />
+  <//>`;
+}

@@ -1,0 +1,280 @@
+/**
+ * Verifies receipts and chain exports against a genesis file, as `chain/receipt.py`,
+ * `chain/lineage.py` and `node/operator/chain_file.py` do. It executes no transaction: that senders
+ * have signed and that the rules were followed is taken on the word of a quorum of validators.
+ */
+
+import { toFields } from "../lib/actions.js";
+import { concat, equal, fromBigEndian, fromHex, hex } from "../lib/bytes.js";
+import { decode, encode } from "../lib/codec.js";
+import { payload, sha256, verify } from "../lib/crypto.js";
+import { request } from "../lib/node.js";
+import { Problem } from "../lib/problems.js";
+/** @import {Bytes} from "../lib/bytes.js" */
+
+/** @typedef {{keys: Map<string, Bytes>, hash: Bytes}} Validators */
+/** @typedef {{chainId: string, hash: string, timeMs: number, validators: Validators}} Genesis */
+/** @typedef {Awaited<ReturnType<typeof certified>>} Block */
+/**
+ * @typedef {object} Verified What a file proves.
+ * @property {Block} block Of the receipt, or the last one of the export.
+ * @property {number} changes How often the validators have changed.
+ * @property {{id: string, sender: string, actions: Bytes[], result: string}} [receipt]
+ * @property {{transactions: number, rejected: number}} [chain]
+ */
+
+const GENESIS_BYTES_MAX = 8 << 20;
+const RECEIPT_BYTES_MAX = 256 << 20;
+const ENTRY_BYTES_MAX = 17 << 20;
+/** The size of the length that follows each of MessagePack's markers for a byte string. */
+const LENGTH_BYTES = new Map([
+  [0xc4, 1],
+  [0xc5, 2],
+  [0xc6, 4],
+]);
+
+/** Throws a `Problem` unless it is a genesis file. @param {Blob} file @returns {Promise<Genesis>} */
+export async function readGenesis(file) {
+  const schema = await (await request("/app/genesis-schema.json")).json();
+  try {
+    if (file.size > GENESIS_BYTES_MAX) throw new RangeError("too large");
+    const genesis = JSON.parse(await file.text());
+    const voters = /** @type {any[]} */ (genesis.members)
+      .filter(({ node }) => node)
+      .map(({ id, node }) => [id, fromHex(node.consensus_key)]);
+    return {
+      chainId: genesis.chain_id,
+      hash: hex(await sha256(encode(toFields(schema, genesis, "genesis")))),
+      timeMs: genesis.time_ms,
+      validators: await readValidators(encode([voters])),
+    };
+  } catch (cause) {
+    throw new Problem("proof.no_genesis", { cause });
+  }
+}
+
+/**
+ * What a receipt or an export proves. Throws a `Problem` if it is not valid.
+ * @param {Blob} file @param {Genesis} genesis
+ * @param {(share: number) => void} onProgress
+ * @returns {Promise<Verified>}
+ */
+export async function verifyFile(file, genesis, onProgress) {
+  try {
+    const [marker] = await read(file, 0, 1);
+    if (LENGTH_BYTES.has(marker)) return await verifyChain(frames(file, onProgress), genesis);
+    need(file.size <= RECEIPT_BYTES_MAX, "proof.malformed", "size");
+    return await verifyReceipt(await read(file, 0, file.size), genesis);
+  } catch (cause) {
+    throw cause instanceof Problem ? cause : new Problem("proof.malformed", { cause });
+  }
+}
+
+/** @param {Bytes} raw @param {Genesis} genesis @returns {Promise<Verified>} */
+async function verifyReceipt(raw, genesis) {
+  const [signed, result, sides, transactionPath, resultPath, header, certificate, lineage] = array(
+    decode(raw),
+    8,
+  );
+  let validators = genesis.validators;
+  let height = 0;
+  for (const step of array(lineage)) {
+    const [stepHeader, stepCertificate, following] = array(step, 3);
+    const change = await certified(stepHeader, stepCertificate, validators, genesis);
+    need(height < change.height && change.height < header[1], "proof.changed", "lineage order");
+    validators = await validatorsAfter(change, validators, bytes(following));
+    height = change.height;
+  }
+  const block = await certified(header, certificate, validators, genesis);
+  const { id, body, leaf } = await readTransaction(signed);
+  need(
+    equal(await rootOfPath(leaf, sides, transactionPath), block.transactionRoot),
+    "proof.changed",
+    "transaction",
+  );
+  need(
+    resultPath.length === transactionPath.length &&
+      equal(await rootOfPath(encode(result), sides, resultPath), block.resultRoot),
+    "proof.changed",
+    "result",
+  );
+  const [sender, , , actions] = decode(body);
+  const receipt = { id: hex(id), sender: hex(sender), actions, result: result[0] };
+  return { block, changes: lineage.length, receipt };
+}
+
+/** @param {AsyncGenerator<Bytes>} entries @param {Genesis} genesis @returns {Promise<Verified>} */
+async function verifyChain(entries, genesis) {
+  const [magic, chainId, genesisHash] = array(decode((await entries.next()).value), 3);
+  need(magic === "medlock-chain", "proof.malformed", "head");
+  need(
+    chainId === genesis.chainId && hex(bytes(genesisHash)) === genesis.hash,
+    "proof.other_network",
+    "head",
+  );
+  const chain = { transactions: 0, rejected: 0 };
+  let validators = genesis.validators;
+  let changes = 0;
+  /** @type {Block | undefined} */
+  let last;
+  for await (const raw of entries) {
+    const [whole, certificate, results, following] = array(decode(raw), 4);
+    const [header, transactions] = array(whole, 2);
+    const block = await certified(header, certificate, validators, genesis);
+    const place = `block ${block.height}`;
+    // The hash of block 0 takes the ledger's state. Block 1 is tied to genesis by its signatures.
+    const follows = last
+      ? block.height === last.height + 1 && equal(block.parent, last.hash)
+      : block.height === 1;
+    need(follows && block.timeMs > (last ?? genesis).timeMs, "proof.changed", `${place}: order`);
+    const signed = await Promise.all(array(transactions).map(readTransaction));
+    need(
+      equal(await merkleRoot(signed.map(({ leaf }) => leaf)), block.transactionRoot),
+      "proof.changed",
+      `${place}: transactions`,
+    );
+    need(
+      equal(await merkleRoot(array(results).map(encode)), block.resultRoot),
+      "proof.changed",
+      `${place}: results`,
+    );
+    validators = await validatorsAfter(block, validators, following);
+    if (following !== null) changes++;
+    chain.transactions += signed.length;
+    chain.rejected += array(results).filter(([code]) => code !== "ok").length;
+    last = block;
+  }
+  need(last, "proof.empty", "blocks");
+  return { block: last, changes, chain };
+}
+
+/**
+ * What a header says, if a quorum of `validators` has signed it and no signature is wrong. Its hash
+ * covers every field with its type.
+ * @param {unknown} header @param {unknown} certificate @param {Validators} validators
+ * @param {Genesis} genesis
+ */
+async function certified(header, certificate, validators, genesis) {
+  const [chainId, height, parent, timeMs, , transactionRoot, resultRoot, , voters, nextVoters] =
+    array(header, 10);
+  const [signedHeight, view, signedHash, seals] = array(certificate, 4);
+  const hash = await sha256(encode(header));
+  const place = `block ${Number(height)}`;
+  need(
+    signedHeight === height && equal(bytes(signedHash), hash),
+    "proof.changed",
+    `${place}: header`,
+  );
+  need(chainId === genesis.chainId, "proof.other_network", place);
+  need(equal(bytes(voters), validators.hash), "proof.unsigned", `${place}: validators`);
+  const message = payload(genesis.hash, "commit", encode(["commit", height, view, hash]));
+  /** @type {string[]} */
+  const signers = [];
+  for (const seal of array(seals)) {
+    const [member, signature] = array(seal, 2);
+    const key = validators.keys.get(member);
+    need(key && member > (signers.at(-1) ?? ""), "proof.unsigned", `${place}: signers`);
+    need(
+      await verify(key, bytes(signature, 64), message),
+      "proof.unsigned",
+      `${place}: signature of ${member}`,
+    );
+    signers.push(member);
+  }
+  const seats = validators.keys.size;
+  need(signers.length >= quorum(seats), "proof.unsigned", `${place}: quorum`);
+  return { hash, height, parent, timeMs, transactionRoot, resultRoot, nextVoters, signers, seats };
+}
+
+/** As in `chain/validators.py`. @param {number} n */
+const quorum = (n) => Math.floor((n + Math.floor((n - 1) / 3)) / 2) + 1;
+
+/**
+ * Who votes after `block`.
+ * @param {Block} block @param {Validators} before @param {unknown} raw Null if nothing changes.
+ */
+async function validatorsAfter(block, before, raw) {
+  const after = raw === null ? before : await readValidators(bytes(raw));
+  const isAnnounced =
+    equal(after.hash, block.nextVoters) && (raw === null) === equal(after.hash, before.hash);
+  need(isAnnounced, "proof.changed", `block ${block.height}: next validators`);
+  return after;
+}
+
+/** @param {Bytes} raw @returns {Promise<Validators>} */
+const readValidators = async (raw) => ({ keys: new Map(decode(raw)[0]), hash: await sha256(raw) });
+
+/** @param {unknown} raw */
+async function readTransaction(raw) {
+  const [body, signature] = array(decode(bytes(raw)), 2);
+  const id = await sha256(bytes(body));
+  return { id, body, leaf: concat(id, bytes(signature, 64)) };
+}
+
+/** RFC 6962, 2.1. @param {Bytes[]} leaves @returns {Promise<Bytes>} */
+async function merkleRoot(leaves) {
+  if (leaves.length < 2) return sha256(leaves.length ? concat([0], leaves[0]) : concat());
+  const split = 2 ** (31 - Math.clz32(leaves.length - 1));
+  const halves = await Promise.all([leaves.slice(0, split), leaves.slice(split)].map(merkleRoot));
+  return sha256(concat([1], ...halves));
+}
+
+/** @param {Bytes} leaf @param {number} sides Bit i is set if sibling i is on the left. @param {unknown} path */
+async function rootOfPath(leaf, sides, path) {
+  const siblings = array(path).map((each) => bytes(each, 32));
+  const fits =
+    siblings.length <= 32 && Number.isInteger(sides) && sides >= 0 && sides < 2 ** siblings.length;
+  need(fits, "proof.changed", "sides");
+  let digest = await merkleRoot([leaf]);
+  for (const [place, sibling] of siblings.entries()) {
+    const pair = (sides >>> place) & 1 ? [sibling, digest] : [digest, sibling];
+    digest = await sha256(concat([1], ...pair));
+  }
+  return digest;
+}
+
+/**
+ * The byte strings of an export, one at a time: the file may be larger than the memory.
+ * @param {Blob} file @param {(share: number) => void} onProgress
+ */
+async function* frames(file, onProgress) {
+  for (let offset = 0; offset < file.size; onProgress(offset / file.size)) {
+    const head = await read(file, offset, 5);
+    const lengthBytes = LENGTH_BYTES.get(head[0]);
+    need(lengthBytes, "proof.malformed", `byte ${offset}`);
+    const start = offset + 1 + lengthBytes;
+    const size = fromBigEndian(head.subarray(1, 1 + lengthBytes));
+    need(size <= ENTRY_BYTES_MAX && start + size <= file.size, "proof.malformed", `byte ${offset}`);
+    yield read(file, start, size);
+    offset = start + size;
+  }
+}
+
+/** @param {Blob} file @param {number} start @param {number} size */
+const read = async (file, start, size) =>
+  new Uint8Array(await file.slice(start, start + size).arrayBuffer());
+
+/** @param {unknown} value @param {number} [length] @returns {any[]} */
+function array(value, length) {
+  need(
+    Array.isArray(value) && value.length === (length ?? value.length),
+    "proof.malformed",
+    "array",
+  );
+  return value;
+}
+
+/** @param {unknown} value @param {number} [length] */
+function bytes(value, length) {
+  need(
+    value instanceof Uint8Array && value.length === (length ?? value.length),
+    "proof.malformed",
+    "bytes",
+  );
+  return /** @type {Bytes} */ (value);
+}
+
+/** @param {unknown} holds @param {string} code @param {string} detail Where. @returns {asserts holds} */
+function need(holds, code, detail) {
+  if (!holds) throw new Problem(code, { document: { detail } });
+}
