@@ -70,6 +70,21 @@ def test_a_kept_key_opens_by_passphrase_and_passkey_until_it_is_removed(
     expect(page.get_by_label("Your passphrase")).to_have_count(0)
 
 
+def test_a_tab_that_was_left_open_does_not_overwrite_a_newer_key(devices: Devices) -> None:
+    refusal, is_newer_kept = devices.open(None).evaluate("""async () => {
+        const { KeptWallet, keptWallets } = await import("./lib/device.js");
+        const { withNewKeys } = await import("./lib/key-replacement.js");
+        const { newWallet } = await import("./lib/wallet.js");
+        const left = await KeptWallet.create(newWallet("patient"), "a passphrase");
+        const used = await KeptWallet.unlock(left.entry, "a passphrase");
+        await used.save(withNewKeys(used.wallet));
+        const refusal = await left.save(left.wallet).catch((error) => error.code);
+        const [{ file }] = await keptWallets();
+        return [refusal, String(file) === String(used.entry.file)];
+    }""")
+    assert (refusal, is_newer_kept) == ("wallet.changed", True)
+
+
 def test_a_key_that_does_not_fit_is_explained(
     devices: Devices, consortium: Consortium, file: Path, tmp_path: Path
 ) -> None:

@@ -3,7 +3,7 @@
  * the PRF extension (WebAuthn 3, 10.1.4) is a second way to the same file's key.
  */
 
-import { random, utf8 } from "./bytes.js";
+import { equal, random, utf8 } from "./bytes.js";
 import { decrypt, encrypt } from "./crypto.js";
 import { forgetAnswers, stored } from "./database.js";
 import { Problem } from "./problems.js";
@@ -52,7 +52,7 @@ export class KeptWallet {
       wallet,
       key,
     );
-    await kept.#update({});
+    await stored("wallets", (store) => store.put(kept.entry));
     navigator.storage?.persist?.(); // else the browser may delete the key when it needs space
     return kept;
   }
@@ -96,7 +96,12 @@ export class KeptWallet {
   /** @param {Partial<Entry>} changes */
   async #update(changes) {
     const entry = { ...this.entry, ...changes };
-    await stored("wallets", (store) => store.put(entry));
+    // Another tab may have replaced the keys, and the stored file is their only copy.
+    await navigator.locks.request("wallets", async () => {
+      const present = await stored("wallets", (store) => store.get(entry.principal));
+      if (!present || !equal(present.file, this.entry.file)) throw new Problem("wallet.changed");
+      await stored("wallets", (store) => store.put(entry));
+    });
     this.entry = entry;
   }
 }
