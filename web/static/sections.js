@@ -30,6 +30,7 @@ export const SECTIONS = {
       card: {},
       plan: {},
       erase: {},
+      appoint: { kinds: ["patient"], unlisted: true },
     },
   },
   clinician: {
@@ -37,6 +38,7 @@ export const SECTIONS = {
     roles: ["hospital", "clinic"],
     pages: {
       find: {},
+      desk: {},
       read: { unlisted: true },
       emergency: { unlisted: true },
       plan: { unlisted: true },
@@ -63,11 +65,15 @@ export const SECTIONS = {
   account: {
     pages: {
       device: {},
+      sheet: { kinds: ["patient", "proxy"] },
+      stolen: { kinds: ["patient", "proxy"] },
       replace: { kinds: ["administrator", "clinician", "auditor"] },
       staff: { kinds: ["administrator"] },
       devices: { kinds: ["administrator"] },
       services: { kinds: ["administrator"] },
       organization: { kinds: ["administrator"] },
+      join: { public: true, unlisted: true },
+      restore: { public: true, unlisted: true },
       "new-key": { public: true, unlisted: true },
       "sign-in": { public: true, unlisted: true },
     },

@@ -2,7 +2,7 @@
 
 import { KeptWallet, keptWallets } from "../lib/device.js";
 import { Session } from "../lib/session.js";
-import { Button, Choice, Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import { Button, Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { unlock } from "../lib/wallet-file.js";
 import { dateTime, t } from "../lib/words.js";
 import { FromProvider } from "./provider.js";
@@ -19,6 +19,15 @@ export default function SignIn(props) {
     ${(/** @type {Entry[]} */ entries) => html`
       ${entries.map((entry) => html`<${FromDevice} entry=${entry} ...${props} />`)}
       <${FromProvider} ...${props} />
+      <section class="card">
+        <h2>${t("account.sign-in.no_key")}</h2>
+        <div class="actions">
+          <a class="button secondary" href=${href("account/join")}>${t("account.sign-in.join")}</a>
+          <a class="button secondary" href=${href("account/restore")}
+            >${t("account.sign-in.restore")}</a
+          >
+        </div>
+      </section>
       <${FromFile} ...${props} />
     `}
   <//>`;

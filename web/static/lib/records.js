@@ -21,6 +21,11 @@ import { keyring, ownerId } from "./wallet.js";
 const RELEASE_MS = 15_000;
 const POLL_MS = 500;
 
+/** @param {unknown} error */
+const isLocked = (error) =>
+  error instanceof Problem &&
+  ["key.not_sealed_to_us", "sealing.does_not_open"].includes(error.code);
+
 /** The category that an emergency opens, as in `ledger/ids.py`. @param {string} patient */
 export const emergencySummary = async (patient) =>
   hex((await sha256(concat(utf8("emergency summary"), fromHex(patient)))).subarray(0, 16));
@@ -134,8 +139,24 @@ export class RecordReader {
   /** @param {CategoryName} name */
   #key(name) {
     return this.#once([name.category, name.author, name.epoch].join(), () =>
-      this.isSelf ? openCategoryKey(this.session, name, this.options) : this.#released(name),
+      this.isSelf ? this.#own(name) : this.#released(name),
     );
+  }
+
+  /** After a change of the patient's keys, the author's node seals it again. @param {CategoryName} name */
+  async #own(name) {
+    try {
+      return await openCategoryKey(this.session, name, this.options);
+    } catch (error) {
+      if (!isLocked(error) || name.author === this.patient) throw error;
+      const path = `/v1/patients/${this.patient}/recovery`;
+      const { keys_changed_ms } = await this.#once(path, () => this.session.get(path));
+      if (!keys_changed_ms) throw error;
+      const isRecent = this.session.nowMs() < keys_changed_ms + RELEASE_MS;
+      const key = isRecent && (await this.#awaited(name));
+      if (!key) throw new Problem("key.not_resealed", { cause: error });
+      return key;
+    }
   }
 
   /** Logs the access, upon which the author's node releases the key. @param {CategoryName} name */
@@ -152,17 +173,23 @@ export class RecordReader {
         basis: "proxy",
       },
     ]);
+    const key = await this.#awaited(name);
+    if (!key) throw new Problem("key.not_released");
+    return key;
+  }
+
+  /** The key as soon as it is released; null if that takes long. @param {CategoryName} name */
+  async #awaited(name) {
     const endMs = Date.now() + RELEASE_MS;
     while (Date.now() < endMs) {
       try {
-        return await openCategoryKey(this.session, name);
+        return await openCategoryKey(this.session, name, this.options);
       } catch (error) {
-        const { code } = /** @type {Problem} */ (error);
-        if (!["key.not_sealed_to_us", "sealing.does_not_open"].includes(code)) throw error;
+        if (!isLocked(error)) throw error;
       }
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
-    throw new Problem("key.not_released");
+    return null;
   }
 
   /**

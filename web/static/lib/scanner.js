@@ -10,10 +10,12 @@ const GROUP_SEPARATOR = "\x1d";
 
 /**
  * `onCode` may throw a `Problem`. `onStart` is called when another scan begins: what is shown about
- * the last code must not be taken for the result of a scan that failed.
- * @param {{label: string, submit: string, onCode: (text: string) => unknown, onStart?: () => void}} props
+ * the last code must not be taken for the result of a scan that failed. A code that `isLong` gets
+ * several lines, and stays there to be corrected.
+ * @param {{label: string, submit: string, onCode: (text: string) => unknown, onStart?: () => void,
+ *   isLong?: boolean}} props
  */
-export function Scanner({ label, submit, onCode, onStart }) {
+export function Scanner({ label, submit, onCode, onStart, isLong }) {
   const [isFilming, setFilming] = useState(false);
   const [error, setError] = useState(/** @type {unknown} */ (null));
   const root = useRef(/** @type {HTMLElement | null} */ (null));
@@ -24,7 +26,7 @@ export function Scanner({ label, submit, onCode, onStart }) {
     function redirect(event) {
       const isCharacter = /^\S$/.test(event.key) && !event.metaKey && !isControl(event);
       if (isCharacter && !document.activeElement?.matches(":read-write, select"))
-        root.current?.querySelector("input")?.focus();
+        root.current?.querySelector(isLong ? "textarea" : "input")?.focus();
     }
     addEventListener("keydown", redirect);
     return () => removeEventListener("keydown", redirect);
@@ -43,7 +45,8 @@ export function Scanner({ label, submit, onCode, onStart }) {
   /** @param {string} text */
   function found(text) {
     setError(null);
-    root.current?.querySelector("form")?.reset(); // a scanner types the next code into this field
+    // A scanner types the next code into this field.
+    if (!isLong) root.current?.querySelector("form")?.reset();
     return onCode(text);
   }
 
@@ -68,6 +71,7 @@ export function Scanner({ label, submit, onCode, onStart }) {
         label=${label}
         hint=${t("scanner.hint")}
         name="code"
+        ...${isLong && { type: "textarea", rows: 7 }}
         required
         autocomplete="off"
         autocapitalize="off"

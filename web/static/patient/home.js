@@ -14,7 +14,8 @@ const REVIEWED_MS = 14 * DAY_MS;
 export default patientPage({
   name: "home",
   load,
-  answer({ requests, plans, emergencies }, patient) {
+  answer({ requests, plans, emergencies, recovery }, patient) {
+    if (recovery) return t("patient.recovery.answer");
     if (!patient.sees("consent") && !patient.sees("care")) return t("patient.acting.not_covered");
     const waiting = t("patient.home.answer", { count: requests.length + plans.length });
     return emergencies.some(({ emergency }) => !emergency.outcome)
@@ -28,11 +29,12 @@ export default patientPage({
 /** @param {Patient} patient */
 async function load(patient) {
   const seesConsents = patient.sees("consent");
-  const [requests, emergencies, log, plans] = await Promise.all([
+  const [requests, emergencies, log, plans, recovery] = await Promise.all([
     seesConsents ? patient.list("requests") : [],
     seesConsents ? emergenciesOf(patient) : [],
     seesConsents ? patient.accesses(1) : null,
     patient.sees("care") ? patient.list("careplans", "plans") : [],
+    waitingRecovery(patient),
   ]);
   const nowMs = patient.session.nowMs();
   return {
@@ -44,13 +46,23 @@ async function load(patient) {
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
     latest: log?.accesses[0],
+    recovery,
   };
 }
 
+/** For those who may object to it. It is rare, so its notice is loaded only then. @param {Patient} patient */
+async function waitingRecovery({ session, id, appointment }) {
+  if (appointment && !appointment.guardian) return null;
+  const { recovery: entry } = await session.get(`/v1/patients/${id}/recovery`);
+  if (entry?.status !== "waiting") return null;
+  return { entry, Notice: (await import("./recovery-notice.js")).RecoveryNotice };
+}
+
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { requests, emergencies, plans, latest }, view }) {
+function Body({ data: { requests, emergencies, plans, latest, recovery }, view }) {
   const { patient } = view;
   return html`
+    ${recovery && html`<${recovery.Notice} key=${recovery.entry.signing_key} view=${view} recovery=${recovery.entry} />`}
     ${emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
     ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
     ${plans.map(

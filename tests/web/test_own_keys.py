@@ -1,0 +1,316 @@
+"""Patients and proxies get their keys, lose them and replace them, by clicking."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from chain.document import to_document
+from client.cosigning import fingerprint
+from client.errors import Tampered
+from client.reading import RecordReader
+from client.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallet import Wallet, card, new_wallet
+from tests.web.checks import check
+from tests.web.patients import Patient, go, press, shows
+from tests.web.world import STORY, Consortium, Devices, wait
+
+PASSPHRASE = "marmalade otter lantern"
+EARLIER = "Blood clotting test"
+
+
+@pytest.fixture(scope="module")
+def clerk(consortium: Consortium) -> str:
+    return consortium.new_staff("clinician", "hospital-a")
+
+
+@pytest.fixture
+def patient(consortium: Consortium, devices: Devices) -> Patient:
+    return Patient(consortium, devices)
+
+
+@pytest.fixture(autouse=True)
+def guarded_passphrase(devices: Devices) -> None:
+    devices.secrets.append(PASSPHRASE.encode())
+
+
+def photograph(screen: Page, phone: Page) -> None:
+    picture = {
+        "name": "code.png",
+        "mimeType": "image/png",
+        "buffer": screen.locator(".qr").screenshot(),
+    }
+    phone.get_by_label("choose a picture").set_input_files(picture)
+
+
+def show_code(desk: Page) -> None:
+    desk.get_by_label("I have checked their photo ID").check()
+    press(desk, "Show the code")
+
+
+def link_on(screen: Page) -> str:
+    return str(screen.locator(".step code").text_content())
+
+
+def new_phone(devices: Devices, screen: Page) -> Page:
+    """A device that has opened the link on `screen`, and made its key."""
+    phone = devices.new()
+    phone.goto(link_on(screen))
+    press(phone, "Make my key")
+    return phone
+
+
+def compare(screen: Page, phone: Page) -> str:
+    shown = phone.locator(".fingerprint").inner_text()
+    expect(screen.locator(".fingerprint")).to_have_text(shown)
+    press(screen, "Yes, they are the same")
+    return shown
+
+
+def keep(phone: Page, button: str = "I agree", again: str = PASSPHRASE) -> None:
+    phone.get_by_label("Choose a passphrase").fill(PASSPHRASE)
+    phone.get_by_label("Type it again").fill(again)
+    press(phone, button)
+
+
+def read_sheet(devices: Devices, phone: Page) -> Wallet:
+    """The keys on the phone's sheet; the test fails if any browser has sent them, or does."""
+    press(phone, "Show my recovery sheet")
+    code = phone.locator(".sheet-code").inner_text()
+    wallet = wallet_of_sheet(code)
+    devices.guard(wallet)
+    devices.secrets += [code.encode(), code.replace(" ", "")[:120].encode()]
+    return wallet
+
+
+def enter(phone: Page) -> None:
+    phone.get_by_label("I have my recovery sheet").check()
+    press(phone, "Open the record")
+
+
+def unlock(phone: Page) -> None:
+    phone.get_by_label("Your passphrase").fill(PASSPHRASE)
+    press(phone, "Unlock")
+
+
+def reads(phone: Page, *texts: str) -> None:
+    go(phone, "My health")
+    go(phone, "My record")
+    shows(phone, *texts)
+    expect(phone.get_by_role("alert")).to_have_count(0)
+
+
+def is_shut_out(phone: Page) -> None:
+    phone.reload()
+    shows(phone, "This key is not accepted here")
+
+
+def test_a_new_patient_makes_their_key_on_their_own_phone(
+    devices: Devices, consortium: Consortium, clerk: str
+) -> None:
+    desk, phone = devices.open(clerk), devices.open(None)
+    go(desk, "Front desk")
+    desk.get_by_label("Given names").fill("Mira")
+    desk.get_by_label("Family name").fill("Okonkwo")
+    desk.get_by_label("Born on").fill("1984-03-09")
+    check(desk)
+    press(desk, "Register")
+    shows(desk, "Mira Okonkwo", "has not connected a phone yet")
+    show_code(desk)
+    go(phone, "I am new here")
+    photograph(desk, phone)
+    shows(phone, "Hospital A invites you")
+    check(desk)
+    check(phone)
+    press(phone, "Make my key")
+    shows(desk, "same characters")
+    check(desk)
+    check(phone)
+    compared = compare(desk, phone)
+    keep(phone, again="something else")
+    shows(phone, "not the same")
+    check(phone)
+    keep(phone)
+    shows(desk, "has connected a phone")
+    wallet = read_sheet(devices, phone)
+    check(phone)
+    assert fingerprint(card(wallet)) == compared
+    assert list(consortium.path.rglob(f"*{wallet.principal.hex()}*.wallet")) == []
+    enter(phone)
+    reads(phone, "Okonkwo")
+
+
+def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
+    devices: Devices, consortium: Consortium, patient: Patient, clerk: str, tmp_path: Path
+) -> None:
+    elsewhere = {
+        "resourceType": "Condition",
+        "subject": {"reference": f"Patient/{patient.id}"},
+        "code": {"text": "Sprained ankle"},
+    }
+    (file := tmp_path / "condition.json").write_text(json.dumps(elsewhere))
+    patient.concern("hospital-b", "record", "put", file)
+    records = [
+        patient.do("record", "get", each["id"]) for each in patient.do("record", "list")["records"]
+    ]
+    (person,) = [each for each in records if each["resourceType"] == "Patient"]
+    lost, desk, phone = patient.open("home"), devices.open(clerk), devices.open(None)
+    go(desk, "Front desk")
+    desk.locator("[name=identifier]").fill(person["identifier"][0]["value"])
+    press(desk, "Search")
+    desk.get_by_role("link", name="Vantongeren").click()
+    show_code(desk)
+    go(phone, "I lost my phone or passphrase")
+    go(phone, "Scan their code")
+    shows(phone, "How do I get my key?")
+    photograph(desk, phone)
+    press(phone, "Make my key")
+    compare(desk, phone)
+    keep(phone)
+    read_sheet(devices, phone)
+    enter(phone)
+    shows(phone, "Your new key does not work yet")
+    shows(desk, "unless somebody objects")
+    shows(lost, "a new phone is about to take over")
+    expect(desk.get_by_role("main")).to_contain_text("has connected a phone", timeout=90_000)
+    phone.goto("about:blank")
+    phone.goto(devices.url(None))
+    unlock(phone)
+    reads(phone, EARLIER, "amoxicillin", "Sprained ankle")
+    is_shut_out(lost)
+
+
+def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
+    devices: Devices, patient: Patient, clerk: str
+) -> None:
+    own, desk = patient.open("home"), devices.open(clerk)
+    shows(desk, "patient")
+    desk.goto(devices.url(None, f"clinician/desk?patient={patient.id}"))
+    show_code(desk)
+    impostor = new_phone(devices, desk)
+    compare(desk, impostor)
+    keep(impostor)
+    shows(own, "Hospital A wants to connect a new phone")
+    check(own)
+    press(own, "I object")
+    shows(own, "The new phone gets no access")
+    shows(desk, "has objected")
+    check(desk)
+    show_code(desk)
+    phone = new_phone(devices, desk)
+    compared = compare(desk, phone)
+    keep(phone)
+    press(own, "It is my new phone")
+    shows(own, compared)
+    press(own, "Switch to the new phone now")
+    shows(own, "How do I sign in?")
+    not_resealed_yet = {"releases": [], "next": None}
+    phone.route("**/releases?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
+    enter(phone)
+    reads(phone, EARLIER)
+    enter(impostor)
+    shows(impostor, "does not work")
+
+
+def test_the_sheet_brings_the_key_back_and_the_stolen_one_opens_nothing_later(
+    devices: Devices, consortium: Consortium, patient: Patient
+) -> None:
+    stolen, phone = devices.open(patient.name, "account/sheet"), devices.open(None)
+    old = read_sheet(devices, stolen)
+    go(phone, "I lost my phone or passphrase")
+    phone.get_by_label("The code of your recovery sheet").fill("B" + sheet_code(old)[1:])
+    press(phone, "Continue")
+    shows(phone, "Compare it with your sheet")
+    expect(phone.get_by_label("The code of your recovery sheet")).not_to_be_empty()
+    check(phone)
+    photograph(stolen, phone)
+    keep(phone, "Keep my key here")
+    shows(phone, "You are back in")
+    press(phone, "Replace my key")
+    new = read_sheet(devices, phone)
+    check(phone)
+    is_shut_out(stolen)
+    go(stolen, "I lost my phone or passphrase")
+    stolen.get_by_label("The code of your recovery sheet").fill(sheet_code(old).lower())
+    press(stolen, "Continue")
+    expect(stolen.locator("form")).to_contain_text("has been replaced")
+    later = patient.concern("hospital-a", "record", "put", STORY / "follow-up.json")["records"][0]
+
+    async def open_with_a_copy_of_the_chain(wallet: Wallet) -> None:
+        async with consortium.api("hospital-a") as api:
+            await RecordReader(api, wallet, consortium.network.chain_id).open(
+                bytes.fromhex(later["id"])
+            )
+
+    wait(open_with_a_copy_of_the_chain(new))
+    with pytest.raises(Tampered):
+        wait(open_with_a_copy_of_the_chain(old))
+    phone.reload()
+    unlock(phone)
+    reads(phone, "2.4", "3.1")
+
+
+def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_again(
+    devices: Devices, patient: Patient
+) -> None:
+    own = patient.open("permissions")
+    go(own, "Appoint a trusted person")
+    press(own, "Show the code")
+    phone = new_phone(devices, own)
+    compare(own, phone)
+    shows(phone, "you may read entries.")
+    keep(phone)
+    read_sheet(devices, phone)
+    enter(phone)
+    reads(phone, EARLIER)
+    go(phone, "Keys")
+    go(phone, "Replace my key")
+    press(phone, "Replace my key")
+    read_sheet(devices, phone)
+    patient.concern("hospital-a", "record", "put", STORY / "follow-up.json")
+    reads(phone, "2.4", "3.1")
+    go(own, "Back to my permissions")
+    go(own, "Appoint a trusted person")
+    own.get_by_label("answer care plans").check()
+    own.get_by_label("may also object").check()
+    check(own)
+    press(own, "Show the code")
+    phone.goto("about:blank")
+    phone.goto(link_on(own))
+    press(phone, "I already have a key")
+    unlock(phone)
+    press(phone, "Use my key")
+    compare(own, phone)
+    press(phone, "I agree")
+    shows(own, "can now act for you")
+    (listed,) = patient.do("proxy", "list")["proxies"]
+    assert (listed["powers"], listed["guardian"]) == (["care", "read"], True)
+
+
+def test_a_used_code_a_changed_draft_and_a_cancelled_code_sign_nothing(
+    devices: Devices, patient: Patient
+) -> None:
+    def swap_key(route: Route) -> None:
+        answer = route.fetch()
+        document = answer.json()
+        if document.get("draft"):
+            spy = card(new_wallet("proxy", None, os.urandom)).encryption_key
+            document["draft"]["action"]["keys"]["encryption_key"] = to_document(spy)
+        route.fulfill(response=answer, json=document)
+
+    own, late = patient.open("appoint"), devices.new()
+    press(own, "Show the code")
+    late.goto(link_on(own))
+    phone = new_phone(devices, own)
+    phone.route("**/v1/cosignings/*", swap_key)
+    compare(own, phone)
+    shows(phone, "nothing was signed")
+    phone.unroute_all(behavior="wait")
+    press(late, "Make my key")
+    shows(late, "already been used")
+    press(own, "Cancel")
+    shows(late, "was cancelled")
+    check(late)
+    assert patient.do("proxy", "list")["proxies"] == []

@@ -1,0 +1,166 @@
+/** The page behind a code that a hospital or a patient shows: this device makes keys, and co-signs. */
+
+import { useState } from "preact/hooks";
+import { encodeAction } from "../lib/actions.js";
+import { base64url, fromHex } from "../lib/bytes.js";
+import { Fingerprint, cosigning, fits, useCosigning } from "../lib/cosigning.js";
+import { cardOf } from "../lib/key-replacement.js";
+import { Problem } from "../lib/problems.js";
+import { Scanner } from "../lib/scanner.js";
+import { Session } from "../lib/session.js";
+import { approve } from "../lib/transactions.js";
+import { Button, Choice, Failure, Form, Page, href, html } from "../lib/ui.js";
+import { newWallet } from "../lib/wallet.js";
+import { date, dateTime, listed, t } from "../lib/words.js";
+import { KeepForm } from "./keep-form.js";
+import { Sheet } from "./sheet.js";
+import SignIn from "./sign-in.js";
+/** @import {Card, Cosigning} from "../lib/cosigning.js" */
+/** @import {KeptWallet} from "../lib/device.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {Wallet} from "../lib/wallet.js" */
+
+/** @typedef {{opened: Cosigning, wallet: Wallet, card: Card}} Offer The keys, and what they were offered for. */
+/** @typedef {NonNullable<Cosigning["draft"]>} Draft */
+
+/** @param {PageProps} props */
+export default function Join(props) {
+  /** @param {string} text */
+  function open(text) {
+    const code = text.match(/(?:^|code=)([0-9a-f]{32})$/)?.[1];
+    if (!code) throw new Problem("cosigning.unknown");
+    location.assign(href("account/join", { code }));
+  }
+
+  if (props.query.code) return html`<${Steps} ...${props} />`;
+  return html`<${Page} title=${t("account.join.title")} answer=${t("account.join.no_code")}>
+    <${Scanner}
+      label=${t("account.join.code")}
+      submit=${t("account.join.continue")}
+      onCode=${open}
+    />
+  <//>`;
+}
+
+/** @param {PageProps} props */
+function Steps(props) {
+  const { data, error } = useCosigning(props.query.code);
+  const [offer, setOffer] = useState(/** @type {Offer | null} */ (null));
+  const [signed, setSigned] = useState(/** @type {{kept?: KeptWallet} | null} */ (null));
+  const title = t("account.join.title");
+  if (error) return html`<${Stopped} error=${error} />`;
+  if (!data) return html`<${Page} title=${title} load=${{}} />`;
+  if (!offer) return html`<${Start} ...${props} opened=${data} offered=${setOffer} />`;
+  if (!data.draft)
+    return html`<${Page}
+      title=${t("account.join.compare_title")}
+      answer=${t("account.join.compare")}
+    >
+      <${Fingerprint} card=${offer.card} />
+    <//>`;
+  if (!signed)
+    return html`<${Agree} ...${props} offer=${offer} first=${data.draft} signed=${setSigned} />`;
+  if (!data.effective_ms) return html`<${Page} title=${title} answer=${t("account.join.sent")} />`;
+  return html`<${Finish} ...${props} ...${signed} done=${data} card=${offer.card} />`;
+}
+
+/** @param {{error: unknown}} props */
+const Stopped = ({ error }) =>
+  html`<${Page} title=${t("account.join.title")} answer=${t("account.join.stopped")}
+    ><${Failure} error=${error}
+  /><//>`;
+
+/** @param {PageProps & {opened: Cosigning, offered: (offer: Offer) => void}} props */
+function Start({ opened, offered, ...props }) {
+  const [hasKey, setHasKey] = useState(false);
+  const isProxy = opened.purpose === "proxy.appoint";
+  const [fresh] = useState(() =>
+    isProxy ? newWallet("proxy") : newWallet("patient", null, opened.patient),
+  );
+  const own = isProxy && props.session?.wallet.organization === null && props.session.wallet;
+  const wallet = own || fresh;
+
+  async function offer() {
+    const card = await cardOf(wallet);
+    await cosigning(opened.code, "card", card);
+    offered({ opened, wallet, card });
+  }
+
+  if (hasKey && !props.session) return html`<${SignIn} ...${props} />`;
+  return html`<${Page}
+    title=${t("account.join.title")}
+    answer=${t(`account.join.for.${opened.purpose}`, opened)}
+  >
+    <p>${t("account.join.private")}</p>
+    <div class="actions">
+      <${Button} action=${offer}>${own ? t("account.join.use") : t("account.join.make")}<//>
+      ${isProxy && !props.session && html`<${Button} kind="secondary" action=${() => setHasKey(true)}>${t("account.join.have")}<//>`}
+    </div>
+  <//>`;
+}
+
+/** @param {PageProps & {offer: Offer, first: Draft, signed: (signed: {kept?: KeptWallet}) => void}} props */
+function Agree({ session, network, offer: { opened, wallet, card }, first, signed }) {
+  // What is shown is what is signed, whatever the node says later.
+  const [{ nonce, action }] = useState(first);
+  if (!fits(opened, card, action))
+    return html`<${Stopped} error=${new Problem("cosigning.other_action")} />`;
+
+  /** @param {KeptWallet} [kept] A new key is on the device before it signs. */
+  async function sign(kept) {
+    const [, , signature] = await approve(
+      network.genesis_hash,
+      wallet,
+      opened.sender,
+      fromHex(nonce),
+      [await encodeAction(action)],
+    );
+    await cosigning(opened.code, "signature", { signature: base64url(signature) });
+    signed({ kept });
+  }
+
+  const powers = listed(
+    (action.powers ?? []).map((/** @type {string} */ each) => t(`patient.proxies.powers.${each}`)),
+  );
+  const form = { submit: t("account.join.agree"), cancel: () => cosigning(opened.code, "cancel") };
+  return html`<${Page}
+    title=${t("account.join.agree_title")}
+    answer=${t(`account.join.signs.${action.type}`, { ...opened, powers })}
+  >
+    ${action.categories?.length > 0 && html`<p>${t("account.join.parts")}</p>`}
+    ${action.valid_until_ms && html`<p>${t("account.join.until", { date: date(action.valid_until_ms) })}</p>`}
+    ${action.guardian && html`<p>${t("account.join.guardian")}</p>`}
+    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} ...${form} />`}
+  <//>`;
+}
+
+/** @param {PageProps & {done: Cosigning, card: Card, kept?: KeptWallet}} props */
+function Finish({ network, signIn, done, card, kept }) {
+  async function open() {
+    try {
+      if (kept) signIn(await new Session(network, kept.wallet, kept).start());
+    } catch (cause) {
+      const isEarly =
+        done.purpose === "recovery.open" &&
+        cause instanceof Problem &&
+        cause.code === "auth.not_verified";
+      throw isEarly ? new Problem("recovery.not_due", { cause }) : cause;
+    }
+    location.assign("#/");
+  }
+
+  return html`<${Page}
+    title=${t("account.join.done_title")}
+    answer=${t(`account.join.done.${done.purpose}`, { time: dateTime(Number(done.effective_ms)) })}
+  >
+    ${
+      done.purpose === "recovery.open" &&
+      html`<p class="no-print">${t("account.join.old_phone")}</p>
+        <${Fingerprint} card=${card} />`
+    }
+    ${kept && html`<${Sheet} wallet=${kept.wallet} />`}
+    <${Form} submit=${t("account.join.open")} action=${open}>
+      ${kept && html`<${Choice} label=${t("account.join.noted")} name="noted" required />`}
+    <//>
+  <//>`;
+}

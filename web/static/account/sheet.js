@@ -1,0 +1,51 @@
+/** The recovery sheet, which is made on the device and sent nowhere. */
+
+import { useState } from "preact/hooks";
+import { grouped } from "../lib/base32.js";
+import { QrCode } from "../lib/qr.js";
+import { sheetCode } from "../lib/sheet.js";
+import { Button, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
+import { date, t } from "../lib/words.js";
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {Wallet} from "../lib/wallet.js" */
+
+/** Earlier keys open earlier notes. Nobody wants to type them, but a camera does not mind. */
+const SCANNED_KEYS_MAX = 8;
+
+/** @param {PageProps} props */
+export default function SheetPage({ session }) {
+  return html`<${Page} title=${t("account.sheet.title")} answer=${t("account.sheet.answer")}>
+    <${Sheet} wallet=${session.wallet} />
+  <//>`;
+}
+
+/** Hidden until asked for: people often stand at a desk. @param {{wallet: Wallet}} props */
+export function Sheet({ wallet }) {
+  const [isShown, show] = useState(false);
+  const codes = useLoad(
+    () => Promise.all([SCANNED_KEYS_MAX, 1].map((keys) => sheetCode(wallet, keys))),
+    [wallet],
+  );
+  return html`<section class="card">
+    <h2>${t("account.sheet.heading")}</h2>
+    <p>${t("account.sheet.warning")}</p>
+    ${
+      isShown &&
+      html`<${Loaded} load=${codes}>
+        ${(/** @type {string[]} */ [scanned, typed]) =>
+          html` <${QrCode} text=${scanned} label=${t("account.sheet.code")} />
+            <p class="sheet-code" translate=${false}>${grouped(typed, " ")}</p>
+            <p>
+              ${t("account.sheet.use")}<br />
+              <code>${location.origin}${location.pathname}${href("account/restore")}</code>
+            </p>
+            <p class="muted">${t("account.sheet.made", { date: date(Date.now()) })}</p>`}
+      <//>`
+    }
+    <div class="actions">
+      <${Button} action=${() => (isShown ? print() : show(true))}
+        >${isShown ? t("account.sheet.print") : t("account.sheet.show")}<//
+      >
+    </div>
+  </section>`;
+}

@@ -1,0 +1,136 @@
+/** The front desk: registers patients, and connects their first or their new phone. */
+
+import { useEffect, useState } from "preact/hooks";
+import { patientOf } from "../lib/cases.js";
+import { Invitation } from "../lib/invitation.js";
+import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { dateTime, t } from "../lib/words.js";
+import { PatientSearch, aboutPatient, identify } from "./patients.js";
+/** @import {Card} from "../lib/cosigning.js" */
+/** @import {PageProps} from "../lib/ui.js" */
+/** @import {PatientProps} from "./patients.js" */
+
+const POLL_MS = 3000;
+const SEXES = ["unknown", "female", "male", "other"];
+const OnePatient = aboutPatient(Connect);
+
+/** @param {PageProps} props */
+export default function Desk(props) {
+  const { session, query } = props;
+
+  /** @param {Record<string, string>} values */
+  async function register({ given, family, birthDate, gender }) {
+    const name = [{ family: family.trim(), given: given.match(/\S+/g) ?? undefined }];
+    const { id } = await session.post(
+      "/fhir/R4/Patient",
+      { resourceType: "Patient", name, gender, birthDate },
+      { Prefer: "return=representation, no-demo-wallet" },
+    );
+    location.assign(href("clinician/desk", { patient: patientOf(id) }));
+  }
+
+  if (query.patient) return html`<${OnePatient} ...${props} />`;
+  return html`<${Page} title=${t("clinician.desk.title")} answer=${t("clinician.desk.answer")}>
+    <section class="card">
+      <h2>${t("clinician.desk.known")}</h2>
+      <${PatientSearch} session=${session}>
+        ${(/** @type {string} */ patient, /** @type {string} */ person) => html`<a href=${href("clinician/desk", { patient })}>${person}</a>`}
+      <//>
+    </section>
+    <section class="card">
+      <h2>${t("clinician.desk.new")}</h2>
+      <p class="muted">${t("clinician.desk.search_first")}</p>
+      <${Form} submit=${t("clinician.desk.register")} action=${register}>
+        <${Field} label=${t("clinician.desk.given")} name="given" autocomplete="off" />
+        <${Field} label=${t("clinician.desk.family")} name="family" autocomplete="off" required />
+        <${Field} label=${t("clinician.desk.born")} name="birthDate" type="date" required />
+        <${Field}
+          label=${t("clinician.desk.sex")}
+          name="gender"
+          options=${SEXES.map((each) => [each, t(`clinician.desk.sexes.${each}`)])}
+        />
+      <//>
+    </section>
+  <//>`;
+}
+
+/** @param {PatientProps} props */
+function Connect({ session, patient }) {
+  const [code, setCode] = useState("");
+  // Once: each look at the name is an entry in the patient's access log.
+  const [named] = useState(() => identify(session, patient));
+  const load = useLoad(async () => {
+    const [person, { principal }, { recovery }] = await Promise.all([
+      named,
+      session.get(`/v1/principals/${patient}`),
+      session.get(`/v1/patients/${patient}/recovery`),
+    ]);
+    const state =
+      principal.organization !== session.wallet.organization
+        ? "elsewhere"
+        : ["waiting", "objected"].includes(recovery?.status)
+          ? recovery.status
+          : principal.encryption_key
+            ? "connected"
+            : "none";
+    return {
+      person,
+      state,
+      hospital: session.nameOf(principal.organization),
+      due: recovery && dateTime(recovery.due_ms),
+    };
+  });
+  const state = load.data?.state;
+  useEffect(() => {
+    if (state !== "waiting") return;
+    const timer = setInterval(load.reload, POLL_MS);
+    return () => clearInterval(timer);
+  }, [state]);
+  const type = state === "none" ? "patient.activate" : "recovery.open";
+
+  const invite = async () =>
+    setCode((await session.post("/v1/cosignings", { purpose: type, patient })).code);
+  const withdraw = () => session.submit([{ type: "recovery.cancel", patient }]).then(load.reload);
+  const end = () => load.reload().then(() => setCode(""));
+  /** @param {Card} card */
+  const actionFor = ({ signing_key, encryption_key }) => ({
+    type,
+    patient,
+    signing_key,
+    encryption_key,
+  });
+
+  function next() {
+    if (state === "elsewhere") return null;
+    if (code)
+      return html`<${Invitation}
+        ...${{ session, code, actionFor }}
+        done=${end}
+        cancelled=${end}
+      />`;
+    if (state === "waiting")
+      return html`<${Button} kind="danger" action=${withdraw}>${t("clinician.desk.withdraw")}<//>`;
+    return html` ${
+        state === "objected" &&
+        html`<div class="notice warning">
+          <p>${t("clinician.desk.overrule")}</p>
+          <${Details}><code>medlock recovery overrule --patient ${patient}</code><//>
+        </div>`
+      }
+      <section class="card">
+        <h2>${state === "none" ? t("clinician.desk.first") : t("clinician.desk.lost")}</h2>
+        <p>${state === "none" ? t("clinician.desk.first_how") : t("clinician.desk.lost_how")}</p>
+        <${Form} submit=${t("invitation.show")} action=${invite}>
+          <${Choice} label=${t("clinician.desk.checked")} name="checked" required />
+        <//>
+      </section>`;
+  }
+
+  return html`<${Page}
+    key=${code}
+    title=${t("clinician.desk.one_title")}
+    load=${load}
+    answer=${() => t(`clinician.desk.states.${state}`, load.data)}
+    >${next}<//
+  >`;
+}

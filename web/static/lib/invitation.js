@@ -1,0 +1,66 @@
+/** The sender's side of co-signing: a code to scan, a comparison, and the transaction. */
+
+import { useRef, useState } from "preact/hooks";
+import { fromBase64url, fromHex, randomId } from "./bytes.js";
+import { Fingerprint, cosigning, useCosigning } from "./cosigning.js";
+import { QrCode } from "./qr.js";
+import { Button, Details, Failure, Loaded, href, html, useLoad } from "./ui.js";
+import { t } from "./words.js";
+/** @import {Action} from "./actions.js" */
+/** @import {Card} from "./cosigning.js" */
+/** @import {Session} from "./session.js" */
+
+/**
+ * @param {object} props
+ * @param {Session} props.session
+ * @param {string} props.code Of a co-signing that the session has opened.
+ * @param {(card: Card, enrolled: boolean) => Action} props.actionFor
+ * @param {(card: Card) => unknown} props.done The transaction is committed.
+ * @param {() => unknown} props.cancelled
+ */
+export function Invitation({ session, code, actionFor, done, cancelled }) {
+  const load = useCosigning(code);
+  const [nonce] = useState(randomId);
+  // What was compared is what is signed, whatever the node says later.
+  const compared = useRef(/** @type {Card | null | undefined} */ (null));
+  const card = (compared.current ??= load.data?.card);
+  const [action, setAction] = useState(/** @type {Action | null} */ (null));
+  const signature = load.data?.signature;
+  const submission = useLoad(async () => {
+    if (!card || !action || !signature) return;
+    await session.submit([action], {
+      nonce: fromHex(nonce),
+      approvals: [[fromHex(card.id), fromHex(card.signing_key), fromBase64url(signature)]],
+    });
+    await done(card);
+  }, [action, signature]);
+
+  /** @param {Card} card */
+  async function confirm(card) {
+    const action = actionFor(card, Boolean(load.data?.enrolled));
+    await session.post(`/v1/cosignings/${code}/draft`, { nonce, action });
+    setAction(action);
+  }
+
+  function step() {
+    if (submission.error) return html`<${Failure} error=${submission.error} />`;
+    if (action) return html`<h2>${t("invitation.waiting")}</h2>`;
+    if (card)
+      return html`<h2>${t("invitation.compare")}</h2>
+        <${Fingerprint} card=${card} />
+        <p>${t("invitation.differs")}</p>
+        <${Button} action=${() => confirm(card)}>${t("invitation.same")}<//>`;
+    const link = new URL(location.pathname + href("account/join", { code }), location.href).href;
+    return html`<h2>${t("invitation.scan")}</h2>
+      <${QrCode} text=${link} label=${t("invitation.code")} />
+      <p class="muted">${t("invitation.expires")}</p>
+      <${Details} summary=${t("invitation.link")}><code>${link}</code><//>`;
+  }
+
+  // Also if the node does not hear of it: without this page, nothing is submitted.
+  const cancel = () => cosigning(code, "cancel").then(cancelled, cancelled);
+  return html`<section class="card">
+    <div class="step" aria-live="polite"><${Loaded} load=${load}>${step}<//></div>
+    <div class="actions"><${Button} kind="secondary" action=${cancel}>${t("app.cancel")}<//></div>
+  </section>`;
+}

@@ -1,0 +1,43 @@
+/** Tells a patient, and their guardians, that a new phone is waiting to replace theirs. */
+
+import { Fingerprint } from "../lib/cosigning.js";
+import { Button, Form, html } from "../lib/ui.js";
+import { dateTime, t } from "../lib/words.js";
+import { Reveal } from "./frame.js";
+/** @import {View} from "./frame.js" */
+
+/** @param {{view: View, recovery: any}} props */
+export function RecoveryNotice({ view: { patient, done }, recovery }) {
+  const { session, id } = patient;
+  const who = session.nameOf(recovery.organization);
+
+  async function object() {
+    await session.submit([{ type: "recovery.cancel", patient: id }]);
+    await done(t("patient.recovery.objected", { who }));
+  }
+
+  async function confirm() {
+    await session.submit([
+      { type: "recovery.complete", patient: id, signing_key: recovery.signing_key },
+    ]);
+    await session.end();
+  }
+
+  /** @param {() => void} close */
+  const form = (close) =>
+    html`<${Form} submit=${t("patient.recovery.switch")} action=${confirm} cancel=${close}>
+      <p>${t("patient.recovery.compare")}</p>
+      <${Fingerprint} card=${{ ...recovery, id }} />
+    <//>`;
+  const objection =
+    !recovery.overruled_by &&
+    html`<${Button} kind="danger" action=${object}>${t("patient.recovery.object")}<//>`;
+  return html`<section class="notice bad">
+    <h2>${t("patient.recovery.heading", { who })}</h2>
+    <p>
+      ${t("patient.recovery.text", { opened: dateTime(recovery.opened_ms), due: dateTime(recovery.due_ms) })}
+    </p>
+    ${recovery.overruled_by && html`<p>${t("problems.recovery.overruled")}</p>`}
+    ${patient.appointment ? objection : html`<${Reveal} label=${t("patient.recovery.mine")} form=${form}>${objection}<//>`}
+  </section>`;
+}
