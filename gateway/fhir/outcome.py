@@ -31,6 +31,7 @@ IssueType = Literal[
     "exception",
     "expired",
     "forbidden",
+    "incomplete",
     "informational",
     "invalid",
     "invariant",

@@ -147,16 +147,17 @@ class AuditedReader:
         (opened,) = _all_opened(await self._carry_out(requester, plans))
         return opened
 
-    async def open_groups(self, requester: Requester, owner: bytes) -> tuple[Opened, ...]:
+    async def open_groups(self, requester: Requester, owner: bytes) -> dict[bytes, _Outcome]:
         """The current versions of all records of `owner` that `requester` may see, by record, with
         one log entry for each category and author. Leaves out retracted and erased records.
 
-        Raises as `open`; `Denied` if there are records and `requester` may see none of them.
+        A record that does not open has its refusal. Raises `Unknown`, `Erased`, and `Denied` if
+        there are records and `requester` may see none of them.
         """
-        plans = await self._evaluate(
-            requester, lambda permissions: self._fitting(permissions.plans_of(owner))
-        )
-        return _all_opened(await self._carry_out(requester, plans))
+        plans = await self._evaluate(requester, lambda permissions: permissions.plans_of(owner))
+        fitting = await self._backend.in_thread(lambda: self._fitting(plans))
+        outcomes = await self._carry_out(requester, fitting)
+        return {plan.record: outcome for plan, outcome in zip(plans, outcomes, strict=True)}
 
     async def stream(
         self, requester: Requester, record: bytes, version: int | None = None
@@ -213,9 +214,12 @@ class AuditedReader:
         room = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadRefused] = []
         for plan in plans:
-            if isinstance(plan, ReadPlan):
-                room -= self._contents.size(plan.entry)
-            fitting.append(TooLarge() if room < 0 and isinstance(plan, ReadPlan) else plan)
+            size = self._contents.size(plan.entry) if isinstance(plan, ReadPlan) else 0
+            if size > room:  # it takes no room: one huge record must not hide those after it
+                fitting.append(TooLarge())
+            else:
+                fitting.append(plan)
+                room -= size
         return fitting
 
     def _opened(

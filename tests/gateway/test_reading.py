@@ -92,7 +92,9 @@ async def test_a_denial_for_a_period_leaves_the_own_hospital_the_other_records(
     assert (await world.finish(builder)).ok
     assert world.general is not None
     later = await world.put(b"later", await world.rotate(world.general))
-    opened = await world.a.reader.open_groups(world.a.requester(), world.anna.principal)
+    opened = tuple(
+        (await world.a.reader.open_groups(world.a.requester(), world.anna.principal)).values()
+    )
     assert [each.record for each in opened] == [later]
 
 
@@ -277,7 +279,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(world: World) -> 
         await world.b.reader.open(requester, [record])
     with pytest.raises(Denied):
         await world.b.reader.open(world.b.requester("TREAT"), [summary])
-    everything = await world.b.reader.open_groups(requester, world.anna.principal)
+    everything = tuple((await world.b.reader.open_groups(requester, world.anna.principal)).values())
     assert [each.record for each in everything] == [summary]
 
 
@@ -286,7 +288,9 @@ async def test_everything_is_logged_by_category_and_author(world: World) -> None
     records = await world.register(*contents)
     imaging = await world.open_category()
     picture = await world.put(b"a picture", imaging)
-    opened = await world.a.reader.open_groups(world.a.requester(), world.anna.principal)
+    opened = tuple(
+        (await world.a.reader.open_groups(world.a.requester(), world.anna.principal)).values()
+    )
     assert {each.record: each.content for each in opened} == {
         **dict(zip(records, contents, strict=True)),
         picture: b"a picture",
@@ -303,7 +307,9 @@ async def test_everything_leaves_out_what_the_reader_may_not_see(world: World) -
     assert world.general is not None
     category = world.general.name.category
     await world.grant(categories=(category,), standing=(world.general,))
-    opened = await world.b.reader.open_groups(world.b.requester(), world.anna.principal)
+    opened = tuple(
+        (await world.b.reader.open_groups(world.b.requester(), world.anna.principal)).values()
+    )
     assert [each.record for each in opened] == [record]
     groups = await world.b.reader.groups(world.b.requester(), world.anna.principal)
     assert {each.category: each.permit for each in groups} == {
@@ -324,7 +330,7 @@ async def test_a_consent_for_a_data_period_opens_records_one_by_one(world: World
     requester = world.b.requester()
     (group,) = await world.b.reader.groups(requester, world.anna.principal)
     assert (group.permit, group.singly) == (False, True)
-    opened = await world.b.reader.open_groups(requester, world.anna.principal)
+    opened = tuple((await world.b.reader.open_groups(requester, world.anna.principal)).values())
     assert [each.content for each in opened] == [b"late"]
     assert world.accesses()[0].records == (late,)
     first, second = await world.b.reader.outcomes(requester, [early, late])
@@ -357,7 +363,7 @@ async def test_versions_and_retractions(world: World) -> None:
     with pytest.raises(Retracted):
         await world.a.reader.open(requester, [record])
     assert (await world.a.reader.open_version(requester, record, 2)).content == b"amended"
-    assert await world.a.reader.open_groups(requester, world.anna.principal) == ()
+    assert await world.a.reader.open_groups(requester, world.anna.principal) == {}
     with pytest.raises(Denied):
         await world.b.reader.open_version(world.b.requester(), record, 1)
 
@@ -393,7 +399,9 @@ async def test_what_is_erased_is_gone(world: World) -> None:
     for hospital in (world.a, world.b):
         with pytest.raises(Erased):
             await hospital.reader.open(hospital.requester(), [record])
-    opened = await world.a.reader.open_groups(world.a.requester(), world.anna.principal)
+    opened = tuple(
+        (await world.a.reader.open_groups(world.a.requester(), world.anna.principal)).values()
+    )
     assert [each.record for each in opened] == [other]
     name = world.name(other)
     with world.a.reader.permissions_for(world.a.requester()) as permissions:

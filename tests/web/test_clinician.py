@@ -95,10 +95,11 @@ def test_an_entry_that_does_not_open_hides_no_allergy(
     patient.write(b"sealed to the patient alone")
     page = devices.open(doctor)
     scan(page, code_of(consortium, patient.id))
-    shows(page, "One entry could not be opened", "amoxicillin", "Vantongeren")
+    shows(page, "Part of the record could not be opened", "amoxicillin", "Vantongeren")
     scan(page, code_of(consortium, consortium.new_patient()))
     go(page, "Mixed-up records")
-    shows(page, "like that of Odalys", f"Patient {patient.id[:6].upper()}")
+    shows(page, "like that of Odalys")
+    assert f"Patient {patient.id[:6].upper()}" not in page.inner_text("main"), "their name opens"
 
 
 def test_a_plan_is_questioned_and_revised(

@@ -24,7 +24,7 @@ from gateway.http.fhir.limits import EVERYTHING_RECORDS_MAX
 from gateway.http.fhir.reads import known_type, unknown_parameter
 from gateway.http.fhir.refusals import unknown
 from gateway.http.fhir.resources import presented
-from gateway.http.fhir.searches import PAGE_KEY, requester_bytes, searched
+from gateway.http.fhir.searches import PAGE_KEY, remarks, requester_bytes, searched
 from gateway.records.reading import Opened
 from gateway.refusals import Denied, TooLarge, Unavailable, Unknown
 from ledger.ids import owner_of
@@ -133,6 +133,9 @@ async def _page(exchange: Exchange, asked: _Parameters, position: Position | Non
         page, following = _cut(records, asked.count, position)
         read = await read_page(exchange, page, opened)
         if read is not None:
+            page = tuple(each for each in page if each in read)
+            if not page:
+                exchange.left_out.refuse_if_unavailable()
             return _Page(page, read, len(records), following)
     raise Unavailable("access.unsettled", "the consents changed while it was read")
 
@@ -145,7 +148,8 @@ async def _opened(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
     denied: list[Denied] = []
     for each in persons:
         try:
-            opened += await exchange.gateway.reader.open_groups(exchange.requester, each)
+            outcomes = await exchange.gateway.reader.open_groups(exchange.requester, each)
+            opened += exchange.left_out.sift(outcomes.items()).values()
         except Unknown:
             raise unknown() from None
         except Denied as refusal:
@@ -209,6 +213,7 @@ def _bundle(exchange: Exchange, page: _Page, links: list[Value]) -> Resource:
         searched(exchange, presented(exchange.gateway, page.opened[each]), "match")
         for each in page.records
     ]
+    entries += remarks(exchange)
     return {**bundle, "entry": entries} if entries else bundle
 
 

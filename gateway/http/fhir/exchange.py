@@ -1,7 +1,7 @@
 """One FHIR request: its caller and purpose, the gateway, and how responses are built."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from email.utils import formatdate
 from typing import Final, TypeVar
 
@@ -12,6 +12,7 @@ from gateway.fhir.identity import etag
 from gateway.fhir.outcome import problem
 from gateway.gateway import Gateway
 from gateway.http.app_key import gateway_of
+from gateway.http.fhir.left_out import LeftOut
 from gateway.http.fhir.limits import DOCUMENT_BYTES_MAX, SEARCH_FORM_BYTES_MAX
 from gateway.http.fhir.negotiation import (
     CONTENT_TYPE,
@@ -39,6 +40,7 @@ class Exchange:
     gateway: Gateway
     requester: Requester
     prefer: Prefer
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     @property
     def request(self) -> web.Request:
@@ -56,6 +58,10 @@ class Exchange:
         return [
             pair for pair in self.request.query.items() if pair[0] not in {"_format", "_pretty"}
         ]
+
+    def afresh(self) -> "Exchange":
+        """The same with nothing left out so far: the entries of a batch share one exchange."""
+        return replace(self, left_out=LeftOut())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs `work` outside of the event loop."""

@@ -5,7 +5,7 @@ request starts again, so that a page never reveals what its reader may no longer
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gateway.fhir.identity import to_pseudonym, to_record
@@ -96,7 +96,7 @@ async def open_missing(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
     """Logs and opens what the requester may see of `owner` and the catalogue does not have.
 
     Raises `Denied` if there are records and the requester may see none of them; `Unknown`,
-    `Erased`, `Unavailable`.
+    `Erased`.
     """
     catalogue = exchange.gateway.catalogue
 
@@ -108,14 +108,12 @@ async def open_missing(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
 
 
 async def open_and_index(exchange: Exchange, records: Sequence[bytes]) -> dict[bytes, Opened]:
-    """Opens `records`, as far as the requester may see them, and adds them to the catalogue."""
+    """Opens `records`, as far as the requester may see them, and adds them to the catalogue.
+    What does not open is noted in `exchange.left_out`."""
     found: dict[bytes, Opened] = {}
     while records:
         outcomes = await exchange.gateway.reader.outcomes(exchange.requester, records)
-        for each in outcomes:
-            if isinstance(each, Unavailable):
-                raise each
-        opened = {each.record: each for each in outcomes if isinstance(each, Opened)}
+        opened = exchange.left_out.sift(zip(records, outcomes, strict=True))
         await index_opened(exchange, tuple(opened.values()))
         found |= opened
         if not opened:
@@ -153,7 +151,12 @@ async def find(exchange: Exchange, query: Query, position: Position | None) -> P
         found = Found(found.matches, found.total, kept, found.truncated, found.next)
         page = await read_page(exchange, (*found.matches, *found.included), opened)
         if page is not None:
-            return Page(found, page, denials)
+            matches, included = (
+                tuple(each for each in records if each in page) for records in (found.matches, kept)
+            )
+            if not matches and (found.matches or not found.total):
+                exchange.left_out.refuse_if_unavailable()
+            return Page(replace(found, matches=matches, included=included), page, denials)
     raise Unavailable("access.unsettled", "the consents changed while it was read")
 
 
@@ -194,16 +197,20 @@ async def read_page(
 ) -> dict[bytes, Opened] | None:
     """Logs and opens `records`; None if one of them has changed since the search.
 
-    The records in `opened` are logged already.
+    The records in `opened` are logged already. Those in `exchange.left_out` are not returned.
     """
-    catalogue = exchange.gateway.catalogue
-    wanted = [each for each in records if each not in opened]
-    try:
-        fresh = await exchange.gateway.reader.open(exchange.requester, wanted) if wanted else ()
-    except (Denied, Erased, Retracted, Unknown):
+    catalogue, left_out = exchange.gateway.catalogue, exchange.left_out
+    wanted = [each for each in records if each not in opened and each not in left_out]
+    outcomes = await exchange.gateway.reader.outcomes(exchange.requester, wanted) if wanted else ()
+    if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
         return None
-    moved = [each for each in fresh if catalogue.version_of(each.record) != each.entry.version]
+    if any(isinstance(each, TooLarge) for each in outcomes):
+        raise TooLarge  # a smaller page helps
+    fresh = left_out.sift(zip(wanted, outcomes, strict=True))
+    moved = [
+        each for each in fresh.values() if catalogue.version_of(each.record) != each.entry.version
+    ]
     if moved:
         await index_opened(exchange, moved)
         return None
-    return {**opened, **{each.record: each for each in fresh}}
+    return {**opened, **fresh}

@@ -15,7 +15,6 @@ from gateway.fhir.search.query import Query
 from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.records.catalogue import View
 from gateway.records.reading import Opened
-from gateway.refusals import Unavailable
 
 _PATIENT: Final = "Patient"
 
@@ -46,10 +45,7 @@ async def joined(exchange: Exchange, query: Query, resources: Sequence[Resource]
 
     records = await exchange.in_thread(look)
     outcomes = await exchange.gateway.reader.outcomes(exchange.requester, records[:INCLUDED_MAX])
-    for each in outcomes:
-        if isinstance(each, Unavailable):
-            raise each
-    opened = tuple(each for each in outcomes if isinstance(each, Opened))
+    opened = tuple(exchange.left_out.sift(zip(records, outcomes, strict=False)).values())
     return Joined(opened, truncated=len(records) > INCLUDED_MAX)
 
 

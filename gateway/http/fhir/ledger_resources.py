@@ -41,7 +41,7 @@ from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.fhir.search.ranges import OPEN_HIGH_MS
 from gateway.http.fhir.exchange import Exchange, Resource
-from gateway.http.fhir.finding import Page, open_and_index, open_missing, scope_of
+from gateway.http.fhir.finding import Page, index_opened, open_missing, scope_of
 from gateway.http.fhir.limits import LEDGER_SCAN_MAX
 from gateway.http.fhir.parties import Parties
 from gateway.http.fhir.patient_searches import check_names_patient
@@ -487,9 +487,7 @@ async def _type_for(exchange: Exchange, record: bytes) -> str:
     known = await exchange.in_thread(lambda: catalogue.type_of(record))
     if known is not None:
         return known
-    opened = await open_and_index(exchange, [record])
-    if record not in opened:
-        raise unknown()
+    await index_opened(exchange, await exchange.gateway.reader.open(exchange.requester, [record]))
     found = await exchange.in_thread(lambda: catalogue.type_of(record))
     if found is None:
         raise unknown()

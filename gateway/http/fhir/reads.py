@@ -162,6 +162,7 @@ async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> 
 async def patient_record(exchange: Exchange, owner: bytes) -> bytes:
     """The Patient for a pseudonym; the latest one if there are several. Raises as
     `finding.open_missing`."""
+    exchange = exchange.afresh()
     await open_missing(exchange, owner)
     catalogue = exchange.gateway.catalogue
 
@@ -171,6 +172,7 @@ async def patient_record(exchange: Exchange, owner: bytes) -> bytes:
 
     found = await exchange.in_thread(look)
     if not found:
+        exchange.left_out.refuse_if_unavailable()
         raise unknown()
     return found[0]
 

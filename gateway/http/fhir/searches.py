@@ -43,6 +43,7 @@ async def search(
     exchange: Exchange, resource_type: str, pairs: Iterable[tuple[str, str]]
 ) -> Resource:
     """The searchset Bundle of one page."""
+    exchange = exchange.afresh()
     now_ms = exchange.gateway.submitter.clock.wall_ms()
     query = parse_query(
         resource_type, pairs, now_ms, lenient=exchange.prefer.lenient, base=exchange.base
@@ -133,7 +134,8 @@ def _bundle(
         bundle["total"] = Number(str(page.found.total))
     bundle["link"] = list(_links(exchange, query, page.found.next, now_ms))
     beside = [searched(exchange, each, "include") for each in provenance]
-    all_entries = [*entries, *beside, *_remarks(query, page)]
+    issues = [*_ignored(query), *_truncated(page), *_denied(page.denials)]
+    all_entries = [*entries, *beside, *remarks(exchange, *issues)]
     if all_entries:
         bundle["entry"] = all_entries
     return bundle
@@ -156,9 +158,9 @@ def _url(exchange: Exchange, query: Query, page: str | None) -> str:
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
 
 
-def _remarks(query: Query, page: Page) -> Iterable[Value]:
+def remarks(exchange: Exchange, *others: Issue) -> Iterable[Value]:
     """Warnings about the response (FHIR R4 §3.1.1.2.3)."""
-    issues = [*_ignored(query), *_truncated(page), *_denied(page.denials)]
+    issues = [*others, *exchange.left_out.warnings()]
     if issues:
         yield {"resource": outcome(issues), "search": {"mode": "outcome"}}
 

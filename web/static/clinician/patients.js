@@ -36,7 +36,9 @@ const resourcesOf = ({ entry = [] }) =>
 /** All that the clinician may read of a patient. @param {Session} session @param {string} patient */
 export async function everything(session, patient, purpose = "TREAT") {
   const headers = { "Purpose-Of-Use": purpose };
-  return resourcesOf(await session.get(`/fhir/R4/Patient/${patient}/$everything`, { headers }));
+  const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything`, { headers });
+  const isIncomplete = bundle.entry?.at(-1).search.mode === "outcome";
+  return { resources: resourcesOf(bundle), isIncomplete };
 }
 
 /**

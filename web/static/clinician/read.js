@@ -11,8 +11,6 @@ import { aboutPatient, everything, personOf } from "./patients.js";
 /** @import {PatientProps} from "./patients.js" */
 
 const ASKED_DAYS = [30, 7, 365];
-/** Each is an entry of its own in the access log. */
-const ONE_BY_ONE_MAX = 100;
 
 export default aboutPatient(Read);
 
@@ -21,7 +19,6 @@ function Read({ session, patient, query }) {
   const isEmergency = query.purpose === "ETREAT";
   const load = useLoad(() => readRecord(session, patient, isEmergency ? "ETREAT" : "TREAT"));
   const resources = load.data && load.data.resources;
-  const missing = load.data?.missing ?? 0;
   const { allergies, medicines, ...others } = Object.groupBy(resources ?? [], (each) =>
     groupOf(each.resourceType),
   );
@@ -43,7 +40,7 @@ function Read({ session, patient, query }) {
   // The way to emergency access stays outside of the page's content: it is there if reading fails.
   return html`
     <${Page} title=${t("clinician.read.title")} answer=${answer} load=${load}>
-      ${missing > 0 && html`<p class="notice bad">${t("clinician.read.missing", { count: missing })}</p>`}
+      ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
       ${query.card === "old" && html`<p class="notice warning">${t("clinician.read.old_card")}</p>`}
       ${
         resources &&
@@ -73,49 +70,14 @@ function Read({ session, patient, query }) {
   `;
 }
 
-/**
- * Null if the record is closed. The gateway gives everything or nothing; but one damaged entry, or
- * one author whose node is down, must not hide an allergy.
- * @param {Session} session @param {string} patient @param {string} purpose
- */
+/** Null if the record is closed. @param {Session} session @param {string} patient @param {string} purpose */
 async function readRecord(session, patient, purpose) {
   try {
-    return { resources: await everything(session, patient, purpose), missing: 0 };
+    return await everything(session, patient, purpose);
   } catch (error) {
-    if (!(error instanceof Problem)) throw error;
-    if (error.code.startsWith("access.denied")) return null;
-    if (![413, 422, 503].includes(error.status)) throw error;
-    const found = await oneByOne(session, patient, purpose);
-    if (!found.resources.length) throw error;
-    return found;
+    if (error instanceof Problem && error.code.startsWith("access.denied")) return null;
+    throw error;
   }
-}
-
-/**
- * The emergency summary first, then the newest entries.
- * @param {Session} session @param {string} patient @param {string} purpose
- */
-async function oneByOne(session, patient, purpose) {
-  const { emergencySummary } = await import("../lib/records.js");
-  const summary = await emergencySummary(patient);
-  /** @param {any} each */
-  const rank = ({ record }) => Number(record.content.category !== summary);
-  const listed = (await session.list(`/v1/patients/${patient}/records?limit=200`, "records"))
-    .filter(({ record }) => record.content)
-    .sort((a, b) => rank(a) - rank(b) || b.record.timestamp_ms - a.record.timestamp_ms);
-  let closed = 0;
-  const opened = await Promise.all(
-    listed.slice(0, ONE_BY_ONE_MAX).map(({ id }) =>
-      session.get(`/v1/records/${id}/content?purpose=${purpose}`).then(
-        (resource) => ({ ...resource, id }),
-        ({ status }) => {
-          if ([403, 410].includes(status)) closed++;
-        },
-      ),
-    ),
-  );
-  const resources = opened.filter((each) => typeof each?.resourceType === "string");
-  return { resources, missing: listed.length - closed - resources.length };
 }
 
 /** Says so if there are none. @param {{name: string, resources?: any[]}} props */

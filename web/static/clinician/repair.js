@@ -69,7 +69,7 @@ function Repair({ session, patient }) {
 
 /** A hospital moves only what it has written. @param {Session} session @param {string} patient */
 async function loadRecord(session, patient) {
-  const [resources, records, { duplicates }] = await Promise.all([
+  const [{ resources }, records, { duplicates }] = await Promise.all([
     everything(session, patient),
     session.list(`/v1/patients/${patient}/records?limit=200`, "records"),
     session.get(`/v1/gateway/patients/duplicates?patient=${patient}`),
