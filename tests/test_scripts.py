@@ -218,6 +218,16 @@ def test_all_asks_for_more_of_the_same(checkout: Checkout) -> None:
     assert re.search(r"^pytest: \d+ times, .* --tier all .* tests/fuzz$", said, re.MULTILINE)
 
 
+@pytest.mark.parametrize(
+    ("others", "timed", "code"), [(0, 1, 1), (1, 0, 1), (0, 5, 0), (5, 0, 0), (5, 5, 5)]
+)
+def test_timed_tests_have_a_run_of_their_own_that_counts(
+    checkout: Checkout, others: int, timed: int, code: int
+) -> None:
+    checkout.put("pytest", f'[[ "$*" = *"-m timed"* ]] && exit {timed} || exit {others}')
+    assert checkout.run("all")[0] == code
+
+
 def test_help_says_which_commands_there_are(checkout: Checkout) -> None:
     code, said = checkout.run("--help")
     assert code == 0

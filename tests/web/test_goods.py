@@ -81,6 +81,7 @@ def test_pictures_of_labels_get_verdict_reason_and_next_step(
     check(page)
 
 
+@pytest.mark.timed
 def test_a_verdict_comes_within_a_second(
     devices: Devices, pharmacist: str, pictures: dict[str, Path]
 ) -> None:

@@ -48,6 +48,7 @@ def test_blocks_are_listed_newest_first_back_to_genesis(now: Page, consortium: C
     expect(now.get_by_role("listitem").last).to_contain_text("The network was founded.")
 
 
+@pytest.mark.timed
 def test_a_partition_appears_within_two_seconds(now: Page, consortium: Consortium) -> None:
     began_s = time.monotonic()
     wait(partition(load_testnet(consortium.path), HALVES))

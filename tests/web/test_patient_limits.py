@@ -42,6 +42,7 @@ def test_a_first_view_is_at_most_150_kib(
     assert 50 * 1024 < first_view(consortium, devices, name)["bytes"] <= 150 * 1024
 
 
+@pytest.mark.timed
 def test_the_home_page_is_quick_on_a_slow_device(consortium: Consortium, devices: Devices) -> None:
     view = first_view(consortium, devices, "home", slowdown=4)
     assert view["sentence_ms"] <= 1_500, view
