@@ -163,6 +163,7 @@ def test_records_are_separated_and_merged(
     shows(page, "One other record looks like")
     check(page)
     page.get_by_role("button", name=f"{family}-000231").click()
+    shows(page, "a phone is connected")
     page.get_by_label("The other record").check()
     press(page, "Merge the records")
     shows(page, "The records are merged.", "No other record looks like")

@@ -198,6 +198,8 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     shows(own, "The new phone gets no access")
     shows(desk, "has objected")
     check(desk)
+    press(desk, "Withdraw the new phone")
+    shows(desk, "has connected a phone")
     show_code(desk)
     phone = new_phone(devices, desk)
     compared = compare(desk, phone)
@@ -209,6 +211,8 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     not_resealed_yet = {"releases": [], "next": None}
     phone.route("**/releases?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
     enter(phone)
+    shows(phone, "Hospital A connected a new phone", "nobody has added any in your name")
+    check(phone)
     reads(phone, EARLIER)
     enter(impostor)
     shows(impostor, "does not work")

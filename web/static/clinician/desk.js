@@ -108,13 +108,17 @@ function Connect({ session, patient }) {
         done=${end}
         cancelled=${end}
       />`;
-    if (state === "waiting")
-      return html`<${Button} kind="danger" action=${withdraw}>${t("clinician.desk.withdraw")}<//>`;
+    const withdrawal = html`<${Button} kind="danger" action=${withdraw}
+      >${t("clinician.desk.withdraw")}<//
+    >`;
+    if (state === "waiting") return withdrawal;
     return html` ${
         state === "objected" &&
         html`<div class="notice warning">
           <p>${t("clinician.desk.overrule")}</p>
           <${Details}><code>medlock recovery overrule --patient ${patient}</code><//>
+          <p>${t("clinician.desk.impostor")}</p>
+          ${withdrawal}
         </div>`
       }
       <section class="card">

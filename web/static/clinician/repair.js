@@ -99,13 +99,27 @@ function Merge({ session, own, other, finish }) {
     await session.post("/v1/gateway/patients/merge", { patient, into });
     await finish(t("clinician.repair.merged"));
   }
+  // A phone opens only the record that it is connected to, also after a merge.
+  const { data: connected } = useLoad(
+    () =>
+      Promise.all(
+        [own, other].map(async ({ patient }) =>
+          Boolean((await session.get(`/v1/principals/${patient}`)).principal.encryption_key),
+        ),
+      ),
+    [own.patient, other.patient],
+  );
   const options = [
     [own.patient, t("clinician.repair.this", own)],
     [other.patient, t("clinician.repair.chosen", other)],
-  ];
+  ].map(([id, label], index) => [
+    id,
+    connected?.[index] ? t("clinician.repair.connected", { label }) : label,
+  ]);
   return html`<section class="card">
     <h2>${t("clinician.repair.one_person")}</h2>
     <p>${t("clinician.repair.merge_effect")}</p>
+    ${connected?.includes(true) && html`<p>${t("clinician.repair.phone")}</p>`}
     <${Form} submit=${t("clinician.repair.merge")} action=${merge}>
       <${Choices} name="into" legend=${t("clinician.repair.into")} options=${options} />
     <//>

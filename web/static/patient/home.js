@@ -8,14 +8,14 @@ import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
-/** How long an emergency stays here after its review. */
-const REVIEWED_MS = 14 * DAY_MS;
+/** How long an emergency stays here after its review, and a recovery after its completion. */
+const SETTLED_MS = 14 * DAY_MS;
 
 export default patientPage({
   name: "home",
   load,
   answer({ requests, plans, emergencies, recovery }, patient) {
-    if (recovery) return t("patient.recovery.answer");
+    if (recovery?.entry.status === "waiting") return t("patient.recovery.answer");
     if (!patient.sees("consent") && !patient.sees("care")) return t("patient.acting.not_covered");
     const waiting = t("patient.home.answer", { count: requests.length + plans.length });
     return emergencies.some(({ emergency }) => !emergency.outcome)
@@ -34,7 +34,7 @@ async function load(patient) {
     seesConsents ? emergenciesOf(patient) : [],
     seesConsents ? patient.accesses(1) : null,
     patient.sees("care") ? patient.list("careplans", "plans") : [],
-    waitingRecovery(patient),
+    recentRecovery(patient),
   ]);
   const nowMs = patient.session.nowMs();
   return {
@@ -42,7 +42,7 @@ async function load(patient) {
       .filter(({ request }) => !request.effect && nowMs < (request.valid_until_ms ?? Infinity))
       .sort((a, b) => a.request.requested_ms - b.request.requested_ms),
     emergencies: emergencies.filter(
-      ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + REVIEWED_MS,
+      ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
     latest: log?.accesses[0],
@@ -51,10 +51,12 @@ async function load(patient) {
 }
 
 /** For those who may object to it. It is rare, so its notice is loaded only then. @param {Patient} patient */
-async function waitingRecovery({ session, id, appointment }) {
+async function recentRecovery({ session, id, appointment }) {
   if (appointment && !appointment.guardian) return null;
   const { recovery: entry } = await session.get(`/v1/patients/${id}/recovery`);
-  if (entry?.status !== "waiting") return null;
+  const isJustCompleted =
+    entry?.status === "completed" && session.nowMs() < entry.ended_ms + SETTLED_MS;
+  if (entry?.status !== "waiting" && !isJustCompleted) return null;
   return { entry, Notice: (await import("./recovery-notice.js")).RecoveryNotice };
 }
 

@@ -1,7 +1,7 @@
-/** Tells a patient, and their guardians, that a new phone is waiting to replace theirs. */
+/** Tells a patient, and their guardians, that a new phone is waiting to replace theirs, or just has. */
 
 import { Fingerprint } from "../lib/cosigning.js";
-import { Button, Form, html } from "../lib/ui.js";
+import { Button, Form, href, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/words.js";
 import { Reveal } from "./frame.js";
 /** @import {View} from "./frame.js" */
@@ -10,6 +10,15 @@ import { Reveal } from "./frame.js";
 export function RecoveryNotice({ view: { patient, done }, recovery }) {
   const { session, id } = patient;
   const who = session.nameOf(recovery.organization);
+  // Whoever had the old phone may have appointed themselves as a proxy.
+  if (recovery.status === "completed")
+    return html`<section class="notice warning">
+      <h2>${t("patient.recovery.completed", { who, when: dateTime(recovery.ended_ms) })}</h2>
+      <p>${t("account.stolen.check")}</p>
+      <a class="button secondary" href=${href("patient/permissions")}
+        >${t("account.stolen.permissions")}</a
+      >
+    </section>`;
 
   async function object() {
     await session.submit([{ type: "recovery.cancel", patient: id }]);
