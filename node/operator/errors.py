@@ -73,7 +73,8 @@ ERRORS: Final[dict[str, Explained]] = {
     "E006": _config(
         "the genesis file is missing or cannot be used",
         "every node of a network starts from the same genesis file",
-        "copy the consortium's genesis.json into the directory; medlock genesis create makes one",
+        "copy the consortium's genesis.json into the directory; medlock genesis create makes one. "
+        "A network of an earlier development version has to be created anew",
     ),
     "E007": _config(
         "genesis and the keys of this directory do not belong together",
