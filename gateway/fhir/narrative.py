@@ -36,6 +36,8 @@ _ATTRIBUTES: Final = _names(
 )
 _LINKS: Final = frozenset({"cite", "href", "src"})
 _LINK: Final = re.compile(r"(?:(?:https?|mailto|tel|urn):|[^:]*\Z|[^:/?#]*[/?#])", re.IGNORECASE)
+_AMBIGUOUS: Final = re.compile(r"[\x80-\x9f\u2329\u232a]")
+"""HTML reads references to these (`&#128;`, `&lang;`) as other characters than XHTML does."""
 _IMAGE: Final = re.compile(r"data:image/", re.IGNORECASE)
 _RUNNING_STYLE: Final = re.compile(
     # Escapes and comments could hide one of these words.
@@ -136,5 +138,7 @@ def _check_attribute(name: str, value: str) -> None:
     is_image = name == "src" and _IMAGE.match(value)
     if name in _LINKS and not is_image and not _LINK.match(value.strip()):
         raise _Refused("a link of a kind that narratives may not have")
+    if name in _LINKS and _AMBIGUOUS.search(value):
+        raise _Refused("a link that a browser may read differently")
     if name == "style" and _RUNNING_STYLE.search(value):
         raise _Refused("a style that runs something")

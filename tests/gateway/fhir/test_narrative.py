@@ -1,8 +1,9 @@
 """Narratives: plain XHTML without active content."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from html import escape
+from html.entities import html5
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
@@ -13,6 +14,7 @@ from hypothesis import strategies as st
 from selectolax.lexbor import LexborHTMLParser
 
 from client.fhir_json import Value
+from gateway.fhir import narrative
 from gateway.fhir.narrative import DEPTH_MAX, displayable, fault
 
 
@@ -172,6 +174,84 @@ def test_a_browser_finds_nothing_to_run_in_an_accepted_narrative(pieces: list[st
     div = f"<div>a{''.join(pieces)}</div>"
     if fault(div) is None:
         assert list(active_content(div)) == []
+        assert set(parsed(div)) <= {*approved(div), *IMPLIED}
+
+
+Element = tuple[str, frozenset[tuple[str, str]]]
+IMPLIED: Final[set[Element]] = {
+    (name, frozenset()) for name in ("br", "colgroup", "p", "tbody", "tr")
+}
+"""What HTML adds, without attributes, to complete a table or to match an end tag."""
+VOID: Final = ("area", "br", "col", "hr", "img")
+PARENTS: Final = {"col": "colgroup", "td": "tr", "th": "tr", "tr": "tbody"} | dict.fromkeys(
+    ("caption", "colgroup", "tbody", "tfoot", "thead"), "table"
+)
+
+
+def approved(div: str) -> list[Element]:
+    """The elements that the filter has checked, with their attributes; none if it refuses."""
+    found: list[Element] = []
+
+    class Recorder(narrative._Reader):
+        def start(self, name: str, attributes: dict[str, str]) -> None:
+            super().start(name, attributes)
+            found.append(element(name, attributes))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(narrative, "_Reader", Recorder)
+        return found if fault(div) is None else []
+
+
+def parsed(div: str) -> list[Element]:
+    """The same, as a browser sees them."""
+    return [element(str(each.tag), each.attributes) for each in LexborHTMLParser(div).css("body *")]
+
+
+def element(name: str, attributes: Mapping[str, str | None]) -> Element:
+    """XML reads a tab or a line break in an attribute as a space."""
+    pairs = ((key, re.sub(r"[\t\n\r]", " ", value or "")) for key, value in attributes.items())
+    return name, frozenset(pairs)
+
+
+def test_a_browser_sees_exactly_the_approved_elements_and_attributes() -> None:
+    attributes = " ".join(f"{each}='a&amp;\">'" for each in narrative._ATTRIBUTES - {"xmlns"})
+    for name in narrative._ELEMENTS:
+        content = (
+            "<!-- <i id='a'> --><b>a</b>"
+            if name not in {*PARENTS.values(), "thead", "tfoot"}
+            else ""
+        )
+        markup = f"<{name} {attributes}" + ("/>" if name in VOID else f">{content}</{name}>")
+        outer = name
+        while outer := PARENTS.get(outer, ""):
+            markup = f"<{outer}>{markup}</{outer}>"
+        div = f"<div>a{markup}</div>"
+        assert parsed(div) == approved(div), name
+
+
+def test_a_browser_sees_exactly_the_approved_link_however_it_is_spelled() -> None:
+    spelled = [f"&{name}" for name in html5]
+    spelled += [each for code in range(256) for each in (chr(code), f"&#{code};", f"&#x{code:x};")]
+    divs = (f"<div><a href='a{each}b'>a</a></div>" for each in spelled)
+    accepted = {div: elements for div in divs if (elements := approved(div))}
+    assert len(accepted) > 500
+    assert [div for div, elements in accepted.items() if parsed(div) != elements] == []
+
+
+NAMES: Final = st.sampled_from(sorted(narrative._ELEMENTS))
+TREES: Final = st.recursive(
+    st.builds("<{} href='{}'/>".format, NAMES, st.integers(0, 9)),
+    lambda inner: st.builds("<{0} id='a'>{1}{2}</{0}>".format, NAMES, inner, inner),
+    max_leaves=8,
+)
+
+
+@settings(max_examples=200)
+@given(TREES)
+def test_no_nesting_makes_a_browser_see_what_was_not_approved(tree: str) -> None:
+    """HTML drops or repeats elements that stand where it does not expect them."""
+    div = f"<div>a{tree}</div>"
+    assert set(parsed(div)) <= {*approved(div), *IMPLIED}
 
 
 XSS_INPUTS: Final = Path("/usr/share/wfuzz/wordlist/Injections/XSS.txt")
