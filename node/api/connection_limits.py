@@ -12,7 +12,6 @@ import logging
 import socket as sockets
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import islice
 from ssl import SSLContext
@@ -30,6 +29,7 @@ from node.api.limits import (
     ANONYMOUS_WINDOW_S,
     HANDSHAKE_S_MAX,
 )
+from node.api.proxy_protocol import read_header
 from p2p.listener import readable
 
 _LOG: Final = logging.getLogger("medlock.api")
@@ -174,9 +174,7 @@ class ConnectionLimiter:
         """Waits before a request without a token is answered. Who asks seldom does not wait; the
         others are answered one after the other, whatever they ask for."""
         now_s = self._now_s()
-        if party != slot.party:  # behind a proxy, only a request tells whose the connection is
-            slot.party = party
-            self._recent.add(party, now_s)
+        self._attribute(slot, party)
         each_s = len(self._anonymous) / ANONYMOUS_REQUESTS_S
         free = ANONYMOUS_REQUESTS_FREE if self._recent.of(party) <= ANONYMOUS_CONNECTIONS_FEW else 1
         slot.paced_s = max(slot.paced_s, now_s - free * each_s) + each_s
@@ -261,11 +259,13 @@ class ConnectionLimiter:
         be told apart before any is turned away, or a crowd behind it would shut out all others."""
         party = _party_of(address)
         if is_trusted(address, self._trusted_proxies):
-            if self.context is not None:
-                return party  # The caller's address is encrypted; `hold_back` learns it later.
-            with suppress(OSError):
-                received = accepted.recv(_PEEKED_BYTES, sockets.MSG_PEEK | sockets.MSG_DONTWAIT)
+            received = _peek(accepted)
+            if self.context is None:
                 party = forwarded_party(received, address, self._trusted_proxies)
+            elif (source := read_header(received).source) is not None:
+                party = _party_of(source)
+            else:
+                return party  # The caller's address is encrypted; `hold_back` learns it later.
         self._recent.add(party, now_s)
         return party
 
@@ -275,7 +275,9 @@ class ConnectionLimiter:
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
-        return self._recent.of(party) > self._recent.of(slot.party)
+        """A few connections are not busy, or a crowd that connects once and stays would keep out
+        whoever connects twice."""
+        return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
         assert slot.task is not None, "it was accepted"
@@ -305,6 +307,7 @@ class ConnectionLimiter:
         connection.slot = slot
         try:
             async with asyncio.timeout(HANDSHAKE_S_MAX):
+                await self._take_proxy_header(accepted, slot)
                 transport, _ = await loop.connect_accepted_socket(
                     lambda: protocol, accepted, ssl=self.context
                 )
@@ -320,6 +323,30 @@ class ConnectionLimiter:
         finally:
             # uvloop's transports are no subclasses of asyncio's
             cast("asyncio.WriteTransport", transport).abort()
+
+    async def _take_proxy_header(self, accepted: sockets.socket, slot: Slot) -> None:
+        if self.context is None or not is_trusted(accepted.getpeername()[0], self._trusted_proxies):
+            return
+        if not _peek(accepted):
+            await readable(accepted)
+        size, source = read_header(_peek(accepted))
+        accepted.recv(size)
+        if source is not None:  # A crowded system hands over connections before their first bytes.
+            self._attribute(slot, _party_of(source))
+
+    def _attribute(self, slot: Slot, party: str) -> None:
+        """Counts a proxy's connection for the party that turns out to use it."""
+        if party != slot.party:
+            slot.party = party
+            self._recent.add(party, self._now_s())
+
+
+def _peek(accepted: sockets.socket) -> bytes:
+    """What has arrived so far, which stays to be read."""
+    try:
+        return accepted.recv(_PEEKED_BYTES, sockets.MSG_PEEK | sockets.MSG_DONTWAIT)
+    except OSError:
+        return b""
 
 
 def _end(turn: asyncio.Future[None]) -> None:

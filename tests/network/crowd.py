@@ -1,13 +1,16 @@
 """Callers without a token who crowd the HTTP port of a node, from a thousand addresses of loopback.
 
-    python -m tests.network.crowd HOST PORT STATE [PROXY]
+    python -m tests.network.crowd HOST PORT STATE [PROXY [CERTIFICATE]]
 
 Holds `CONNECTIONS` in one state, makes each anew that the node ends, and prints a line when all
 were there once. Goes on until it is killed. With PROXY, all connections come from that address,
-and each names its caller as a reverse proxy does.
+and each names its caller as a reverse proxy does. With the CERTIFICATE of the node, they use TLS
+after a header of the PROXY protocol.
 """
 
 import asyncio
+import asyncio.sslproto
+import ssl
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -111,7 +114,18 @@ FORWARDED: dict[str, Callable[[bytes], Act]] = {
 """States behind a proxy, which connects only when it has all headers of a request."""
 
 
-async def crowd(host: str, port: int, state: str, proxy: str | None = None) -> None:
+async def start_tls(writer: asyncio.StreamWriter, caller: str, context: ssl.SSLContext) -> None:
+    """Names the caller by the PROXY protocol, and shakes hands."""
+    writer.write(f"PROXY TCP4 {caller} 127.0.0.1 50000 443\r\n".encode())
+    await writer.start_tls(context, server_hostname="127.0.0.1")
+
+
+async def crowd(
+    host: str, port: int, state: str, proxy: str | None = None, certificate: str | None = None
+) -> None:
+    context = ssl.create_default_context(cafile=certificate) if certificate else None
+    # asyncio allocates this much for each connection: by default, over a gigabyte for all.
+    asyncio.sslproto.SSLProtocol.max_size = 1 << 12
     opening = asyncio.Semaphore(OPENING)
     arrived, everyone = count(1), asyncio.Event()
 
@@ -131,6 +145,8 @@ async def crowd(host: str, port: int, state: str, proxy: str | None = None) -> N
                     everyone.set()
                 first = False
                 try:
+                    if context is not None:
+                        await start_tls(writer, address, context)
                     await act(reader, writer)
                 finally:
                     writer.close()

@@ -2,25 +2,29 @@
 of callers without one do."""
 
 import asyncio
+import ssl
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from statistics import median
+from pathlib import Path
 
 import aiohttp
 import pytest
 
-from client.api import Api
+from client.api import Api, connect
 from client.transport import Call
-from tests.network.crowd import FORWARDED, STATES
+from tests.network.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.reconfigured import reconfigured
 from tests.network.world import Testnet
+from tests.node.api.test_listener import certificate_for
 
 pytestmark = pytest.mark.network
 AT = "hospital-b"
 ANSWER_S_MAX = 1.0
+TLS_OUTLIER_S_MAX = 2.0
+"""The crowd does its side of thousands of handshakes on the processors of the node."""
 PROXY = "127.8.0.1"
 ROUNDS = 10
 PAUSE_S = 0.2
@@ -37,6 +41,14 @@ def crowd(base: str, *arguments: str) -> Iterator[None]:
             yield
         finally:
             process.kill()
+
+
+def assert_prompt(waited_s: dict[str, list[float]], outlier_s: float = ANSWER_S_MAX) -> None:
+    """The slowest answer of each kind came within `outlier_s`, all others within the limit."""
+    for each in waited_s.values():
+        *_, second_longest_s, longest_s = sorted(each)
+        assert second_longest_s < ANSWER_S_MAX, waited_s
+        assert longest_s < outlier_s, waited_s
 
 
 async def health(network: Testnet, monitor: int) -> None:
@@ -60,8 +72,6 @@ async def call(api: Api) -> None:
 
 @pytest.mark.parametrize("state", STATES)
 async def test_a_crowd_keeps_nobody_with_a_token_waiting(network: Testnet, state: str) -> None:
-    """In the middle of ten: other tests may have the processor for a while, and nobody is refused
-    meanwhile."""
     waited_s: dict[str, list[float]] = {"health": [], "caller": []}
     async with network.api(AT) as api:
         await call(api)
@@ -73,26 +83,49 @@ async def test_a_crowd_keeps_nobody_with_a_token_waiting(network: Testnet, state
                     await work
                     waited_s[who].append(time.monotonic() - began_s)
                 await asyncio.sleep(PAUSE_S)
-    assert max(map(median, waited_s.values())) < ANSWER_S_MAX, waited_s
+    assert_prompt(waited_s)
+
+
+async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContext | None) -> None:
+    """As a proxy does it, on a new connection and without a second attempt."""
+    host, port = base.removeprefix("http://").split(":")
+    reader, writer = await asyncio.open_connection(host, port, local_addr=(PROXY, 0))
+    try:
+        if context is not None:
+            await start_tls(writer, caller, context)
+        writer.write(request)
+        assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
+    finally:
+        writer.transport.abort()
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("state", FORWARDED)
-async def test_nor_does_a_crowd_behind_the_same_proxy(whole: Testnet, state: str) -> None:
+async def test_nor_does_a_crowd_behind_the_same_proxy(
+    whole: Testnet, tmp_path: Path, state: str, scheme: str
+) -> None:
     """Each request comes on a new connection, from the same address as those of the crowd."""
     waited_s: dict[str, list[float]] = {"/healthz": [], "/v1/status": []}
-    with reconfigured(whole, "api", f'trusted_proxies = ["{PROXY}"]'):
-        async with whole.api(AT) as api:
+    settings, arguments, context = f'trusted_proxies = ["{PROXY}"]', [state, PROXY], None
+    if scheme == "https":
+        files = certificate_for(tmp_path, "127.0.0.1")
+        settings += f'\ntls_certificate = "{files.certificate}"\ntls_key = "{files.key}"'
+        arguments.append(str(files.certificate))
+        context = ssl.create_default_context(cafile=files.certificate)
+    base, wallet = whole.base(AT), whole.wallet(AT)
+    with reconfigured(whole, "api", settings):
+        identity = (wallet.principal, wallet.signing_key)
+        async with connect(base.replace("http", scheme), identity, tls=context) as api:
             token = await api._transport._authorization(time.monotonic() + 10)
-        connector = aiohttp.TCPConnector(local_addr=(PROXY, 0), force_close=True)
-        async with aiohttp.ClientSession(whole.base(AT), connector=connector) as session:
-            with crowd(whole.base(AT), state, PROXY):
-                for number in range(ROUNDS):
-                    caller = {"X-Forwarded-For": f"127.9.0.{number + 1}"}
-                    for path, headers in (("/healthz", caller), ("/v1/status", caller | token)):
-                        began_s = time.monotonic()
-                        async with session.get(path, headers=headers) as answer:
-                            assert answer.status == 200
-                        waited_s[path].append(time.monotonic() - began_s)
-                    await asyncio.sleep(PAUSE_S)
-    assert max(map(median, waited_s.values())) < ANSWER_S_MAX, waited_s
+        authorization = f"Authorization: {token['Authorization']}\r\n"
+        with crowd(base, *arguments):
+            for number in range(ROUNDS):
+                caller = f"127.9.0.{number + 1}"
+                for path, more in (("/healthz", ""), ("/v1/status", authorization)):
+                    request = get(path, f"X-Forwarded-For: {caller}\r\n{more}".encode())
+                    began_s = time.monotonic()
+                    await forward(base, request, caller, context)
+                    waited_s[path].append(time.monotonic() - began_s)
+                await asyncio.sleep(PAUSE_S)
+    assert_prompt(waited_s, ANSWER_S_MAX if context is None else TLS_OUTLIER_S_MAX)

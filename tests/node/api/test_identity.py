@@ -199,7 +199,7 @@ def test_one_member_cannot_fill_the_memory_of_used_assertions() -> None:
 async def test_a_token_ends_after_five_minutes(node: Node) -> None:
     token = await node.token(node.cast.clinician)
     headers = {"Authorization": f"Bearer {token}"}
-    node.clock.now_s += TOKEN_LIFE_S - 1
+    node.clock.now_s += 5 * 60 - 1
     assert (await node.get("/v1/members", headers=headers)).status == 200
     node.clock.now_s += 1
     reply = await node.get("/v1/members", headers=headers)

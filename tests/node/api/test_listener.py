@@ -21,6 +21,7 @@ from node.api.app import Runner, TlsFiles, make_app, serve
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, open_port
 from tests.node.api.solo import Clock, Consortium, Solo
+from tests.node.api.test_proxy_protocol import TEXT
 
 
 @pytest.fixture
@@ -302,3 +303,63 @@ async def test_cleaning_up_twice_is_no_error(node: Node) -> None:
     await node.runner.cleanup()
     with pytest.raises(aiohttp.ClientError):
         await node.get("/healthz")
+
+
+@pytest.mark.parametrize(
+    ("trusted", "header", "is_answered"),
+    [("127.0.0.1", TEXT, True), ("127.0.0.1", b"", True), ("127.0.0.2", TEXT, False)],
+)
+async def test_only_a_trusted_proxy_may_use_the_proxy_protocol(
+    solo: Solo, tmp_path: Path, trusted: str, header: bytes, *, is_answered: bool
+) -> None:
+    files = certificate_for(tmp_path, "127.0.0.1")
+    context = ssl.create_default_context(cafile=files.certificate)
+    runner = await serve(
+        make_app(solo, development=False, clock=solo.clock, trusted_proxies=[trusted]),
+        "127.0.0.1:0",
+        files,
+    )
+    serving = asyncio.create_task(runner.run())
+    reader, writer = await asyncio.open_connection("127.0.0.1", runner.url.rpartition(":")[2])
+    try:
+        writer.write(header)
+        await writer.start_tls(context, server_hostname="127.0.0.1")
+        writer.write(b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+        answer = await reader.readline()
+    except OSError:
+        answer = b""
+    finally:
+        writer.transport.abort()
+        await runner.cleanup()
+        await serving
+    assert (b" 200 " in answer) == is_answered
+    assert runner._limiter._recent.of("192.0.2.1") == (bool(header) and is_answered)
+
+
+async def test_a_crowd_that_connects_once_and_stays_keeps_nobody_out(solo: Solo) -> None:
+    app = make_app(solo, development=False, clock=solo.clock)
+    runner = await serve(app, "127.0.0.1:0", None, connections_max=4)
+    serving = asyncio.create_task(runner.run())
+    port, writers = runner.url.rpartition(":")[2], []
+    try:
+        for party in (1, 2, 3, 4, 5, 1):  # The last has connected more often than those who stay.
+            source = (f"127.9.0.{party}", 0)
+            reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=source)
+            writers.append(writer)
+            writer.write(b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+            assert b" 200 " in await reader.readline()
+    finally:
+        for writer in writers:
+            writer.transport.abort()
+        await runner.cleanup()
+        await serving
+
+
+async def test_tls_before_1_3_is_refused(solo: Solo, tmp_path: Path) -> None:
+    files = certificate_for(tmp_path, "127.0.0.1")
+    context = ssl.create_default_context(cafile=files.certificate)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    app = make_app(solo, development=False, clock=solo.clock)
+    async with open_port(app, files) as runner, aiohttp.ClientSession() as session:
+        with pytest.raises(aiohttp.ClientConnectorError):
+            await session.get(runner.url + "/healthz", ssl=context)
