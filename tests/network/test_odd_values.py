@@ -113,6 +113,12 @@ class Teller:
                 await self._enact(api, afterwards)
             return code
 
+    async def replace_key(self, case: Case, member: str) -> str:
+        """The same for a new key of `member`: each can have only one in an hour."""
+        self._pass_time()
+        step = case.change(next(rekey(self.world, "")))._replace(sender=f"{member}-admin")
+        return (await self._enact(next(self._apis), step))[0]
+
     async def _until_example(self, api: Api, story: Story) -> Step:
         step = next(story)
         while not step.is_example:
@@ -177,8 +183,7 @@ class Teller:
 
 
 async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet) -> None:
-    # A new key of a member would end the epochs of all other stories, which run at the same time.
-    accepted = [each for each in try_all() if each.outcome == "ok" and each.case.story is not rekey]
+    accepted = [each for each in try_all() if each.outcome == "ok"]
     codes = await submit_all(network, accepted)
     refused = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
@@ -218,9 +223,14 @@ async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
         await network.agreement(await network.commit(NODES[0]))
         await teller.found()
         await network.agreement(await network.commit(NODES[0]))
-        return await asyncio.gather(
-            *(teller.tell(each.case, str(run)) for run, each in enumerate(tried, start=1))
-        )
+        # A new key of a member ends the epochs of all other stories, so these come last.
+        last = [each.case for each in tried if each.case.story is rekey and each.outcome == "ok"]
+        first = [each.case for each in tried if each.case not in last]
+        told = (teller.tell(case, str(run)) for run, case in enumerate(first, start=1))
+        codes = dict(zip(first, await asyncio.gather(*told), strict=True))
+        for case, member in zip(last, NODES[: len(last)], strict=True):
+            codes[case] = await teller.replace_key(case, member)
+        return [codes[each.case] for each in tried]
 
 
 async def unreadable(network: Testnet, runs: int) -> set[str]:

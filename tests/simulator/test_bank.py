@@ -7,7 +7,9 @@ nothing.
 import pytest
 
 from simulator.invariants import OneBlockAHeight
+from simulator.network import Weather
 from simulator.run import Outcome
+from simulator.world import World
 from tests.simulator.bank.agreement import small_quorum
 from tests.simulator.bank.bank import BUGS, CHECKERS
 from tests.simulator.bank.bug import SEEDS_MAX, SEEDS_NEAR, Bug, Play, search
@@ -58,3 +60,22 @@ def test_a_quorum_of_2f_plus_1_really_decides_twice(monkeypatch: pytest.MonkeyPa
 
     small_quorum(monkeypatch)
     assert play(0).invariant == "S1"
+
+
+def commits_a_large_record(weather: Weather) -> bool:
+    with World(4, weather=weather) as world:
+        world.start()
+        world.advance(1)
+        submission = world.submit("b", attachment_bytes=300_000)
+        world.advance(90)
+        return submission.state == "acknowledged"
+
+
+def test_a_bug_that_shows_only_where_bytes_take_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A peer whose answer came too late is asked for as much again."""
+    narrow = Weather(link_ms_per_mb=25_000)
+    assert commits_a_large_record(narrow)
+
+    monkeypatch.setattr("node.network.replication._Peer._ask_for_less", lambda _: None)
+    assert not commits_a_large_record(narrow)
+    assert commits_a_large_record(Weather(delay_ms_max=200))

@@ -336,3 +336,26 @@ def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
             each.name for each in process.node.occupancy() if Filler.MEMBERS in each.filled_by
         }
     assert tables == set(FILLERS)
+
+
+KEPT = {"evidence", "kept evidence", "early evidence", "announced attachments"}
+"""Tables whose entries do not end with time; docs/ARCHITECTURE.md says why."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("table", sorted(FILLERS.keys() - KEPT))
+def test_what_a_member_has_left_in_a_table_expires(
+    table: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in LOWER.get(table, {}).items():
+        monkeypatch.setattr(name, value)
+    monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
+    monkeypatch.setattr(Crowd, "valid_ms", 10_000)
+    monkeypatch.setattr("node.network.replication.OFFERS_MEMBER_MAX", 64)
+    faulty = FILLERS[table]()
+    with begun(faulty) as world:
+        world.until(lambda: fullness(world, table) > FULL / 2, 60)
+        monkeypatch.setattr(faulty, "go_on", lambda: None)
+        world.advance(15)
+        deciding_s(world)  # Votes and transactions expire by the height and time of the chain.
+        world.until(lambda: fullness(world, table) == 0, 1_200)

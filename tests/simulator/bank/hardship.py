@@ -69,23 +69,26 @@ BUGS: Final = (
         chosen,
         "a liar chooses who gets what, and view changes are lost",
     ),
-    Bug(
-        "transactions are offered once",
-        "rule 19: what waits is offered again",
-        _never_offered_again,
-        "live",
-        1,
-        under(
-            Knobs(
-                9,
-                weather=replace(costly(80, 200), loss=0.4),
-                chaos_s=2,
-                transactions=0,
-                bursts=60,
-                slowness=60,
-            )
-        ),
-        "n=9, much is lost, and a slow one has more than it can hand on",
+    *(
+        Bug(
+            f"transactions are offered once, among {n}",
+            "rule 19: what waits is offered again",
+            _never_offered_again,
+            "live",
+            seed,
+            under(
+                Knobs(
+                    n,
+                    weather=replace(costly(80, 200), loss=0.4),
+                    chaos_s=2,
+                    transactions=0,
+                    bursts=60,
+                    slowness=60,
+                )
+            ),
+            f"n={n}, much is lost, and a slow one has more than it can hand on",
+        )
+        for n, seed in ((10, 1), (13, 2))
     ),
     Bug(
         "Prepares inside a ViewChange unchecked",
