@@ -156,6 +156,9 @@ async function keepPages() {
 
 async function start() {
   takeDemoKey();
+  // Loads while the key is being unlocked. A failure shows when the page is opened.
+  if (["", "#/", "#/patient/home"].includes(location.hash))
+    import("./patient/home.js").catch(() => {});
   /** @type {Network | undefined} */
   let network;
   try {
