@@ -4,7 +4,7 @@ judge, and what its staff has read. Each works on any `StateReader`."""
 from collections import Counter
 from collections.abc import Callable, Iterator
 from heapq import merge
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final, NamedTuple, TypeVar
 
 from chain.codec import Codec, Record
@@ -37,7 +37,9 @@ from ledger.schema.consent import (
     staff_access_key,
     staff_accesses_key,
 )
+from ledger.schema.encoding import time_bytes
 from ledger.schema.fields import BasisKind, Purpose
+from ledger.schema.recovery import GIVEN_KEYS, GIVEN_KEYS_PREFIX, GivenKeysEntry
 from ledger.state import DecodedState, StateReader, decoded
 
 T = TypeVar("T")
@@ -126,6 +128,17 @@ def holds_open(
     """Up to `limit` of (cursor, id, hold) in force on the patients of `member`, oldest first."""
     prefix = HOLD_OPEN_PREFIX + organization_owner(member)
     return tuple(islice(_indexed(decoded(state), prefix, after, hold_key, HOLD), limit))
+
+
+def given_keys(
+    state: StateReader, member: str, limit: int, after: bytes, *, from_ms: int, until_ms: int | None
+) -> tuple[tuple[bytes, GivenKeysEntry], ...]:
+    """Up to `limit` of (cursor, activation or recovery) that the staff of `member` has signed from
+    `from_ms` to before `until_ms`, oldest first."""
+    prefix = GIVEN_KEYS_PREFIX + organization_owner(member)
+    scanned = state.scan(prefix, prefix + max(after, time_bytes(from_ms)))
+    found = ((key[len(prefix) :], GIVEN_KEYS.decode(raw)) for key, raw in islice(scanned, limit))
+    return tuple(takewhile(lambda each: until_ms is None or each[1].given_ms < until_ms, found))
 
 
 def _indexed(

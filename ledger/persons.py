@@ -44,6 +44,8 @@ def merge(request: Request, action: PatientMerge) -> None:
         if survivor(request.state, patient) != patient:
             raise Rejected("patient.merged_already", field)
     check_open(request.state, action.into, (), "into")
+    if _has_keys(request.state, action.patient) and not _has_keys(request.state, action.into):
+        raise Rejected("patient.merge_loses_keys", "into")
     earlier = same_person(request.state, action.patient)[1:]
     _check_not_separated(request, action, earlier)
     for patient in (action.patient, *earlier):
@@ -54,6 +56,10 @@ def merge(request: Request, action: PatientMerge) -> None:
         _unlink(request, patient, action.patient)
     for patient in same_person(request.state, action.into):
         end_epochs(request, patient, ())
+
+
+def _has_keys(state: EntryReader, patient: bytes) -> bool:
+    return check_registered(state, patient, "patient").encryption_key is not None
 
 
 def _check_not_separated(request: Request, action: PatientMerge, earlier: Iterable[bytes]) -> None:

@@ -20,8 +20,10 @@ from ledger.schema.consent import APPOINTMENT, proxy_key
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
 from ledger.schema.record import CATEGORY, ReleaseEntry, category_key, release_key
 from ledger.schema.recovery import (
+    GIVEN_KEYS,
     RECOVERY,
     WAITING,
+    GivenKeysEntry,
     KeyReseal,
     PatientActivate,
     RecoveryCancel,
@@ -31,6 +33,7 @@ from ledger.schema.recovery import (
     RecoveryOverrule,
     RecoveryStatus,
     WaitingEntry,
+    given_keys_key,
     recovery_key,
     waiting_key,
     waiting_prefix,
@@ -48,6 +51,7 @@ def activate(request: Request, action: PatientActivate) -> None:
     check_may_give_keys(request.state, request.principal, action.patient, first=True)
     request.require_proof(action.patient, action.signing_key, "signing_key")
     _install(request, action.patient, action)
+    _list(request, action.patient, is_recovery=False)
 
 
 def open_recovery(request: Request, action: RecoveryOpen) -> None:
@@ -66,6 +70,13 @@ def open_recovery(request: Request, action: RecoveryOpen) -> None:
         None,
     )
     _write(request, action.patient, entry)
+    _list(request, action.patient, is_recovery=True)
+
+
+def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
+    """For the hospital's privacy officers: whoever has a patient's keys reads without a log."""
+    entry = GivenKeysEntry(patient, request.sender, request.block.timestamp_ms, is_recovery)
+    request.state.write(given_keys_key(request.author, entry), GIVEN_KEYS, entry)
 
 
 def check_may_give_keys(

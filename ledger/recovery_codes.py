@@ -24,6 +24,11 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "A patient is registered with both keys, or with none.",
             "Name the signing key and the encryption key, or neither.",
         ),
+        "patient.merge_loses_keys": Explanation(
+            "The id that would be replaced has keys and the other has none, so the patient's "
+            "device would open no new records.",
+            "Merge the other way round.",
+        ),
         "recovery.not_due": Explanation(
             "The waiting time, in which the patient can object, is not over.",
             "Wait; the hospital's gateway completes the recovery when it is due.",

@@ -1,5 +1,5 @@
-"""What the own staff has read, for privacy officers, with what only the gateway knows: who the
-readers are, and what is unusual."""
+"""What the own staff has read and to whom it has given keys, for privacy officers, with what only
+the gateway knows: who these people are, and what is unusual."""
 
 from typing import Final
 
@@ -8,15 +8,17 @@ from aiohttp import web
 from chain.codec import Record
 from gateway.http.app_key import gateway_of
 from gateway.records.access_flags import AccessFlags, Flag
+from ledger import duty_queries
 from ledger.ids import owner_of
 from ledger.persons import same_person
+from ledger.schema.recovery import GivenKeysEntry
 from ledger.state import StateReader, decoded
 from node.api.access import Scope, scoped
 from node.api.calls import Call
 from node.api.documents import AccessDocument
 from node.api.duty_reads import access_page
-from node.api.duty_routes import STAFF_ACCESS_PARAMETERS
-from node.api.paging import ask
+from node.api.duty_routes import GIVEN_KEYS_PARAMETERS, STAFF_ACCESS_PARAMETERS
+from node.api.paging import ask, page
 from node.api.problems import Problem
 from node.api.routing import Route, answers
 
@@ -38,17 +40,24 @@ class FlaggedAccessPage(Record, frozen=True):
     next: str | None
 
 
+class GivenKeys(Record, frozen=True):
+    """An activation or a recovery with its signer's `name`, if the organisation knows it."""
+
+    given: GivenKeysEntry
+    name: str | None
+
+
+class GivenKeysPage(Record, frozen=True):
+    """`next` is what to pass as `after`, null on the last page."""
+
+    given_keys: tuple[GivenKeys, ...]
+    next: str | None
+
+
 async def accesses(call: Call) -> web.Response:
     """What the staff of the gateway's organisation has read, oldest first."""
     gateway = gateway_of(call)
-    member = gateway.submitter.member
-    if call.authenticated.member != member:
-        raise Problem(
-            403,
-            "auth.organization",
-            "only its own privacy officers see the names of an organisation's staff",
-            fix=f"ask the node of {call.authenticated.member}",
-        )
+    member = _own_organization(call)
     await gateway.indexed()
 
     def read(state: StateReader) -> FlaggedAccessPage:
@@ -62,10 +71,38 @@ async def accesses(call: Call) -> web.Response:
             person = same_person(view, owner_of(each.id))
             return FlaggedAccess(each, name, tuple(flags.of(person, name, each.logged_ms)))
 
-        page = access_page(view, member, call.arguments)
-        return FlaggedAccessPage(tuple(map(flagged, page.accesses)), page.next)
+        found = access_page(view, member, call.arguments)
+        return FlaggedAccessPage(tuple(map(flagged, found.accesses)), found.next)
 
     return call.reply(await ask(call, read))
+
+
+async def given_keys(call: Call) -> web.Response:
+    """The activations and recoveries that the staff of the gateway's organisation has signed."""
+    member = _own_organization(call)
+    names = await call.backend.in_thread(gateway_of(call).staff_names.current)
+    from_ms, until_ms = call.arguments["from"], call.arguments["until"]
+    found = await page(
+        call,
+        lambda state, limit, after: duty_queries.given_keys(
+            state, member, limit, after, from_ms=from_ms, until_ms=until_ms
+        ),
+        lambda _, entry: GivenKeys(entry, names.get(entry.actor)),
+    )
+    return call.reply(GivenKeysPage(*found))
+
+
+def _own_organization(call: Call) -> str:
+    """The gateway's organisation. Raises `Problem` (403) unless it is the caller's."""
+    member = gateway_of(call).submitter.member
+    if call.authenticated.member != member:
+        raise Problem(
+            403,
+            "auth.organization",
+            "only its own privacy officers see the names of an organisation's staff",
+            fix=f"ask the node of {call.authenticated.member}",
+        )
+    return member
 
 
 ACCESS_ROUTES: Final = (
@@ -79,5 +116,15 @@ ACCESS_ROUTES: Final = (
         answers(FlaggedAccessPage),
         STAFF_ACCESS_PARAMETERS,
         problems=(503,),
+    ),
+    Route(
+        "GET",
+        "/v1/gateway/given-keys",
+        "listGivenKeys",
+        "Who of the own staff has activated a patient or opened a recovery, oldest first",
+        given_keys,
+        scoped(Scope.LEDGER_AUDIT),
+        answers(GivenKeysPage),
+        GIVEN_KEYS_PARAMETERS,
     ),
 )

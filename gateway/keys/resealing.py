@@ -14,14 +14,21 @@ from client.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.follower import FollowedBlock
 from gateway.keys.keyring import Keyring
-from gateway.keys.rights import all_releases, current_names, epochs_in_use, is_closed
+from gateway.keys.rights import (
+    all_releases,
+    current_names,
+    epochs_in_use,
+    is_closed,
+    may_be_sealed_to_old_key,
+)
 from gateway.keys.rotation import KeyRotator
 from gateway.submitter import Submitter
 from ledger import key_changes, queries
 from ledger.actions import Action
+from ledger.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
-from ledger.schema.record import release_key
+from ledger.schema.record import CategoryOpen, release_key
 from ledger.schema.recovery import PatientActivate, RecoveryComplete
 from ledger.state import decoded
 from node.backend import Busy
@@ -56,7 +63,7 @@ class KeyResealer:
     """A `gateway.follower.BlockConsumer`."""
 
     name = "reseal"
-    kinds = KEY_CHANGES
+    kinds: frozenset[type[Action]] = KEY_CHANGES | {CategoryOpen}
 
     def __init__(self, submitter: Submitter, keyring: Keyring, rotator: KeyRotator) -> None:
         self._submitter = submitter
@@ -64,8 +71,8 @@ class KeyResealer:
         self._rotator = rotator
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if somebody got a new encryption key."""
-        return bool(with_new_keys(block))
+        """True if somebody got a new encryption key, or a category was opened."""
+        return bool(with_new_keys(block) or self._first_epochs(block))
 
     async def consume(self, block: FollowedBlock) -> None:
         """Opens the next epochs for each of these patients, and reseals the earlier ones. Fails, to
@@ -79,12 +86,36 @@ class KeyResealer:
                 # Also epochs that the ledger takes for fresh: one that was under way during the
                 # change is sealed to the old key.
                 await self._rotator.rotate(current, anyway=True)
-            due = await in_thread(partial(self._due, patient, current))
-            keys = [key for name in due.names if (key := await self._find(name)) is not None]
-            for start in range(0, len(keys), TRANSACTION_RESEALS_MAX):
-                await self._reseal(due, keys[start : start + TRANSACTION_RESEALS_MAX])
-            if len(keys) < len(due.names):
-                raise LookupError("a category key of ours is missing, and cannot be resealed")
+            await self._reseal_all(patient, current)
+        for name in await in_thread(partial(self._overtaken, block)):
+            await self._rotator.rotate([name])
+            await self._reseal_all(name.owner, [name])
+
+    def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
+        """What our first epochs are called in the categories that anybody opens in `block`."""
+        return [
+            CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
+            for _, _, _, action in block.actions
+            if isinstance(action, CategoryOpen)
+        ]
+
+    def _overtaken(self, block: FollowedBlock) -> list[CategoryName]:
+        """Those that a change of keys may have overtaken, so that it found nothing to reseal."""
+        state = decoded(self._submitter.backend.store.state)
+        return [
+            name
+            for name in self._first_epochs(block)
+            if may_be_sealed_to_old_key(state, name)
+            and not is_closed(state, name.owner, name.category)
+        ]
+
+    async def _reseal_all(self, patient: bytes, current: Sequence[CategoryName]) -> None:
+        due = await self._submitter.backend.in_thread(partial(self._due, patient, current))
+        keys = [key for name in due.names if (key := await self._find(name)) is not None]
+        for start in range(0, len(keys), TRANSACTION_RESEALS_MAX):
+            await self._reseal(due, keys[start : start + TRANSACTION_RESEALS_MAX])
+        if len(keys) < len(due.names):
+            raise LookupError("a category key of ours is missing, and cannot be resealed")
 
     def _current(self, patient: bytes) -> list[CategoryName]:
         state = decoded(self._submitter.backend.store.state)

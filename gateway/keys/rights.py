@@ -22,7 +22,8 @@ from ledger.decision import (
     target_of,
 )
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
-from ledger.key_changes import is_released
+from ledger.key_changes import changed_ms, is_released
+from ledger.patients import FIRST_EPOCH
 from ledger.schema.consent import (
     ACCESS,
     CONSENT,
@@ -153,6 +154,15 @@ def is_past(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
     except Rejected as refusal:
         return refusal.code == "category.epoch_not_current"
     return False
+
+
+def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
+    """True for a first epoch whose transaction may have been signed before the patient's key
+    changed, and was committed after that. A seal does not show which key it is for."""
+    changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
+    return (
+        0 < changed < _opened_ms(state, name) <= changed + queries.parameters(state).validity_ms_max
+    )
 
 
 def is_closed(state: DecodedState, owner: bytes, category: bytes) -> bool:

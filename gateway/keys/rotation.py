@@ -44,6 +44,7 @@ from gateway.keys.rights import (
     has_lapsed,
     is_closed,
     is_past,
+    may_be_sealed_to_old_key,
     standing_readers,
 )
 from gateway.keys.vault import Vault
@@ -219,7 +220,12 @@ class KeyRotator:
                 for name in current
                 if name.owner != self._submitter.owner
                 and not is_closed(state, name.owner, name.category)
-                and (anyway or is_past(state, name, at_ms) or has_lapsed(state, name, at_ms))
+                and (
+                    anyway
+                    or is_past(state, name, at_ms)
+                    or has_lapsed(state, name, at_ms)
+                    or may_be_sealed_to_old_key(state, name)
+                )
             ]
             return overdue, current
 

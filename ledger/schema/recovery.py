@@ -7,7 +7,7 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.keys import EncryptionKey
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, PublicKey
-from ledger.schema.encoding import entry_codec
+from ledger.schema.encoding import entry_codec, time_bytes
 from ledger.schema.fields import Epoch
 
 
@@ -100,6 +100,15 @@ class WaitingEntry(Record, frozen=True):
     due_ms: Milliseconds
 
 
+class GivenKeysEntry(Record, frozen=True):
+    """`actor` has signed a patient's first keys, or opened a recovery, whatever became of it."""
+
+    patient: PrincipalId
+    actor: PrincipalId
+    given_ms: Milliseconds
+    is_recovery: bool
+
+
 class KeyChangeEntry(Record, frozen=True):
     """When a patient or a proxy last got a new encryption key."""
 
@@ -114,10 +123,13 @@ class HeldKeysEntry(Record, frozen=True):
 
 RECOVERY: Final = entry_codec(RecoveryEntry, "recovery")
 WAITING: Final = entry_codec(WaitingEntry, "waiting")
+GIVEN_KEYS: Final = entry_codec(GivenKeysEntry, "given_keys")
 KEY_CHANGE: Final = entry_codec(KeyChangeEntry, "key_change")
 HELD_KEYS: Final = entry_codec(HeldKeysEntry, "held_keys")
 RECOVERY_PREFIX: Final = b"recovery/"
 RECOVERY_WAITING_PREFIX: Final = b"recovery-waiting/"
+GIVEN_KEYS_PREFIX: Final = b"given-keys/"
+GIVEN_KEYS_CURSOR_BYTES: Final = 8 + 16 + 16 + 1
 KEY_CHANGE_PREFIX: Final = b"key-change/"
 HELD_KEYS_PREFIX: Final = b"held-keys/"
 
@@ -135,6 +147,12 @@ def waiting_prefix(hospital: bytes) -> bytes:
 def waiting_key(hospital: bytes, due_ms: int, patient: bytes) -> bytes:
     """The key of a recovery that waits; those that are due first come first."""
     return waiting_prefix(hospital) + due_ms.to_bytes(8, "big") + patient
+
+
+def given_keys_key(hospital: bytes, entry: GivenKeysEntry) -> bytes:
+    """The key of `entry`, by time. It has every field, so that no entry hides another."""
+    cursor = time_bytes(entry.given_ms) + entry.patient + entry.actor + bytes([entry.is_recovery])
+    return GIVEN_KEYS_PREFIX + hospital + cursor
 
 
 def key_change_key(person: bytes) -> bytes:

@@ -36,6 +36,7 @@ from ledger.schema.consent import (
     ConsentGrant,
     ConsentRevoke,
 )
+from ledger.schema.person import PatientMerge
 from ledger.schema.recovery import (
     PatientActivate,
     RecoveryCancel,
@@ -53,6 +54,7 @@ SURGE: Final = "emergency.surge"
 """The organisation has opened unusually many emergencies in a short time."""
 _ABOUT_KEYS: Final = (
     PatientActivate,
+    PatientMerge,  # new records are sealed to the keys of the other id
     RecoveryOpen,
     RecoveryCancel,
     RecoveryOverrule,

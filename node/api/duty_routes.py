@@ -3,6 +3,7 @@
 from typing import Final
 
 from ledger.cases import CURSOR_BYTES
+from ledger.schema.recovery import GIVEN_KEYS_CURSOR_BYTES
 from node.api import duty_reads
 from node.api.access import Scope, scoped
 from node.api.documents import AccessPage, EmergencyPage, HoldPage
@@ -27,6 +28,11 @@ _ACCESSES: Final = (
     cursor("after", 8, "`next` of the page before"),
 )
 STAFF_ACCESS_PARAMETERS: Final = (*_ACCESSES, _LIMIT)
+GIVEN_KEYS_PARAMETERS: Final = (
+    *_PERIOD,
+    cursor("after", GIVEN_KEYS_CURSOR_BYTES, "`next` of the page before"),
+    _LIMIT,
+)
 
 DUTY_ROUTES: Final = (
     Route(

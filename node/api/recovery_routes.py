@@ -1,13 +1,15 @@
-"""The route by which a patient sees that their hospital wants to replace their keys."""
+"""The route by which a patient sees that their hospital wants to replace their keys, or has
+replaced their id."""
 
 from typing import Final
 
 from aiohttp import web
 
 from chain.codec import Record
-from chain.types import Milliseconds
+from chain.types import MemberId, Milliseconds
 from ledger import key_changes, recoveries
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
+from ledger.persons import links_of
 from ledger.schema.recovery import RECOVERY, RecoveryEntry, recovery_key
 from ledger.state import decoded
 from node.api.access import Scope, scoped
@@ -19,12 +21,21 @@ from node.api.visibility import check_owner
 from storage.protocols import StateSnapshot
 
 
+class MergedDocument(Record, frozen=True):
+    """`organization` has replaced the patient's id by another, to whose keys new records are
+    sealed."""
+
+    organization: MemberId
+    merged_ms: Milliseconds
+
+
 class RecoveryDocument(Record, frozen=True):
     """The patient's latest recovery, and when they last got a new encryption key in any way; null
-    for never."""
+    for never. `merged` is null while their id is in use."""
 
     recovery: RecoveryEntry | None
     keys_changed_ms: Milliseconds | None
+    merged: MergedDocument | None
 
 
 async def recovery(call: Call) -> web.Response:
@@ -41,7 +52,13 @@ async def recovery(call: Call) -> web.Response:
             and caller.kind in PRIVACY_OFFICER_KINDS
             and treats_patients(view, caller.member)
         )
-        return RecoveryDocument(entry, key_changes.changed_ms(view, owner) or None), is_concerned
+        merges = (
+            MergedDocument(link.organization, link.linked_ms)
+            for link in links_of(view, owner)
+            if link.kind == "replaced-by"
+        )
+        changed_ms = key_changes.changed_ms(view, owner) or None
+        return RecoveryDocument(entry, changed_ms, next(merges, None)), is_concerned
 
     found, is_concerned = await ask(call, read)
     if not is_concerned:

@@ -10,8 +10,10 @@ from aiohttp import test_utils, web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from client.builder import AccessClaim
+from client.wallet import card, new_wallet
 from gateway.records import patient_webhook
 from gateway.records.patient_webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
+from ledger.schema.person import PatientMerge
 from tests.gateway.following import Consumers, log, soon
 from tests.gateway.gateway_world import World
 
@@ -57,6 +59,21 @@ async def test_the_patients_hospital_gets_a_signed_message_without_content(
     key = Ed25519PublicKey.from_public_bytes(world.a.submitter.wallet.signing_key.public)
     for _, body, signature in receiver.received:
         key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
+
+
+async def test_a_patient_is_told_that_their_id_is_replaced(
+    world: World, receiver: Receiver
+) -> None:
+    await world.register(b"{}")
+    anna, other = world.anna.principal, new_wallet("patient", None, world.hospitals.random)
+    builder = world.builder(world.a.clinician)
+    builder.register_patient(card(other), other.signing_key, world.a.submitter.recipient)
+    builder.add(PatientMerge(anna, other.principal, world.a.clinician.principal))
+    assert (await world.finish(builder)).ok
+    consumers = Consumers(world, world.a)
+    async with consumers.following(PatientWebhook(world.a.submitter, receiver.url)):
+        await consumers.settled()
+    assert [json.loads(body)["patients"] for _, body, _ in receiver.received] == [[anna.hex()]]
 
 
 @pytest.mark.parametrize("status", [307, 500])

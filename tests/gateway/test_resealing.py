@@ -3,8 +3,10 @@ that is written later."""
 
 import contextlib
 
+import pytest
 from msgspec.structs import replace
 
+from chain.errors import Rejected
 from client.builder import ProxyScope
 from client.category import open_category_key
 from client.errors import NotForUs, Tampered
@@ -120,6 +122,34 @@ async def test_an_epoch_that_was_under_way_during_the_change_is_not_used_on(worl
     await follow(world)
     assert can_open(world, phone, overtaken)
     assert not can_open(world, world.anna, await write(world, world.a))
+
+
+@pytest.mark.parametrize("writes_at_once", [False, True])
+async def test_a_category_whose_opening_was_under_way_during_the_change_is_repaired(
+    world: World, writes_at_once: bool
+) -> None:
+    await world.register(b"{}")
+    phone = await replaced(world, world.anna)
+    await follow(world)
+    key = await world.open_category(hospital=world.b)
+    overtaken = await world.put(b"{}", key, world.b)
+    later = [await write(world, world.b)] if writes_at_once else []
+    await follow(world)
+    with pytest.raises(Rejected, match="epoch_not_current"):
+        await world.put(b"{}", key, world.b)
+    later.append(await write(world, world.b))
+    assert all(can_open(world, phone, each) for each in (overtaken, *later))
+    assert not any(can_open(world, world.anna, each) for each in later)
+    assert {world.name(each).epoch for each in later} == {1}
+
+
+async def test_a_category_that_is_opened_long_after_the_change_keeps_its_epoch(
+    world: World,
+) -> None:
+    await world.register(b"{}")
+    await replaced(world, world.anna)
+    world.clock.now_s += world.hospitals.genesis.parameters.validity_ms_max / 1_000 + 1
+    assert world.name(await write(world, world.b)).epoch == 0
 
 
 async def test_a_proxys_stolen_key_opens_nothing_that_is_written_later(world: World) -> None:

@@ -8,6 +8,7 @@ from ledger import patient_queries, queries, recoveries
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
 from ledger.schema.identity import KeyRotate
+from ledger.schema.person import PatientMerge
 from ledger.schema.recovery import (
     HELD_PATIENTS_MAX,
     KeyReseal,
@@ -69,6 +70,16 @@ def test_a_patient_without_keys_has_records_and_gets_keys_once(world: World) -> 
     assert world.submit("doctor-a", ACTIVATE, approvals=SIGNS).ok
     assert (keys(world), epoch_ended(world)) == ((NEW.public,), True)
     assert world.submit("doctor-a", ACTIVATE, approvals=SIGNS).code == "patient.has_keys"
+
+
+def test_a_patient_with_keys_is_not_merged_into_one_without(world: World) -> None:
+    world.register("bert")
+    bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
+    assert world.submit("doctor-a", KEYLESS, replace(KEYLESS, patient=carl)).ok
+    refused = world.submit("doctor-a", PatientMerge(bert, ANNA, doctor))
+    assert refused.code == "patient.merge_loses_keys"
+    assert world.submit("doctor-a", PatientMerge(carl, ANNA, doctor)).ok
+    assert world.submit("doctor-a", PatientMerge(ANNA, bert, doctor)).ok
 
 
 @pytest.mark.parametrize("sender", ["doctor-b", "admin-r", "auditor-a", "sensor-a", "bert"])

@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Page, Route, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 from chain.document import to_document
 from client.cosigning import fingerprint
@@ -13,7 +13,8 @@ from client.errors import Tampered
 from client.reading import RecordReader
 from client.recovery_sheet import sheet_code, wallet_of_sheet
 from client.wallet import Wallet, card, new_wallet
-from tests.web.checks import check
+from ledger.schema.person import PatientMerge
+from tests.web.checks import check, loaded
 from tests.web.patients import Patient, go, press, shows
 from tests.web.world import STORY, Consortium, Devices, wait
 
@@ -90,7 +91,7 @@ def enter(phone: Page) -> None:
     press(phone, "Open the record")
 
 
-def unlock(phone: Page) -> None:
+def unlock(phone: Page | Locator) -> None:
     phone.get_by_label("Your passphrase").fill(PASSPHRASE)
     press(phone, "Unlock")
 
@@ -216,6 +217,58 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     reads(phone, EARLIER)
     enter(impostor)
     shows(impostor, "does not work")
+
+
+def test_a_recovery_leaves_the_valid_key_on_its_phone_and_the_privacy_officer_sees_it(
+    devices: Devices, consortium: Consortium, patient: Patient, clerk: str
+) -> None:
+    phone, desk = devices.open(None, "account/restore"), devices.open(clerk)
+    code = sheet_code(consortium.wallet(patient.name))
+    phone.get_by_label("The code of your recovery sheet").fill(code)
+    press(phone, "Continue")
+    keep(phone, "Keep my key here")
+    shows(phone, "You are back in")
+    shows(desk, "patient")
+    desk.goto(devices.url(None, f"clinician/desk?patient={patient.id}"))
+    show_code(desk)
+    phone.goto(link_on(desk))
+    press(phone, "Make my key")
+    compare(desk, phone)
+    keep(phone)
+    shows(desk, "unless somebody objects")
+    phone.goto("about:blank")
+    phone.goto(devices.url(None))
+    new = phone.locator(".card", has_text="With your new key")
+    unlock(new)
+    shows(phone, "Your new key does not work yet")
+    unlock(phone.locator(".card", has_text="With the key on this device"))
+    press(phone, "It is my new phone")
+    press(phone, "Switch to the new phone now")
+    shows(phone, "How do I sign in?")
+    check(phone)
+    unlock(new)
+    shows(phone, "Hospital A connected a new phone")
+    phone.reload()
+    unlock(phone)
+    shows(phone, "Hospital A connected a new phone")
+
+    officer = devices.open(consortium.new_staff("auditor", "hospital-a"), "privacy/accesses")
+    row = officer.locator("tr", has_text="Replacement").filter(has_text=patient.id)
+    expect(row).to_contain_text(consortium.wallet(clerk).principal.hex())
+    check(officer)
+
+
+def test_a_patient_sees_at_once_that_their_record_was_merged_into_another(
+    consortium: Consortium, patient: Patient, clerk: str
+) -> None:
+    own, other = patient.open("home"), bytes.fromhex(consortium.new_patient())
+    loaded(own)
+    expect(own.get_by_role("main")).not_to_contain_text("merged")
+    builder = patient.builder(clerk)
+    builder.add(PatientMerge(bytes.fromhex(patient.id), other, builder.sender.principal))
+    patient.commit(builder)
+    shows(own, "New entries no longer appear here", "Hospital A merged this record")
+    check(own)
 
 
 def test_the_sheet_brings_the_key_back_and_the_stolen_one_opens_nothing_later(

@@ -1,15 +1,20 @@
 """A privacy officer learns who of their staff has read and what is unusual, and nothing of the
 patients."""
 
+import os
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
+from client.wallet import card, new_wallet
 from gateway.fhir.identity import instant
 from ledger.schema.policies import DAY_MS
-from tests.gateway.http.http_world import World, patient, transaction
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
+from tests.gateway.http.http_world import Hospital, World, patient, transaction
 
 PATH = "/v1/gateway/accesses"
+GIVEN_KEYS = "/v1/gateway/given-keys"
 
 
 async def test_accesses_are_flagged(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -42,8 +47,38 @@ async def test_accesses_are_flagged(world: World, monkeypatch: pytest.MonkeyPatc
     assert b"anna" not in reply.body.lower()
 
 
-async def test_only_the_own_privacy_officers_may_ask(world: World) -> None:
-    url = world.a.runner.url + PATH
+async def test_activations_and_recoveries_are_listed_with_who_signed(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    submitter, phone = world.a.gateway.submitter, new_wallet("patient", None, os.urandom)
+    signer, keys = submitter.wallet.principal, card(phone)
+    monkeypatch.setattr(world.a.gateway.staff_names, "current", lambda: {signer: "Front desk"})
+    builder = submitter.builder()
+    builder.register_without_keys(keys.id, submitter.recipient)
+    for kind in (PatientActivate, RecoveryOpen):
+        builder.add(kind(keys.id, keys.signing_key, keys.encryption_key))
+    builder.approve_by(keys.id, phone.signing_key)
+    await submitter.commit(builder)
+
+    async def listed(query: str, at: Hospital = world.a) -> Any:
+        return (await at.get(f"{at.runner.url}{GIVEN_KEYS}?{query}", who="auditor")).document
+
+    found = (await listed(""))["given_keys"]
+    at_ms = found[0]["given"]["given_ms"]
+    common = {"patient": keys.id.hex(), "actor": signer.hex(), "given_ms": at_ms}
+    assert found == [
+        {"given": {**common, "is_recovery": each}, "name": "Front desk"} for each in (False, True)
+    ]
+    assert (await listed(f"after={(await listed('limit=1'))['next']}"))["given_keys"] == found[1:]
+    assert (await listed(f"from={at_ms}&until={at_ms + 1}"))["given_keys"] == found
+    for query in (f"from={at_ms + 1}", f"until={at_ms}"):
+        assert (await listed(query))["given_keys"] == []
+    assert (await listed("", world.b))["given_keys"] == []
+
+
+@pytest.mark.parametrize("path", [PATH, GIVEN_KEYS])
+async def test_only_the_own_privacy_officers_may_ask(world: World, path: str) -> None:
+    url = world.a.runner.url + path
     for who in ("clinician", "service", "administrator"):
         assert (await world.a.get(url, who=who)).status == 403
     foreign = replace(world.a, staff=world.b.staff, tokens={})

@@ -7,7 +7,6 @@ import { Fingerprint, cosigning, fits, useCosigning } from "../lib/cosigning.js"
 import { cardOf } from "../lib/key-replacement.js";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
-import { Session } from "../lib/session.js";
 import { approve } from "../lib/transactions.js";
 import { Button, Choice, Failure, Form, Page, href, html } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
@@ -130,22 +129,14 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
     ${action.categories?.length > 0 && html`<p>${t("account.join.parts")}</p>`}
     ${action.valid_until_ms && html`<p>${t("account.join.until", { date: date(action.valid_until_ms) })}</p>`}
     ${action.guardian && html`<p>${t("account.join.guardian")}</p>`}
-    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} ...${form} />`}
+    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} pending=${opened.purpose === "recovery.open"} ...${form} />`}
   <//>`;
 }
 
 /** @param {PageProps & {done: Cosigning, card: Card, kept?: KeptWallet}} props */
 function Finish({ network, signIn, done, card, kept }) {
   async function open() {
-    try {
-      if (kept) signIn(await new Session(network, kept.wallet, kept).start());
-    } catch (cause) {
-      const isEarly =
-        done.purpose === "recovery.open" &&
-        cause instanceof Problem &&
-        cause.code === "auth.not_verified";
-      throw isEarly ? new Problem("recovery.not_due", { cause }) : cause;
-    }
+    if (kept) signIn(await kept.startSession(network));
     location.assign("#/");
   }
 

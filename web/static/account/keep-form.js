@@ -7,16 +7,16 @@ import { PASSPHRASE_LENGTH_MIN } from "../lib/wallet-file.js";
 import { t } from "../lib/words.js";
 /** @import {Wallet} from "../lib/wallet.js" */
 
-/** @param {{wallet: Wallet, submit: string, then: (kept: KeptWallet) => unknown, cancel?: () => void}} props */
-export function KeepForm({ wallet, submit, then, cancel }) {
-  const replaces = useLoad(async () =>
-    (await keptWallets()).some(({ principal }) => principal === wallet.principal),
+/** @param {{wallet: Wallet, submit: string, then: (kept: KeptWallet) => unknown, cancel?: () => void, pending?: boolean}} props */
+export function KeepForm({ wallet, submit, then, cancel, pending }) {
+  const replaces = useLoad(
+    async () => !pending && (await keptWallets()).some(({ id }) => id === wallet.principal),
   );
 
   /** @param {{passphrase: string, again: string}} values */
   async function keep({ passphrase, again }) {
     if (passphrase !== again) throw new Problem("passphrase.differs");
-    await then(await KeptWallet.create(wallet, passphrase));
+    await then(await KeptWallet.create(wallet, passphrase, pending));
   }
 
   const secret = { type: "password", autocomplete: "new-password", required: true };

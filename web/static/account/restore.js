@@ -22,7 +22,7 @@ export default function Restore({ network, signIn }) {
 
   /** @param {KeptWallet} kept */
   async function open(kept) {
-    signIn(await new Session(network, kept.wallet, kept).start());
+    signIn(await kept.startSession(network));
     location.assign(href("account/stolen", { from: "sheet" }));
   }
 

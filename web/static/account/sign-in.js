@@ -1,6 +1,6 @@
 /** Signing in: with a wallet that this device keeps, or with a wallet file. */
 
-import { KeptWallet, keptWallets } from "../lib/device.js";
+import { KeptWallet, isPending, keptWallets } from "../lib/device.js";
 import { Session } from "../lib/session.js";
 import { Button, Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { unlock } from "../lib/wallet-file.js";
@@ -38,11 +38,11 @@ function FromDevice({ entry, network, signIn }) {
   /** @param {{passphrase?: string}} values */
   async function open({ passphrase }) {
     const kept = await KeptWallet.unlock(entry, passphrase);
-    signIn(await new Session(network, kept.wallet, kept).start());
+    signIn(await kept.startSession(network));
   }
 
   return html`<section class="card">
-    <h2>${t("account.sign-in.kept")}</h2>
+    <h2>${isPending(entry) ? t("account.sign-in.pending") : t("account.sign-in.kept")}</h2>
     <p class="muted">
       ${t("account.sign-in.since", { kind: t(`kinds.${entry.kind}`), date: dateTime(entry.sinceMs) })}
     </p>

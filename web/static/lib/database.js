@@ -13,7 +13,7 @@ export async function stored(table, ask) {
   opened ??= new Promise((resolve, reject) => {
     const request = indexedDB.open("medlock");
     request.onupgradeneeded = () => {
-      request.result.createObjectStore("wallets", { keyPath: "principal" });
+      request.result.createObjectStore("wallets", { keyPath: "id" });
       request.result.createObjectStore("answers");
     };
     request.onsuccess = () => resolve(request.result);

@@ -3,17 +3,20 @@
  * the PRF extension (WebAuthn 3, 10.1.4) is a second way to the same file's key.
  */
 
-import { equal, random, utf8 } from "./bytes.js";
+import { equal, random, randomId, utf8 } from "./bytes.js";
 import { decrypt, encrypt } from "./crypto.js";
 import { forgetAnswers, stored } from "./database.js";
 import { Problem } from "./problems.js";
+import { Session } from "./session.js";
 import { lock, newFileKey, unlock } from "./wallet-file.js";
 /** @import {Bytes} from "./bytes.js" */
+/** @import {Network} from "./node.js" */
 /** @import {FileKey} from "./wallet-file.js" */
 /** @import {Wallet} from "./wallet.js" */
 
 /**
  * @typedef {object} Entry
+ * @property {string} id The principal, unless the wallet is pending.
  * @property {string} principal
  * @property {string} kind
  * @property {number} sinceMs
@@ -26,10 +29,15 @@ const PURPOSE = utf8("medlock wallet");
 /** @returns {Promise<Entry[]>} */
 export const keptWallets = () => stored("wallets", (store) => store.getAll());
 
-/** Removes somebody's wallet and data from this device. @param {string} principal */
+/** True until the node has accepted its keys. @param {Entry} entry */
+export const isPending = ({ id, principal }) => id !== principal;
+
+/** Removes somebody's wallets and data from this device. @param {string} principal */
 export async function forget(principal) {
   await forgetAnswers(principal);
-  await stored("wallets", (store) => store.delete(principal));
+  for (const entry of await keptWallets()) {
+    if (entry.principal === principal) await stored("wallets", (store) => store.delete(entry.id));
+  }
 }
 
 /** An unlocked wallet of this device. */
@@ -43,12 +51,22 @@ export class KeptWallet {
     this.#key = key;
   }
 
-  /** Keeps `wallet` from now on. @param {Wallet} wallet @param {string} passphrase */
-  static async create(wallet, passphrase) {
+  /**
+   * Keeps `wallet` from now on. A pending one is kept beside its owner's present wallet, which they
+   * need in order to object, and which stays valid if the new keys never count.
+   * @param {Wallet} wallet @param {string} passphrase
+   */
+  static async create(wallet, passphrase, pending = false) {
     const key = await newFileKey(passphrase);
     const { principal, kind } = wallet;
     const kept = new KeptWallet(
-      { principal, kind, sinceMs: Date.now(), file: lock(wallet, key) },
+      {
+        id: pending ? randomId() : principal,
+        principal,
+        kind,
+        sinceMs: Date.now(),
+        file: lock(wallet, key),
+      },
       wallet,
       key,
     );
@@ -66,6 +84,21 @@ export class KeptWallet {
         : String(passphrase);
     const { wallet, key } = await unlock(file, secret);
     return new KeptWallet(entry, wallet, key);
+  }
+
+  /**
+   * Signs in. A pending wallet that the node accepts takes the place of the earlier one.
+   * @param {Network} network
+   */
+  async startSession(network) {
+    const session = new Session(network, this.wallet, this);
+    if (!isPending(this.entry)) return session.start();
+    await session.start().catch((cause) => {
+      const isEarly = cause instanceof Problem && cause.code === "auth.not_verified";
+      throw isEarly ? new Problem("recovery.not_due", { cause }) : cause;
+    });
+    await this.#update({ id: this.entry.principal });
+    return session;
   }
 
   /** Replaces the wallet, durably. @param {Wallet} wallet */
@@ -98,9 +131,12 @@ export class KeptWallet {
     const entry = { ...this.entry, ...changes };
     // Another tab may have replaced the keys, and the stored file is their only copy.
     await navigator.locks.request("wallets", async () => {
-      const present = await stored("wallets", (store) => store.get(entry.principal));
+      const present = await stored("wallets", (store) => store.get(this.entry.id));
       if (!present || !equal(present.file, this.entry.file)) throw new Problem("wallet.changed");
-      await stored("wallets", (store) => store.put(entry));
+      await stored("wallets", (store) => {
+        store.delete(this.entry.id);
+        return store.put(entry);
+      });
     });
     this.entry = entry;
   }

@@ -14,10 +14,12 @@ const SETTLED_MS = 14 * DAY_MS;
 export default patientPage({
   name: "home",
   load,
-  answer({ requests, plans, emergencies, recovery }, patient) {
+  answer({ requests, plans, emergencies, recovery, merged }, patient) {
     if (recovery?.entry.status === "waiting") return t("patient.recovery.answer");
     if (!patient.sees("consent") && !patient.sees("care")) return t("patient.acting.not_covered");
-    const waiting = t("patient.home.answer", { count: requests.length + plans.length });
+    const count = requests.length + plans.length;
+    const waiting =
+      merged && !count ? t("patient.home.merged") : t("patient.home.answer", { count });
     return emergencies.some(({ emergency }) => !emergency.outcome)
       ? `${t("patient.home.emergency")} ${waiting}`
       : waiting;
@@ -29,12 +31,12 @@ export default patientPage({
 /** @param {Patient} patient */
 async function load(patient) {
   const seesConsents = patient.sees("consent");
-  const [requests, emergencies, log, plans, recovery] = await Promise.all([
+  const [requests, emergencies, log, plans, keys] = await Promise.all([
     seesConsents ? patient.list("requests") : [],
     seesConsents ? emergenciesOf(patient) : [],
     seesConsents ? patient.accesses(1) : null,
     patient.sees("care") ? patient.list("careplans", "plans") : [],
-    recentRecovery(patient),
+    aboutKeys(patient),
   ]);
   const nowMs = patient.session.nowMs();
   return {
@@ -46,25 +48,29 @@ async function load(patient) {
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
     latest: log?.accesses[0],
-    recovery,
+    ...keys,
   };
 }
 
-/** For those who may object to it. It is rare, so its notice is loaded only then. @param {Patient} patient */
-async function recentRecovery({ session, id, appointment }) {
-  if (appointment && !appointment.guardian) return null;
-  const { recovery: entry } = await session.get(`/v1/patients/${id}/recovery`);
+/** For patients and guardians. A recovery is rare, so its notice is loaded only then. @param {Patient} patient */
+async function aboutKeys({ session, id, appointment }) {
+  if (appointment && !appointment.guardian) return {};
+  const { recovery: entry, merged } = await session.get(`/v1/patients/${id}/recovery`);
   const isJustCompleted =
     entry?.status === "completed" && session.nowMs() < entry.ended_ms + SETTLED_MS;
-  if (entry?.status !== "waiting" && !isJustCompleted) return null;
-  return { entry, Notice: (await import("./recovery-notice.js")).RecoveryNotice };
+  if (entry?.status !== "waiting" && !isJustCompleted) return { merged };
+  return {
+    merged,
+    recovery: { entry, Notice: (await import("./recovery-notice.js")).RecoveryNotice },
+  };
 }
 
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { requests, emergencies, plans, latest, recovery }, view }) {
+function Body({ data: { requests, emergencies, plans, latest, recovery, merged }, view }) {
   const { patient } = view;
   return html`
     ${recovery && html`<${recovery.Notice} key=${recovery.entry.signing_key} view=${view} recovery=${recovery.entry} />`}
+    ${merged && html`<p class="notice warning">${t("patient.home.merged_by", { who: patient.session.nameOf(merged.organization), date: date(merged.merged_ms) })}</p>`}
     ${emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
     ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
     ${plans.map(

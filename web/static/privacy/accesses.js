@@ -38,7 +38,7 @@ export default function Accesses({ session, query }) {
       : t("privacy.accesses.none");
 
   return html`<${Page} title=${t("privacy.accesses.title")} answer=${answer} load=${load}>
-    ${(/** @type {Found} */ { accesses, cutMs }) => html`
+    ${(/** @type {Found} */ { accesses, givenKeys, cutMs }) => html`
       ${
         cutMs &&
         html`<p class="notice warning">
@@ -72,6 +72,7 @@ export default function Accesses({ session, query }) {
       </div>
       ${query.actor && html`<p>${t("privacy.accesses.one_person")} <a href=${href("privacy/accesses", period)}>${t("privacy.accesses.everybody")}</a></p>`}
       ${accesses.length > 0 && html`<${List} accesses=${accesses} /><${Totals} accesses=${accesses} period=${period} />`}
+      ${givenKeys.length > 0 && html`<${GivenKeys} listed=${givenKeys} />`}
     `}
   <//>`;
 }
@@ -91,8 +92,11 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
     from: String(Math.max(startMs, Date.parse(`${from}T00:00`))),
     until: String(Date.parse(`${until}T24:00`)),
     limit: "200",
-    ...(actor && { actor }),
   });
+  const givenKeys = (await session.list(`/v1/gateway/given-keys?${query}`, "given_keys"))
+    .filter(({ given }) => !actor || given.actor === actor)
+    .reverse();
+  if (actor) query.set("actor", actor);
   const listed = [];
   let page;
   do {
@@ -100,7 +104,11 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
     listed.push(...page.accesses);
     query.set("after", page.next);
   } while (page.next && listed.length < LOADED_MAX);
-  return { accesses: unusualFirst(listed), cutMs: page.next && listed.at(-1).logged.logged_ms };
+  return {
+    accesses: unusualFirst(listed),
+    givenKeys,
+    cutMs: page.next && listed.at(-1).logged.logged_ms,
+  };
 }
 
 /** @param {Access[]} accesses */
@@ -149,6 +157,24 @@ function rowOf(each) {
         )
       : t("privacy.accesses.usual"),
   ];
+}
+
+/** Activations and recoveries. @param {{listed: any[]}} props */
+function GivenKeys({ listed }) {
+  /** @param {{given: any, name: string | null}} each */
+  const row = ({ given: { actor, patient, given_ms, is_recovery }, name }) => [
+    html`<${Details} summary=${name ?? shortId(actor)}><code>${actor}</code><//>`,
+    html`${is_recovery ? t("privacy.phones.recovery") : t("privacy.phones.first")}<${Details}
+        summary=${t("cases.patient", { id: shortId(patient) })}
+        ><code>${patient}</code><//
+      >`,
+    dateTime(given_ms),
+  ];
+  return html`<h2>${t("privacy.phones.title")}</h2>
+    <p>${t("privacy.phones.why")}</p>
+    <${InPortions} items=${listed}>
+      ${(/** @type {any[]} */ shown) => html`<${Table} titles=${columns("who", "what", "when")} rows=${shown.map(row)} />`}
+    <//>`;
 }
 
 /** By person, by purpose and by hour. @param {{accesses: Access[], period: Filter}} props */
