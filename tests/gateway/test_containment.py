@@ -64,6 +64,7 @@ async def test_each_consumer_sets_aside_what_fails_and_retries_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
+    monkeypatch.setattr(failures, "SHOWN_MAX", failures.FAILURES_MAX)
     await world.register()
     broken = True
     processed: dict[str, set[tuple[int, int]]] = {}
