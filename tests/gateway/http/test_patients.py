@@ -5,6 +5,8 @@ from typing import Any
 
 import pytest
 
+from ledger import queries
+from ledger.ids import owner_of
 from tests.gateway.http.http_world import Reply, World, observation, patient, transaction
 
 POLICY = {"system": "http://insurer.example/policy", "value": "P1"}
@@ -162,3 +164,13 @@ async def test_staffs_software_asks_who_somebody_is(
     assert refused.document["field"] == "body.birthDate"
     assert (await world.a.post(url, observation())).status == 400
     assert (await world.a.post(url, person("Ames", "7"), who="auditor")).status == 403
+
+
+async def test_pseudonyms_and_categories_follow_from_nothing_about_the_person(world: World) -> None:
+    """The same details, without a number that identifies anybody, are two people."""
+    details = {"resourceType": "Patient", "name": [{"family": "Twin"}], "birthDate": "1990-01-01"}
+    ids: list[bytes] = []
+    for _ in range(2):
+        record = bytes.fromhex((await world.a.post("/Patient", details)).document["id"])
+        ids += [owner_of(record), queries.record(world.solo.store.state, record).content.category]
+    assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 4
