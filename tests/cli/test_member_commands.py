@@ -626,7 +626,7 @@ def test_an_organisations_wallet_forgets_a_patient(cli: PatientCommands) -> None
     assert own["code"] == "E070"
 
 
-def test_a_patient_off_the_test_network_names_the_genesis_file(
+def test_a_patient_off_the_test_network_needs_no_genesis_file(
     cli: PatientCommands, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     wallet = cli.path / "wallets" / f"{cli.patient}.wallet"
@@ -635,11 +635,9 @@ def test_a_patient_off_the_test_network_names_the_genesis_file(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MEDLOCK_PASSPHRASE_FILE", str(secret))
     grant = ("consent", "grant", "hospital-b", "--as", wallet)
-    refused = cli.refused(*grant)
-    assert (refused["code"], "--genesis" in refused["fix"]) == ("E070", True)
+    cli.ok(*grant)
     save_genesis(tmp_path / "genesis.json", cli.command_node.genesis)
     cli.ok(*grant, "--genesis", tmp_path / "genesis.json")
-    # Staff is told by the node.
     staff = cli.path / "wallets" / "hospital-a-administrator.wallet"
     cli.ok("hold", "place", "--patient", cli.pseudonym, "--as", staff)
 

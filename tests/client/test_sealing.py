@@ -69,7 +69,7 @@ def test_keys_that_are_none_are_refused(public: EncryptionKey, code: str) -> Non
 
 
 def test_private_keys_of_a_wrong_shape_are_refused() -> None:
-    for key in (PrivateKey(9, bytes(32)), PrivateKey(2, bytes(32)), PrivateKey(1, bytes(96))):
+    for key in (PrivateKey(9, bytes(32)), PrivateKey(2, bytes(96)), PrivateKey(1, bytes(96))):
         with pytest.raises(InvalidMessage):
             _ = key.public
 

@@ -215,5 +215,5 @@ def test_the_newest_epoch_of_the_first_category_is_current(wallet: Wallet) -> No
 def test_a_wallet_with_a_key_of_a_wrong_length_is_refused(
     wallet: Wallet, fast: KdfLimits, rng: Random
 ) -> None:
-    bent = msgspec.structs.replace(wallet, encryption_keys=(PrivateKey(2, bytes(32)),))
+    bent = msgspec.structs.replace(wallet, encryption_keys=(PrivateKey(2, bytes(96)),))
     assert refused(encrypt_wallet(bent, PASSPHRASE, fast, rng)).code == "wallet.malformed"

@@ -115,12 +115,12 @@ def test_a_node_is_killed_paused_and_brought_back(whole: Testnet) -> None:
 
 def test_a_stopped_store_is_inspected_and_left_as_it_is(tmp_path: Path) -> None:
     path = tmp_path / "net"
-    medlock("testnet", "up", "-n", "1", "--detach", "--dir", path)
+    started = medlock("testnet", "up", "-n", "1", "--detach", "--json", "--dir", path).document
     medlock("testnet", "down", "--dir", path)
     store = path / "hospital-a" / "data"
     before = {each.name: each.read_bytes() for each in store.iterdir() if each.is_file()}
     shown = medlock("inspect", "--dir", path / "hospital-a", "--json").document
-    assert shown["chain"]["height"] == 1
+    assert shown["chain"]["height"] == started["nodes"][0]["height"] > 0
     assert before == {each.name: each.read_bytes() for each in store.iterdir() if each.is_file()}
     (store / "CURRENT").unlink()
     damaged = medlock("inspect", "--dir", path / "hospital-a", "--json", exit_code=7).document
