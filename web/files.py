@@ -26,7 +26,6 @@ _MEDIA_TYPES: Final = {
     ".wasm": "application/wasm",
     ".webmanifest": "application/manifest+json",
 }
-_STAFF_WORDS: Final = frozenset({"cases", "clinician", "goods", "network", "privacy"})
 
 
 class File:
@@ -47,8 +46,8 @@ class File:
 def files() -> Mapping[str, File]:
     """All files by their path below `/app/`; none if the libraries are not installed.
 
-    Some are made here: the schemas by which the pages encode ledger actions and genesis files, the
-    parts of each language, and `files.json`, the digests of all others.
+    Some are made here: the schemas by which the pages encode ledger actions and genesis files, and
+    `files.json`, the digests of all others.
     """
     if not (STATIC / VENDOR).is_dir():
         return {}
@@ -57,23 +56,11 @@ def files() -> Mapping[str, File]:
         for path in sorted(STATIC.rglob("[!.]*"))
         if path.is_file() and path.suffix in _MEDIA_TYPES
     }
-    for name in [name for name in contents if name.startswith("words/")]:
-        contents |= _split_words(name, contents.pop(name))
     contents["actions.json"] = msgspec.json.encode(schema(Action))
     contents["genesis-schema.json"] = msgspec.json.encode(schema(Genesis))
     found = {name: File(name, content) for name, content in contents.items()}
     digests = msgspec.json.encode({name: file.digest for name, file in found.items()})
     return found | {"files.json": File("files.json", digests)}
-
-
-def _split_words(name: str, content: bytes) -> dict[str, bytes]:
-    """A language in two files, so that patients do not load the half that only staff read."""
-    common = msgspec.json.decode(content)
-    staff = {group: common.pop(group) for group in sorted(_STAFF_WORDS)}
-    return {
-        name.replace(".json", f".{part}.json"): msgspec.json.encode(words)
-        for part, words in (("common", common), ("staff", staff))
-    }
 
 
 @cache

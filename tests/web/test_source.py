@@ -25,7 +25,9 @@ def flat(group: dict[str, Any], prefix: str = "") -> dict[str, str]:
     return found
 
 
-WORDS = {path.stem: flat(json.loads(path.read_bytes())) for path in STATIC.glob("words/*.json")}
+WORDS: dict[str, dict[str, str]] = {}
+for part in STATIC.glob("words/*.json"):
+    WORDS.setdefault(part.name.partition(".")[0], {}).update(flat(json.loads(part.read_bytes())))
 
 
 @pytest.mark.parametrize("language", sorted(WORDS.keys() - {"en"}))

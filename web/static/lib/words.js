@@ -1,13 +1,13 @@
 /** The words of the pages in the reader's language, and dates and numbers as they write them. */
 
-/** Each has a file in `words/`. */
+/** Each has its files in `words/`. */
 export const LANGUAGES = { en: "English", de: "Deutsch" };
 
 export let language = "en";
 let locale = language;
 /** @type {any} */
 const words = {};
-/** Which parts of a language are needed; `web/files.py` makes them. */
+/** Which parts of a language are needed: patients do not load the half that only staff read. */
 const parts = new Set(["common"]);
 
 /** @param {string} tag @param {string} part */
