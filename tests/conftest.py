@@ -11,6 +11,8 @@ import pytest
 
 from tests.samples import EPCIS, FHIR
 
+pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
+
 OVER_NODES = ("tests/network/", "tests/web/", "tests/fuzz/test_api.py::")
 """Tests over real node processes, by how their ids begin."""
 ASIDE: Final = 5

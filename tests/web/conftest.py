@@ -10,8 +10,6 @@ from playwright.sync_api import Browser, Playwright, sync_playwright
 from tests.network.zygote import serving
 from tests.web.world import Consortium, Devices, launch
 
-pytest.register_assert_rewrite("tests.web.checks")
-
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     if "playwright" in getattr(item, "fixturenames", ()):
