@@ -113,11 +113,11 @@ class VoteStore:
             )
         self._create()
 
-    def _create(self) -> None:
+    def _create(self, first: int = 0) -> None:
         self._disk.make_directory(self.directory / _BLOCKS)
-        for sequence, path in enumerate(self._slots):
-            self._write(path, _encode(_Slot(sequence, None, (), ())))
-        HighWaterMark.create(self._disk, self.directory / _MARK, _mark(1)).close()
+        for sequence in (first, first + 1):
+            self._write(self._slots[sequence % 2], _encode(_Slot(sequence, None, (), ())))
+        HighWaterMark.create(self._disk, self.directory / _MARK, _mark(first + 1)).close()
         self._disk.sync_directory(self.directory)
         self._disk.sync_directory(self.directory.parent)
 
@@ -177,17 +177,20 @@ class VoteStore:
         Only for a replica whose abstention is over: what it said before can matter no more.
         """
         assert self.lost, "votes that are there must never be forgotten"
+        first = 0
         if self._mark is not None:
+            # The numbers go on: else the slots of a backup would be above the new mark, and count.
+            first = self._mark.mark.number + 1
             self._mark.close()
             self._mark = None
         for path in (*self._slots, self.directory / _MARK):
             self._disk.remove(path)
         for name in self._disk.names(self._blocks):
             self._disk.remove(self._blocks / name)
-        # A crash may bring back names that were removed: an old slot beside the new mark, which is
-        # below it, would count as whole.
+        # A crash may bring back names that were removed: an old slot beside the new mark, which can
+        # be below it, would count as whole.
         self._disk.sync_directory(self.directory)
-        self._create()
+        self._create(first)
         # Last: after a crash before this the store is still lost, and is made anew once more.
         self._disk.remove(self.directory / _CONTRADICTED)
         self._disk.sync_directory(self.directory)

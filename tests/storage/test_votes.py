@@ -422,3 +422,17 @@ def test_a_crash_while_a_contradicted_record_is_made_anew_brings_no_old_one_back
         assert found.record is None
         conditions.add(found.condition)
     assert {"contradicted", "ok"} <= conditions
+
+
+def test_slots_from_before_a_store_was_made_anew_are_behind(directory: Path) -> None:
+    saved(directory, *[(b"old", {})] * 5)
+    backup = shutil.copytree(directory, directory.with_name("backup"))
+    store = VoteStore(directory)
+    store.load()
+    store.distrust()
+    store.renew()
+    store.save(b"new", {})
+    store.close()
+    for slot in ("slot-0", "slot-1"):
+        shutil.copy(backup / slot, directory / slot)
+    assert loaded(directory) == (None, {}, "behind")
