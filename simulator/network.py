@@ -112,6 +112,8 @@ class Endpoint:
         self.scores = Scores(_LIMITS.ban_points, _LIMITS.ban_s, _LIMITS.forgiven_points_per_s)
         self.rewrite: Callable[[Frame], Iterable[Frame]] | None = None
         """An adversary's hand on what leaves."""
+        self.stop: Callable[[str], None]
+        """Ends the process, with the reason; set before it joins."""
 
     @property
     def answers(self) -> bool:
@@ -475,6 +477,8 @@ class Network:
             self._close(connection, refusal.code)
         except PowerCut:
             pass
+        except OSError as error:  # of its own disk, which ends a real node too
+            target.stop(f"OSError: {error}")
         else:
             assert held is None, "a node that holds a connection back is not simulated yet"
 

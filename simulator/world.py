@@ -188,6 +188,7 @@ class World(Cluster):
             task = self.loop.create_task(work, name=machine.name, context=process.context)
             process.tasks.append(task)
             task.add_done_callback(partial(self._task_done, machine, process))
+        process.endpoint.stop = partial(self._stopped, machine)
         self.network.join(process.endpoint)
         if adversary is not None:
             adversary.begin()
@@ -268,6 +269,9 @@ class World(Cluster):
         if not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
             height = process.node.engine.replica.height
             self.report(Violation("stopped", machine.name, height, f"ended by itself: {reason}"))
+        self._stopped(machine, reason)
+
+    def _stopped(self, machine: Machine, reason: str) -> None:
         machine.lose_power("kept")
         self._over(machine, "stop", reason)
 
