@@ -60,7 +60,7 @@ async def file(call: Call) -> web.Response:
             404,
             "app.not_installed",
             "the libraries that the pages need are not installed",
-            fix="in the checkout, run `python -m web.libraries`, then restart the node",
+            fix="install them as docs/pages.md says, then restart the node",
         )
     found = served.get(call.arguments["file"] or "index.html")
     if found is None:

@@ -161,11 +161,15 @@ def spelled(resource: Any) -> bytes:
 
 def personal_words(bundle: Any) -> Iterator[bytes]:
     """Every string of eight bytes or more in a resource about a person or a place, and every name
-    by which another resource calls one; but not who issues record numbers, which node.toml says."""
+    by which another resource calls one; but not who issues record numbers, which node.toml says,
+    nor the names of resource types, by which searches are logged."""
     for entry in bundle["entry"]:
         resource = entry["resource"]
         for value in walk(resource, everything=resource["resourceType"] in PERSONAL_TYPES):
-            if len(value.encode()) >= LENGTH_MIN and value not in PATIENT_SYSTEMS:
+            if len(value.encode()) >= LENGTH_MIN and value not in {
+                *PATIENT_SYSTEMS,
+                *PERSONAL_TYPES,
+            }:
                 yield value.encode()
         for name in resource.get("name", []) if resource["resourceType"] == "Patient" else []:
             yield f"{name['given'][0]} {name['family']}".encode()

@@ -48,11 +48,13 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
         await gateways.revoke(each, await gateways.grant(each, Provision()))
 
     async def rotated() -> bool:
-        return [(await gateways.general(each)).epoch for each in (odd, usual)] == [1, 1]
+        # The new key ends an epoch, and so does the revocation: one rotation may serve both.
+        epochs = [(await gateways.general(each)).epoch for each in (odd, usual)]
+        return epochs in ([1, 1], [2, 1])
 
     await until(rotated)
     for shown in await until(failures):
-        assert shown["consumer"] == "rotation"
+        assert shown["consumer"] in {"rotation", "reseal"}
         assert shown["error"] == "InvalidMessage key.invalid_point"
     await network.agreement()
     network.kill_and_wait(A)
