@@ -43,7 +43,7 @@ from tests import campaign
 from tests.fuzz.goods import HOOK_HOST, container, subscription, with_events, with_goods
 from tests.network.world import Testnet, in_half_an_hour_ms
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 AT: Final = "hospital-a"
 STAFF: Final = ("clinician", "auditor", "device")
 ROLES: Final = ("nobody", "administrator", "service", "patient", "foreign-administrator", *STAFF)

@@ -17,6 +17,8 @@ from testnet import processes
 from tests.network.world import Testnet, until
 from tests.node.api.test_listener import certificate_for
 
+pytestmark = pytest.mark.long
+
 AHEAD_MS = 11_000
 HOUR_MS = 3_600_000
 JUMPY = "wholesaler"

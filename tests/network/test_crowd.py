@@ -20,7 +20,7 @@ from tests.network.reconfigured import reconfigured
 from tests.network.world import Testnet
 from tests.node.api.test_listener import certificate_for
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 AT = "hospital-b"
 ANSWER_S_MAX = 1.0
 TLS_OUTLIER_S_MAX = 2.0
@@ -99,7 +99,6 @@ async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContex
         writer.transport.abort()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("state", FORWARDED)
 async def test_nor_does_a_crowd_behind_the_same_proxy(

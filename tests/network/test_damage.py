@@ -9,7 +9,7 @@ import pytest
 
 from tests.network.world import Testnet, medlock, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 DAMAGED = "wholesaler"
 
 

@@ -15,7 +15,7 @@ from tests.network.fillers import FILLERS, Callers, Table, asks_for_health
 from tests.network.gateways import Gateways
 from tests.network.world import Testnet, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 AT, GREEDY, HONEST = "hospital-b", "hospital-b-administrator", "hospital-b"
 UPLOADS, UPLOAD_BYTES = 250, 4 << 20
 STREAMS = 8
@@ -140,7 +140,6 @@ async def tables(api: Api) -> dict[str, Table]:
     return found
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", FILLERS)
 async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
     callers: Callers, name: str

@@ -10,7 +10,7 @@ from tests import campaign
 from tests.network.register import Register, register
 from tests.network.world import NODES, Testnet, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 PROGRESS = 6
 """Acknowledged writes between two faults."""
 Fault = Callable[[Register, random.Random], Awaitable[None]]

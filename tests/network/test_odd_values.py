@@ -38,7 +38,7 @@ from tests.ledger.odd_world import A_LITTLE_MS, KINDS, ROLES, OddWorld, Step, St
 from tests.network.gateways import Gateways
 from tests.network.world import NODES, Testnet, in_half_an_hour_ms, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 UNDER_WAY_MAX = 200
 RESOURCES = ("AuditEvent", "Consent")
 LISTS = (
@@ -198,7 +198,6 @@ async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet
     await everybody_answers(network)
 
 
-@pytest.mark.long
 async def test_nodes_refuse_the_odd_values_that_the_ledger_refuses(network: Testnet) -> None:
     refused = [each for each in try_all() if each.outcome != "ok"]
     codes = await submit_all(network, refused)

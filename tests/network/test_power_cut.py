@@ -25,7 +25,7 @@ from tests.network.register import register
 from tests.network.test_linearizability import progress
 from tests.network.world import NODES, Testnet, in_half_an_hour_ms, load, medlock, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 CUT = ("hospital-a", "manufacturer")
 WITNESSES = ("hospital-b", "wholesaler")
 

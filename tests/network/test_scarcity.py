@@ -19,7 +19,7 @@ from tests.network.power import no_mounts, small_memory_disk
 from tests.network.test_power_cut import keep_putting, running
 from tests.network.world import NODES, Testnet, has_files, load, medlock, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 CROWDED = "hospital-b"
 FULL = "wholesaler"
 FILLERS = ("blocks", "attachments")

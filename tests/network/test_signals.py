@@ -24,7 +24,7 @@ from tests.network.reconfigured import AT, log, reconfigured, restart, write
 from tests.network.world import NODES, WAIT_S, Testnet, load, medlock, until
 from tests.node.api.test_listener import certificate_for
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 OTHERS: Final = tuple(name for name in NODES if name != AT)
 RELOADING: Final = ("SIGHUP", "SIGUSR1", "SIGUSR2")
 STOPPING: Final = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGPWR")

@@ -16,6 +16,8 @@ from simulator.consortium import PARAMETERS
 from simulator.network import Network
 from simulator.world import World
 
+pytestmark = pytest.mark.long
+
 T = TypeVar("T")
 BLOCK_TRANSACTIONS = 128
 TRANSACTIONS = 256

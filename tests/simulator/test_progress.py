@@ -23,6 +23,8 @@ from simulator.clients import Submission
 from simulator.network import Frame
 from simulator.world import World
 
+pytestmark = pytest.mark.long
+
 OWNER = "d"
 COUNT = 60
 

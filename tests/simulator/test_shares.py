@@ -48,6 +48,8 @@ from simulator.consortium import _enrolment
 from simulator.network import Frame, costly
 from simulator.world import World
 
+pytestmark = pytest.mark.long
+
 FAULTY = "d"
 TRANSACTIONS = 20
 
@@ -342,7 +344,6 @@ KEPT = {"evidence", "kept evidence", "early evidence", "announced attachments"}
 """Tables whose entries do not end with time; docs/ARCHITECTURE.md says why."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("table", sorted(FILLERS.keys() - KEPT))
 def test_what_a_member_has_left_in_a_table_expires(
     table: str, monkeypatch: pytest.MonkeyPatch

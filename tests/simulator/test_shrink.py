@@ -27,6 +27,8 @@ from simulator.scenario_text import text_of
 from simulator.shrink import NothingToShrink, Shrunk, of_seed, shrink
 from simulator.swarm import Knobs, draw
 
+pytestmark = pytest.mark.long
+
 
 def written(path: Path, scenario: Scenario) -> Scenario:
     """What comes back from a file."""
