@@ -229,12 +229,17 @@ def demand_liveness(world: World, core: list[str], views: DecisionViews) -> None
 
 
 def _demand_what_waits(world: World, core: list[str]) -> None:
-    """What clients handed to the core before is decided, though nobody submits anything new."""
+    """What clients handed to the core before is decided, though nobody submits anything new. That
+    excludes what no block may carry yet, because it was signed by a clock that was far ahead."""
+    latest_ms = max(map(world.signing_ms, core)) + world.genesis.parameters.validity_ms_max
 
     def waits(submission: Submission) -> bool:
         process = world.machines[submission.node].process
         entry = process.node.parts.mempool.find(submission.raw) if process is not None else None
-        return entry is not None and entry.prepared.transaction.valid_until_ms > world.now_ms
+        return (
+            entry is not None
+            and world.now_ms < entry.prepared.transaction.valid_until_ms <= latest_ms
+        )
 
     waiting = [each for each in world.submissions if each.node in core and waits(each)]
     _await(

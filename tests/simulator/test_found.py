@@ -4,7 +4,7 @@ from chain.certificate import Commit
 from consensus.messages import PrePrepare
 from simulator.byzantine import Adversary
 from simulator.goals import GoalWatch
-from simulator.run import DecisionViews, demand_liveness
+from simulator.run import VALID_MS, DecisionViews, demand_liveness
 from simulator.world import World
 from storage import keyspace
 from storage.keyspace import at_height
@@ -149,3 +149,17 @@ def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> Non
         lose(world, PrePrepare, view=0)  # the core is slower than the liar
         demand_liveness(world, ["a", "b", "c"], views)
         assert views.highest[1] >= 4
+
+
+def test_what_a_fast_clock_signed_is_committed_once_it_is_valid() -> None:
+    """Until then the other nodes refuse it, which the check of liveness took for a stall."""
+    with World() as world:
+        world.start()
+        world.advance(1)
+        world.shift_clock("d", HOUR_MS - VALID_MS + 60_000)
+        submission = world.submit("d", by_node_clock=True)
+        world.advance(1)
+        world.shift_clock("d", 0)
+        world.advance(50)
+        assert not world.has_transaction("a", submission.id)
+        world.until(lambda: world.has_transaction("a", submission.id), 120)
