@@ -264,7 +264,11 @@ class History:
             pair = {"patient": offered[0]["patient"], "into": offered[0]["other"]}
             whose = [name for name, ids in expected.items() if set(pair.values()) <= ids]
             assert len(whose) == 1, "two people are offered as one"
-            assert (await ask(self.world, "merge", pair)).status == 200
+            merged = await ask(self.world, "merge", pair)
+            if merged.status != 200:  # the id that has keys must remain
+                assert merged.document["code"] == "patient.merge_loses_keys"
+                reverse = {"patient": pair["into"], "into": pair["patient"]}
+                assert (await ask(self.world, "merge", reverse)).status == 200
 
     async def found(self, record: str) -> set[str]:
         reply = await self.world.a.get(f"/Observation?patient={record}&_count=500")
