@@ -64,6 +64,14 @@ class Filter:
 
 
 @dataclass(frozen=True, slots=True)
+class Composite:
+    """All filters of one of `alternatives` hold (FHIR R4 §3.1.1.4.17)."""
+
+    parameter: Parameter
+    alternatives: tuple[tuple[Filter, ...], ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Missing:
     """The resource has no such element (or has one, where not `absent`)."""
 
@@ -88,7 +96,7 @@ class Has:
     criterion: "Criterion"
 
 
-Criterion: TypeAlias = Filter | Missing | Chain | Has
+Criterion: TypeAlias = Filter | Composite | Missing | Chain | Has
 
 
 class SortKey(NamedTuple):
@@ -109,7 +117,7 @@ class Include(NamedTuple):
 def depth(criterion: Criterion) -> int:
     """How many references lie between the resource and the value that is compared."""
     match criterion:
-        case Filter() | Missing():
+        case Filter() | Composite() | Missing():
             return 0
         case Chain(branches=branches):
             return 1 + max(depth(each) for _, each in branches)
@@ -120,8 +128,8 @@ def depth(criterion: Criterion) -> int:
 def parameters(criterion: Criterion, resource_type: str) -> Iterator[tuple[str, Parameter]]:
     """Every (type, parameter) that answering looks at: what a caller needs a scope for."""
     match criterion:
-        case Filter(parameter=parameter) | Missing(parameter=parameter):
-            yield resource_type, parameter
+        case Filter() | Composite() | Missing():
+            yield resource_type, criterion.parameter
         case Chain(parameter=parameter, branches=branches):
             yield resource_type, parameter
             for each, inner in branches:
