@@ -95,6 +95,7 @@ class Gateway:
         """`folder` is DIR/gateway."""
         self.submitter = submitter
         self.vault = vault
+        self.database = vault.database
         self.local_log = local_log
         self.wallets = wallets
         self.keyring = Keyring(submitter, vault)

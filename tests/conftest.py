@@ -4,11 +4,15 @@ import gc
 import os
 import signal
 import unittest
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
+from gateway.database import Database
+from tests.databases import ENGINES, new_database
 from tests.samples import EPCIS, FHIR
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
@@ -77,6 +81,19 @@ def epcis() -> Path:
     if not EPCIS.is_dir():
         pytest.skip("no EPCIS documents beside the checkout")
     return EPCIS
+
+
+@pytest.fixture(scope="module", params=ENGINES)
+def engine(request: pytest.FixtureRequest) -> str:
+    """A test that asks for this runs on SQLite and on PostgreSQL."""
+    return request.param
+
+
+@pytest.fixture
+def database(engine: str, tmp_path: Path) -> Iterator[Database]:
+    """An empty database of each engine."""
+    with closing(new_database(engine, tmp_path / "database")) as opened:
+        yield opened
 
 
 @pytest.hookimpl(optionalhook=True)

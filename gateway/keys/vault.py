@@ -17,8 +17,9 @@ from chain.errors import InvalidMessage
 from client.category import CategoryKey, CategoryName
 from client.sealing import Random
 from client.wallet import Wallet
+from gateway.database import cursors
+from gateway.database.engines import open_database
 from gateway.fhir.demographics import Demographics
-from gateway.keys.cursors import Cursors
 from gateway.keys.sealed_file import FileKeys, NothingWritten
 from gateway.keys.vault_entries import (
     BATCH,
@@ -102,7 +103,13 @@ class Vault:
     """Any number of threads. Raises `StoreDamaged` at the start, naming the damaged file."""
 
     def __init__(
-        self, folder: Path, key: bytes, author: bytes, random: Random, disk: Disk | None = None
+        self,
+        folder: Path,
+        key: bytes,
+        author: bytes,
+        random: Random,
+        disk: Disk | None = None,
+        url: str | None = None,
     ) -> None:
         """Reads everything in `folder` (DIR/gateway). `author` is our organisation's owner id."""
         disk = disk or RealDisk()
@@ -115,7 +122,7 @@ class Vault:
         self._numbered: dict[str, tuple[bytes, ...]] = {}
         self._alike: dict[str, tuple[bytes, ...]] = {}
         self._files = VaultFolder(disk, folder, self._file_keys, random)
-        self._cursors = Cursors(disk, folder, self._file_keys)
+        self.database = open_database(folder, key, url)
         self._load()
 
     # Keys.
@@ -269,18 +276,18 @@ class Vault:
 
     def cursor(self, name: str) -> int:
         """The height up to which the consumer `name` is done; 0 for a new one."""
-        with self._changing:
-            return self._cursors.height(name)
+        with self.database.reading() as rows:
+            return cursors.height(rows, name)
 
     def advance(self, name: str, height: int) -> None:
         """`name` is done up to `height`, durable at return; a cursor never goes back."""
-        with self._changing:
-            self._cursors.advance(name, height)
+        with self.database.writing() as rows:
+            cursors.advance(rows, name, height)
 
     def rewind(self, name: str) -> None:
         """`name` starts again at the first block, durable at return."""
-        with self._changing:
-            self._cursors.rewind(name)
+        with self.database.writing() as rows:
+            cursors.rewind(rows, name)
 
     def derive(self, purpose: bytes) -> bytes:
         """A key of 32 bytes for another part of the gateway; `purpose` has at most 16 bytes."""
@@ -288,7 +295,7 @@ class Vault:
 
     def close(self) -> None:
         """Closes the files. Everything is on disk already."""
-        self._cursors.close()
+        self.database.close()
 
     def _load(self) -> None:
         for path, sealed, plains in self._files.read():

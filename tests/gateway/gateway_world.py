@@ -31,6 +31,7 @@ from ledger.actions import Action
 from ledger.ids import emergency_summary
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from ledger.schema.fields import Period, Purpose
+from tests.databases import KEY, url_of
 from tests.node.api.solo import Clock, Solo
 
 VALIDATOR = "hospital-a"
@@ -121,6 +122,7 @@ class World:
     hospitals: Hospitals
     path: Path
     clock: Clock = field(default_factory=Clock)
+    engine: str = "sqlite"
 
     def __post_init__(self) -> None:
         self.solo = Solo(self.hospitals, self.path, self.clock)  # type: ignore[arg-type]
@@ -139,7 +141,9 @@ class World:
             self.solo, staff["service"], self.hospitals.random, WallClock(self.clock)
         )
         folder = self.path / member / "gateway"
-        vault = Vault(folder, b"vault key of".ljust(32, b"."), submitter.owner, submitter.random)
+        vault = Vault(
+            folder, KEY, submitter.owner, submitter.random, url=url_of(self.engine, folder)
+        )
         keyring = Keyring(submitter, vault)
         log = LocalLog(folder, vault.derive(b"local log"))
         reader = AuditedReader(submitter, keyring, log, release_s=release_s, commit_s=commit_s)

@@ -29,6 +29,7 @@ from ledger import patient_queries
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from node.api.app import Runner, make_app
+from tests.databases import KEY, url_of
 from tests.gateway.gateway_world import HOUR_MS, Hospitals, WallClock
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
@@ -289,12 +290,13 @@ def open_gateway(
     *,
     epcis: EpcisSettings = DEFAULTS,
     oidc: OidcSettings | None = None,
+    engine: str = "sqlite",
 ) -> Gateway:
     """Opens the gateway with the files of its previous run."""
     wallet = hospitals.staff[member]["service"]
     submitter = Submitter(backend, wallet, hospitals.random, WallClock(backend.clock))
     folder = path / member / "gateway"
-    vault = Vault(folder, b"vault key of".ljust(32, b"."), submitter.owner, submitter.random)
+    vault = Vault(folder, KEY, submitter.owner, submitter.random, url=url_of(engine, folder))
     log = LocalLog(folder, vault.derive(b"local log"))
     wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
     settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)

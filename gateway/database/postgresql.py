@@ -1,0 +1,143 @@
+"""PostgreSQL through psycopg. Imported only where it is configured: the driver is optional."""
+
+import time
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.pq import TransactionStatus
+
+from gateway.database.database import Connection
+from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
+
+_DEFAULTS: Final = {
+    "application_name": "medlock",
+    "connect_timeout": 3,
+    "keepalives_idle": 5,
+    "keepalives_interval": 2,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 10_000,
+}
+"""A server that has vanished is noticed within seconds. The URL may set other values."""
+_SESSION: Final = """
+    SET client_encoding = UTF8; SET lock_timeout = '10s'; SET tcp_keepalives_idle = 10;
+    SET tcp_keepalives_interval = 5; SET jit = off; SET join_collapse_limit = 1;
+    SET enable_hashjoin = off; SET enable_mergejoin = off;
+    SELECT set_config('synchronous_commit', 'on', false)
+    WHERE current_setting('synchronous_commit') = 'off'
+"""
+"""Joins run in the order in which they are written, whatever the statistics say."""
+_BEGIN_WRITING: Final = """
+    BEGIN ISOLATION LEVEL READ COMMITTED;
+    SELECT pg_advisory_xact_lock(hashtext('medlock'), hashtext(current_schema()))
+"""
+_BEGIN_READING: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
+_TIMEOUT_SLACK_S: Final = 0.1
+"""How far a statement may run past the deadline; saves setting the timeout before each one."""
+_PROBLEMS: Final = {
+    "53100": "database.full",
+    "55P03": "database.locked",
+    "25006": "database.not_writable",
+    "42501": "database.not_writable",
+    "3F000": "database.not_writable",
+    "42P01": "database.replaced",
+    "25P03": "database.unreachable",
+    "XX001": "database.damaged",
+    "XX002": "database.damaged",
+    "08": "database.unreachable",
+    "40": "database.locked",
+    "53": "database.unreachable",
+    "57": "database.unreachable",
+    "58": "database.not_writable",
+}
+"""By SQLSTATE or its class (PostgreSQL's manual, appendix A)."""
+
+
+class PostgresqlConnection(Connection):
+    """One session."""
+
+    def __init__(self, url: str) -> None:
+        self._timeout: tuple[float | None, float] = (None, 0.0)
+        """The deadline that the server knows, and when it was told."""
+        try:
+            options: dict[str, Any] = {**_DEFAULTS, **conninfo_to_dict(url)}
+            self._raw = psycopg.connect(make_conninfo(**options), autocommit=True)
+        except (psycopg.Error, UnicodeError):
+            raise DatabaseProblem("database.unreachable") from None
+        try:
+            self._execute(_SESSION)
+        except BaseException:
+            self.close()
+            raise
+        if self._raw.info.parameter_status("server_encoding") != "UTF8":
+            self.close()
+            raise DatabaseProblem("database.not_utf8")
+
+    def all(self, sql: str, arguments: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
+        self._set_timeout()
+        return self._execute(_with_placeholders(sql), arguments).fetchall()
+
+    def run(self, sql: str, arguments: Sequence[Any] = ()) -> int:
+        self._set_timeout()
+        count = max(self._execute(_with_placeholders(sql), arguments).rowcount, 0)
+        self.changed |= count > 0
+        return count
+
+    def many(self, sql: str, rows: Iterable[Sequence[Any]]) -> None:
+        if not (listed := list(rows)):
+            return
+        self._set_timeout()
+        try:
+            with self._raw.cursor() as cursor:
+                cursor.executemany(_with_placeholders(sql), listed)
+                self.changed |= cursor.rowcount > 0
+        except psycopg.Error as error:
+            raise self._translated(error) from None
+
+    def begin(self, *, writes: bool) -> None:
+        self._timeout = (None, 0.0)
+        self._execute(_BEGIN_WRITING if writes else _BEGIN_READING)
+
+    def commit(self) -> None:
+        # PostgreSQL would answer the COMMIT with a rollback, and without an error.
+        if self.changed and self._raw.info.transaction_status == TransactionStatus.INERROR:
+            raise StatementError("a statement of this transaction has failed")
+        self._execute("COMMIT")
+
+    def rollback(self) -> None:
+        self._execute("ROLLBACK")
+
+    def close(self) -> None:
+        self._raw.close()
+
+    def _set_timeout(self) -> None:
+        self.check_deadline()
+        deadline_s, now_s = self.deadline_s, time.monotonic()
+        known_s, told_s = self._timeout
+        if deadline_s == known_s and (deadline_s is None or now_s - told_s < _TIMEOUT_SLACK_S):
+            return
+        left_ms = 0 if deadline_s is None else max(1, round(1_000 * (deadline_s - now_s)))
+        self._timeout = (deadline_s, now_s)
+        self._execute(f"SET LOCAL statement_timeout = {left_ms}")
+
+    def _execute(self, sql: str, arguments: Sequence[Any] | None = None) -> psycopg.Cursor[Any]:
+        try:
+            return self._raw.execute(sql, arguments, prepare=None if arguments else False)
+        except psycopg.Error as error:
+            raise self._translated(error) from None
+
+    def _translated(self, error: psycopg.Error) -> Exception:
+        if isinstance(error, psycopg.errors.QueryCanceled) and self._timeout[0] is not None:
+            return TooCostly()
+        state = error.sqlstate or ""
+        code = _PROBLEMS.get(state) or _PROBLEMS.get(state[:2])
+        if code is not None or self._raw.closed:
+            return DatabaseProblem(code or "database.unreachable")
+        # Only messages about syntax (class 42) are free of data.
+        detail = error.diag.message_primary if state.startswith("42") else state
+        return StatementError(f"{type(error).__name__}: {detail}")
+
+
+def _with_placeholders(sql: str) -> str:
+    return sql.replace("%", "%%").replace("?", "%s")

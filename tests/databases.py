@@ -1,0 +1,115 @@
+"""Databases of both engines for tests. Each process starts one PostgreSQL server when needed."""
+
+import atexit
+import itertools
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+import pytest
+
+from gateway.database import Database, Keys
+from gateway.database.engines import PostgresqlDatabase, open_database
+from gateway.database.sqlite import in_memory
+
+KEY: Final = b"vault key of".ljust(32, b".")
+ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
+PATIENCE_S: Final = 120
+
+
+class Server:
+    """Listens only on a socket in its own folder. PostgreSQL refuses to run as root."""
+
+    def __init__(self) -> None:
+        found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+        initdb = found[-1] if found else shutil.which("initdb")
+        assert initdb is not None, "these tests need PostgreSQL: apt-get install postgresql"
+        self._programs = Path(initdb).parent
+        # Not below TMPDIR: another user must reach it, and the path of a socket must be short.
+        self._folder = Path(tempfile.mkdtemp(prefix="medlock-postgresql-", dir="/tmp"))
+        self._how: dict[str, Any] = {"cwd": self._folder, "env": {"LC_ALL": "C"}}
+        if os.getuid() == 0:
+            user = pwd.getpwnam("nobody")
+            os.chown(self._folder, user.pw_uid, user.pw_gid)
+            self._how |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
+        options = ["-D", "data", "-U", "medlock", "-A", "trust", "-E", "UTF8", "--no-sync"]
+        subprocess.run([initdb, *options], check=True, stdout=subprocess.DEVNULL, **self._how)
+        self._url = f"postgresql://medlock@/postgres?port=5432&host={self._folder}"
+        self._numbers = itertools.count()
+        self.start()
+
+    def start(self) -> None:
+        import psycopg  # noqa: PLC0415 - takes a while, and the usual tier does without it
+
+        settings = ["--listen_addresses=", "--fsync=off", "--autovacuum=off", "-B", "32MB"]
+        settings += ["--dynamic_shared_memory_type=mmap", "--max_connections=300"]
+        log = self._folder / "log"
+        with log.open("ab") as output:
+            self._process = subprocess.Popen(
+                [self._programs / "postgres", "-D", "data", "-k", self._folder, *settings],
+                stdout=output,
+                stderr=output,
+                **self._how,
+            )
+        deadline_s = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                self.admin = psycopg.connect(self._url, autocommit=True)
+            except psycopg.OperationalError:
+                assert self._process.poll() is None, log.read_text()
+                assert time.monotonic() < deadline_s, log.read_text()
+                time.sleep(0.02)
+            else:
+                return
+
+    def crash(self) -> None:
+        """Ends the server without a checkpoint."""
+        self.admin.close()
+        self._process.send_signal(signal.SIGQUIT)
+        self._process.wait(PATIENCE_S)
+
+    def remove(self) -> None:
+        self.crash()
+        shutil.rmtree(self._folder)
+
+    def new_url(self) -> str:
+        """The URL of an empty schema, which is much cheaper than a database."""
+        name = f"test{next(self._numbers)}"
+        self.admin.execute(f"CREATE SCHEMA {name}")
+        return f"{self._url}&options={quote(f'-csearch_path={name}')}"
+
+
+@cache
+def server() -> Server:
+    started = Server()
+    atexit.register(started.remove)
+    return started
+
+
+def url_of(engine: str, folder: Path) -> str | None:
+    """The setting for the gateway in `folder`: the same until that folder is deleted."""
+    if engine == "sqlite":
+        return None
+    note = folder / "url"
+    if not note.exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        note.write_text(server().new_url())
+    return note.read_text()
+
+
+def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes = KEY) -> Database:
+    """The database that belongs to `folder`, with what it held before. Without a folder an empty
+    one, for SQLite in memory. The caller closes it."""
+    if folder is not None:
+        return open_database(folder, key, url_of(engine, folder))
+    if engine == "sqlite":
+        return in_memory(Keys(key))
+    return PostgresqlDatabase(server().new_url(), Keys(key))
