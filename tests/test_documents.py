@@ -31,9 +31,14 @@ def test_a_document_names_tests_and_links_to_files_that_exist(document: Path) ->
 
 
 def test_every_promise_about_privacy_names_its_test() -> None:
-    """In the last column of every row, in every table of docs/privacy.md."""
+    """In the last column of every row, in every table of docs/privacy.md. A file is not enough: it
+    still exists when the test that mattered has been deleted."""
     page = (ROOT / "docs" / "privacy.md").read_text()
     tables = re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE)
     rows = [row for table in tables for row in table.splitlines()[2:]]
     assert len(rows) > 40
-    assert [row for row in rows if "`tests/" not in row.split("|")[-2]] == []
+    named = {row: _TEST.findall(row.split("|")[-2]) for row in rows}
+    assert [row for row, tests in named.items() if not tests] == []
+    assert [
+        path for tests in named.values() for path, name in tests if not name.startswith("test_")
+    ] == []
