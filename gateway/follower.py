@@ -99,6 +99,55 @@ class _ConsumerState:
         return self.done if self.busy or self.queue.qsize() else self.offered
 
 
+class BlockReader:
+    """Picks the actions of some kinds out of committed blocks."""
+
+    def __init__(self, backend: Backend, kinds: frozenset[type[Action]]) -> None:
+        self._backend = backend
+        self._kinds = kinds
+        self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
+
+    def chosen(self, block: FreshBlock) -> FollowedBlock:
+        """Those of a block that is still in memory."""
+        followed = []
+        committed = zip(block.transactions, block.results, strict=True)
+        for number, (prepared, result) in enumerate(committed):
+            if result.ok:
+                sender = prepared.transaction.sender
+                followed += [
+                    FollowedAction(number, position, sender, action)
+                    for position, action in enumerate(prepared.actions)
+                    if type(action) in self._kinds
+                ]
+        return FollowedBlock(block.height, block.timestamp_ms, tuple(followed))
+
+    def read(self, height: int) -> FollowedBlock:
+        """Those of a stored block. Blocks."""
+        store = self._backend.store
+        encoded, header = store.block_bytes(height), store.header(height)
+        assert encoded is not None, "a committed height has its block"
+        assert header is not None, "a committed height has its header"
+        # Most transactions only put records: a block that contains no wanted tag is not decoded.
+        if not self._names_any(encoded):
+            return FollowedBlock(height, header.timestamp_ms, ())
+        block, results = BLOCK.decode(encoded), store.results(height)
+        assert results is not None, "a block has its results"
+        followed = []
+        for number, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
+            if not result.ok or not self._names_any(raw):
+                continue
+            body = BODY.decode(SIGNED.decode(raw).body)
+            followed += [
+                FollowedAction(number, position, body.sender, decode_action(each, "actions"))
+                for position, each in enumerate(body.actions)
+                if kind_of(each) in self._kinds
+            ]
+        return FollowedBlock(height, header.timestamp_ms, tuple(followed))
+
+    def _names_any(self, encoded: bytes) -> bool:
+        return any(tag in encoded for tag in self._tags)
+
+
 class Follower:
     """Runs in the event loop; blocks are read in threads."""
 
@@ -118,8 +167,7 @@ class Follower:
         self._failures = failures
         self._states = [_ConsumerState(each, cursors.cursor(each.name)) for each in consumers]
         kinds = frozenset[type[Action]]().union(*(each.kinds for each in consumers))
-        self._kinds = kinds
-        self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
+        self._blocks = BlockReader(backend, kinds)
 
     def heights(self) -> dict[str, int]:
         """How far each consumer is, by name."""
@@ -154,9 +202,9 @@ class Follower:
                 await asyncio.sleep(self._lag_s)
             fresh = self._backend.fresh(height)
             if fresh is None:
-                block = await self._backend.in_thread(partial(self._read, height))
+                block = await self._backend.in_thread(partial(self._blocks.read, height))
             else:
-                block = self._chosen(fresh)
+                block = self._blocks.chosen(fresh)
                 await asyncio.sleep(0)  # Lets other tasks run between two blocks.
             for state in self._states:
                 if height > state.offered:
@@ -177,44 +225,6 @@ class Follower:
         tip = self._backend.store.tip()
         assert tip is not None, "a running node has a genesis block"
         return tip.header.height
-
-    def _chosen(self, block: FreshBlock) -> FollowedBlock:
-        followed = []
-        committed = zip(block.transactions, block.results, strict=True)
-        for number, (prepared, result) in enumerate(committed):
-            if result.ok:
-                sender = prepared.transaction.sender
-                followed += [
-                    FollowedAction(number, position, sender, action)
-                    for position, action in enumerate(prepared.actions)
-                    if type(action) in self._kinds
-                ]
-        return FollowedBlock(block.height, block.timestamp_ms, tuple(followed))
-
-    def _read(self, height: int) -> FollowedBlock:
-        store = self._backend.store
-        encoded, header = store.block_bytes(height), store.header(height)
-        assert encoded is not None, "a committed height has its block"
-        assert header is not None, "a committed height has its header"
-        # Most transactions only put records: a block that contains no wanted tag is not decoded.
-        if not self._names_any(encoded):
-            return FollowedBlock(height, header.timestamp_ms, ())
-        block, results = BLOCK.decode(encoded), store.results(height)
-        assert results is not None, "a block has its results"
-        followed = []
-        for number, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
-            if not result.ok or not self._names_any(raw):
-                continue
-            body = BODY.decode(SIGNED.decode(raw).body)
-            followed += [
-                FollowedAction(number, position, body.sender, decode_action(each, "actions"))
-                for position, each in enumerate(body.actions)
-                if kind_of(each) in self._kinds
-            ]
-        return FollowedBlock(height, header.timestamp_ms, tuple(followed))
-
-    def _names_any(self, encoded: bytes) -> bool:
-        return any(tag in encoded for tag in self._tags)
 
     async def _serve(self, state: _ConsumerState) -> None:
         """Consumes blocks as they come, and between them retries what was set aside."""
@@ -256,7 +266,7 @@ class Follower:
             # This node has lost its chain and is still fetching it.
             await self._failures.add(place, sender, "waiting for the block")
             return
-        block = await self._backend.in_thread(partial(self._read, place.height))
+        block = await self._backend.in_thread(partial(self._blocks.read, place.height))
         same = [
             each
             for each in block.actions

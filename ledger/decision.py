@@ -183,6 +183,14 @@ def decide(
         return Decision(False, None, None, refusal, ())
     if actor.organization is None:
         return _decide_own_account(state, actor, target, at_ms)
+    return decide_for_staff(state, actor, target, purpose, at_ms)
+
+
+def decide_for_staff(
+    state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
+) -> Decision:
+    """`decide` for somebody of an organisation, if neither they nor the target are `refused`."""
+    assert actor.organization is not None, "staff reads for an organisation"
     considered = fitting_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
         why = author_right(state, actor, considered, purpose)
@@ -199,7 +207,7 @@ def decide(
 
 def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
     """Why no basis can permit this reader or this target; None if one can."""
-    refusal = _refused_reader(state, actor)
+    refusal = refused_reader(state, actor)
     if refusal is not None:
         return refusal
     if is_erased(scope_of(state, target.patient), target.category):
@@ -209,7 +217,8 @@ def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
     return None
 
 
-def _refused_reader(state: EntryReader, actor: Actor) -> Why | None:
+def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
+    """Why this reader may read nothing at all; None if they may read something."""
     entry = state.read(principal_key(actor.principal), PRINCIPAL)
     if entry is None or (entry.kind in PROXY_KINDS) != (actor.organization is None):
         return "reader.unknown"

@@ -238,6 +238,7 @@ GROWING = {
     "gateway/records/known_patients.py": {"KnownPatients._claimed": CALL},
     "gateway/records/patient_repairs.py": {"PatientRepairs._asked": "ANSWERS_MAX"},
     "gateway/records/staff_names.py": {"StaffNames._names": SETTINGS},
+    "gateway/records/visibility.py": {"_Decided.permitted": CALL},
     "gateway/records/writing.py": {"Draft.fresh": CALL, "RecordWriter._renewed": CHAIN},
     "gateway/supply/captures.py": {
         "Captures._jobs": "capture jobs",

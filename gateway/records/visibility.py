@@ -1,0 +1,497 @@
+"""Who may find what: the ledger's decisions as tables that a search joins (ADR 0045).
+
+Each row of the search index carries a group. Group 0 is open to all our staff; for the others,
+`permission` has the periods that a reader may see. The tables are brought up to the tip of the
+chain and to the clock before each search, and what is not decided is not found.
+
+This is no `BlockConsumer`: a follower sets aside an action that fails, and waits for a quorum. A
+revocation must never be set aside, and searches go on without a quorum.
+"""
+
+import asyncio
+import logging
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from types import MappingProxyType
+from typing import Any, Final, TypeAlias, get_args
+
+from gateway.database import Database, Rows, Schema, cursors
+from gateway.follower import CHECKPOINT_BLOCKS, RETRY_S_MAX, RETRY_S_MIN, BlockReader
+from gateway.records.permissions import Requester
+from gateway.records.permitted_periods import (
+    ALWAYS,
+    ANY_STAFF,
+    END_MS,
+    GroupKey,
+    PermittedPeriods,
+    named_staff,
+)
+from gateway.submitter import Submitter
+from ledger import patient_queries, queries
+from ledger.actions import Action
+from ledger.decision import Actor, refused_reader
+from ledger.ids import owner_of
+from ledger.persons import same_person
+from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
+from ledger.schema.consent import ConsentGrant, ConsentRevoke
+from ledger.schema.fields import Purpose
+from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.scopes import is_record_erased
+from ledger.state import DecodedState
+from node.backend import Busy
+from node.containment import in_short, is_local
+
+SCHEMA: Final = Schema(
+    "permissions",
+    1,
+    (
+        # `carried` is what the group's rows in the search index carry: `id`, or 0.
+        (
+            "CREATE TABLE grp (id {id}, owner {bytes}, category {bytes}, author {bytes},"
+            " carried bigint)"
+        ),
+        "CREATE UNIQUE INDEX grp_owner ON grp (owner, category, author)",
+        # `low` and `high` are ids of resources; `purposes` has a bit for each.
+        (
+            "CREATE TABLE permission (grp bigint, reader bigint, low bigint, high bigint,"
+            " purposes bigint, PRIMARY KEY (grp, reader, low, purposes)) {clustered}"
+        ),
+        # Readers for whom, at this patient, their own rows count and not those of reader 0.
+        (
+            "CREATE TABLE named_reader (reader bigint, owner {bytes},"
+            " PRIMARY KEY (reader, owner)) {clustered}"
+        ),
+        "CREATE INDEX named_reader_owner ON named_reader (owner)",
+        # Purposes that are left for the first search that needs them, unless it has `failed`.
+        (
+            "CREATE TABLE undecided (reader bigint, owner {bytes}, purposes bigint, failed bigint,"
+            " PRIMARY KEY (reader, owner)) {clustered}"
+        ),
+        "CREATE INDEX undecided_owner ON undecided (owner)",
+        "CREATE TABLE due (owner {bytes}, at_ms bigint, PRIMARY KEY (owner)) {clustered}",
+        "CREATE INDEX due_time ON due (at_ms)",
+        # Records that are erased or moved on the chain, and still in the search index.
+        "CREATE TABLE withheld (record {bytes}, owner {bytes}, PRIMARY KEY (record)) {clustered}",
+    ),
+)
+
+CONCERNED: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = MappingProxyType(
+    {
+        ConsentGrant: lambda it: (owner_of(it.consent),),
+        ConsentRevoke: lambda it: (owner_of(it.consent),),
+        EmergencyOpen: lambda it: (owner_of(it.emergency),),
+        EmergencyClose: lambda it: (owner_of(it.emergency),),
+        ErasureApprove: lambda it: (owner_of(it.erasure),),
+        PatientMerge: lambda it: (it.patient, it.into),
+        PatientSeparate: lambda it: (it.patient, it.other),
+        RecordMove: lambda it: (owner_of(it.record),),
+    }
+)
+"""The actions that change what staff may see of a patient, and the patients whom each concerns."""
+
+ID_SHIFT: Final = 20
+"""The id of a resource in the index is its time of writing, shifted left by this many bits."""
+UPDATE_COST_MAX: Final = 10_000
+"""The `PermittedPeriods.cost` that is spent on a patient when something changes."""
+SEARCH_COST_MAX: Final = 500_000
+"""The cost that a search spends on what is left undecided for its reader and purpose."""
+STEP_PATIENTS_MAX: Final = 32
+"""Patients who are updated in one transaction."""
+RETRY_MS: Final = 60_000
+"""When a patient whose update failed is tried again."""
+CATCH_UP_S: Final = 10.0
+"""How long a search works on earlier blocks before it gives up."""
+_BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
+    {each: 1 << index for index, each in enumerate(get_args(Purpose))}
+)
+_EVERY_PURPOSE: Final = sum(_BITS.values())
+_UNDECIDED: Final = (
+    "SELECT u.owner, u.reader FROM undecided u WHERE u.reader IN (0, ?) AND (u.purposes & ?) <> 0"
+    " AND (u.reader <> 0 OR NOT EXISTS"
+    " (SELECT 1 FROM named_reader n WHERE n.reader = ? AND n.owner = u.owner))"
+)
+_LOG: Final = logging.getLogger("medlock.gateway")
+
+Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
+"""Gives all rows of the index that have this owner, category and author another group."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sight:
+    """What one requester may find, in one snapshot of the database.
+
+    `purpose` is a bit, or 0 for somebody who may read nothing. `reader` is 0 unless a consent names
+    them. `incomplete`: some patient's records are left out because they are not decided.
+    """
+
+    purpose: int
+    reader: int = 0
+    withholds: bool = False
+    incomplete: bool = False
+
+    def condition(self, table: str) -> str:
+        """SQL without parameters that is true for the visible rows of `table`, which has the
+        columns `id` and `grp`."""
+        if not self.purpose:
+            return "1 = 0"
+        reader = "0"
+        if self.reader:
+            reader = (
+                "COALESCE((SELECT vn.reader FROM grp vg CROSS JOIN named_reader vn"  # noqa: S608
+                f" WHERE vg.id = {table}.grp AND vn.reader = {self.reader:d}"
+                " AND vn.owner = vg.owner), 0)"
+            )
+        permitted = (
+            f"({table}.grp = 0 OR EXISTS (SELECT 1 FROM permission vp"  # noqa: S608
+            f" WHERE vp.grp = {table}.grp AND vp.reader = {reader} AND vp.low <= {table}.id"
+            f" AND vp.high > {table}.id AND (vp.purposes & {self.purpose:d}) <> 0))"
+        )
+        if not self.withholds:
+            return permitted
+        return (
+            f"({permitted} AND {table}.id NOT IN (SELECT vr.id"  # noqa: S608
+            " FROM withheld vw CROSS JOIN resource vr WHERE vr.record = vw.record))"
+        )
+
+
+@dataclass(slots=True)
+class _Decided:
+    """Decisions about one patient, as bits of purposes: `permitted` by group, reader, and start
+    and end of the period; `undecided` for each reader."""
+
+    undecided: dict[bytes, int]
+    permitted: dict[tuple[GroupKey, bytes, int, int], int] = field(default_factory=dict)
+    until_ms: int = END_MS
+    cost: int = 0
+    failed: bool = False
+
+    def is_open(self, group: GroupKey) -> bool:
+        """True if every reader may see all of `group`, for every purpose."""
+        return all(
+            self.permitted.get((group, reader, *ALWAYS[0])) == _EVERY_PURPOSE
+            for reader in self.undecided
+        )
+
+
+class Visibility:
+    """One per gateway. Methods that are not coroutines block, and any thread may call them.
+
+    Whatever is stored is decided inside the transaction that stores it. Transactions take turns,
+    so a decision never replaces one that was made on a later state.
+    """
+
+    name = "permissions"
+
+    def __init__(self, database: Database, submitter: Submitter, regroup: Regroup) -> None:
+        database.declare(SCHEMA)
+        self._database = database
+        self._submitter = submitter
+        self._backend = submitter.backend
+        self._regroup = regroup
+        self._blocks = BlockReader(self._backend, frozenset(CONCERNED))
+        self.height = 0
+        """The patients whom the blocks up to here concern are updated, or listed in `due`. Threads
+        that race may set it back, which only repeats work."""
+        self._stored: int | None = None
+
+    # The index.
+
+    def groups(
+        self, rows: Rows, keys: Iterable[tuple[bytes, bytes, bytes]]
+    ) -> dict[tuple[bytes, bytes, bytes], int]:
+        """The group for rows of each (owner, category, author), valid in this transaction."""
+        by_owner: defaultdict[bytes, set[GroupKey]] = defaultdict(set)
+        for key in keys:
+            by_owner[key[0]].add(GroupKey(*key))
+        found: dict[tuple[bytes, bytes, bytes], int] = {}
+        with self._state() as state:
+            for owner, wanted in by_owner.items():
+                if queries.organization_of_owner(state, owner) is not None:
+                    found.update((each, 0) for each in wanted)
+                    continue
+                known = _groups_of(rows, owner)
+                if new := sorted(wanted - known.keys()):
+                    first = 1 + (rows.value("SELECT MAX(id) FROM grp") or 0)
+                    added = [(number, *each) for number, each in enumerate(new, first)]
+                    rows.many("INSERT INTO grp VALUES (?, ?, ?, ?, 0)", added)
+                    self._update(rows, state, owner)
+                    known = _groups_of(rows, owner)
+                found.update((each, known[each][1]) for each in wanted)
+        return found
+
+    def forget(
+        self, rows: Rows, owner: bytes, category: bytes | None = None, record: bytes | None = None
+    ) -> None:
+        """Deletes what is kept of a record, a category or all of `owner`. Call it in the
+        transaction that deletes them from the index."""
+        if record is not None:
+            rows.run("DELETE FROM withheld WHERE record = ?", (record,))
+            return
+        groups = _groups_of(rows, owner)
+        gone = [each[:1] for key, each in groups.items() if category in {None, key.category}]
+        rows.many("DELETE FROM permission WHERE grp = ?", gone)
+        rows.many("DELETE FROM grp WHERE id = ?", gone)
+        if len(gone) == len(groups):
+            _clear(rows, owner)
+            rows.run("DELETE FROM withheld WHERE owner = ?", (owner,))
+
+    # Searches.
+
+    @contextmanager
+    def reading(
+        self, requester: Requester, limit_s: float | None = None
+    ) -> Iterator[tuple[Rows, Sight]]:
+        """`Database.reading`, with what `requester` may find after every block that is committed
+        by now. Raises `Busy` if it takes long to get there."""
+        tip, at_ms = self._tip(), self._submitter.next_block_ms()
+        until_s = time.monotonic() + CATCH_UP_S
+        while self._step(tip, at_ms):
+            if time.monotonic() > until_s:
+                raise Busy("gateway.behind", "the gateway is still applying earlier consents")
+        with self._state() as state:
+            refusal = refused_reader(state, Actor(requester.principal, self._submitter.member))
+        purpose = _BITS[requester.purpose] if refusal is None else 0
+        reader = self._number(requester.principal)
+        asked = (reader, purpose, reader)
+        self._complete(requester, asked)
+        with self._database.reading(limit_s) as rows:
+            named = rows.one("SELECT 1 FROM named_reader WHERE reader = ? LIMIT 1", (reader,))
+            withholds = rows.one("SELECT 1 FROM withheld LIMIT 1") is not None
+            incomplete = rows.one(f"{_UNDECIDED} LIMIT 1", asked) is not None
+            yield rows, Sight(purpose, reader if named else 0, withholds, incomplete)
+
+    def _complete(self, requester: Requester, asked: tuple[int, int, int]) -> None:
+        """Decides what updates have left undecided for this reader and purpose."""
+        first = f"{_UNDECIDED} AND u.failed = 0 LIMIT 1"
+        with self._database.reading() as rows:
+            if rows.one(first, asked) is None:
+                return
+        spent, bit = 0, _BITS[requester.purpose]
+        with self._database.writing() as rows, self._state() as state:
+            while spent < SEARCH_COST_MAX and (found := rows.one(first, asked)) is not None:
+                owner, number = found
+                reader = requester.principal if number else ANY_STAFF
+                groups = _groups_of(rows, owner)
+                decided = self._decide(state, groups, partial(dict, {reader: bit}), SEARCH_COST_MAX)
+                spent += decided.cost
+                self._store(rows, owner, groups, decided)
+                failed = any(decided.undecided.values())
+                if failed:
+                    _LOG.warning("a patient is left out of searches: their consents are undecided")
+                rows.run(
+                    "UPDATE undecided SET purposes = purposes - ?, failed = ?"
+                    " WHERE reader = ? AND owner = ?",
+                    (0 if failed else bit, int(failed), number, owner),
+                )
+
+    # Following the chain.
+
+    async def run(self) -> None:
+        """Keeps up with the chain until cancelled, so that searches find little left to do."""
+        await self._catch_up()
+        async for height in self._backend.heights(self.height):
+            if height % CHECKPOINT_BLOCKS and self._passes(height):
+                self.height = max(self.height, height)
+            else:
+                await self._catch_up()
+
+    def _passes(self, height: int) -> bool:
+        """True if it is known without reading anything that this block leaves nothing to do."""
+        if height <= self.height:
+            return True
+        fresh = self._backend.fresh(height) if height == self.height + 1 else None
+        return fresh is not None and not self._blocks.chosen(fresh).actions
+
+    async def _catch_up(self) -> None:
+        step = partial(self._step, self._tip(), self._submitter.next_block_ms())
+        pause_s = RETRY_S_MIN
+        while True:
+            try:
+                if not await self._backend.in_thread(step):
+                    return
+            except Exception as error:
+                if is_local(error):
+                    raise
+                _LOG.warning("permissions wait at height %d: %s", self.height, in_short(error))
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, RETRY_S_MAX)
+
+    def _step(self, tip: int, at_ms: int) -> bool:
+        """Does a bounded part of the work up to this height and time; False if there was none."""
+        if self._stored is None:
+            self._resume()
+            return True
+        if (done := self.height) < tip:
+            self._follow(done, min(tip, done + CHECKPOINT_BLOCKS), self._stored)
+            return True
+        due = "SELECT owner FROM due WHERE at_ms <= ? ORDER BY at_ms LIMIT ?"
+        with self._database.reading() as rows:
+            if rows.one(due, (at_ms, 1)) is None:
+                return False
+        with self._database.writing() as rows, self._state() as state:
+            for (owner,) in rows.all(due, (at_ms, STEP_PATIENTS_MAX)):
+                self._update(rows, state, owner)
+        return True
+
+    def _resume(self) -> None:
+        with self._database.writing() as rows:
+            height, tip = cursors.height(rows, self.name), self._tip()
+            # A node that has lost its chain is behind the cursor; an empty index needs no blocks.
+            if height > tip or rows.one("SELECT 1 FROM grp LIMIT 1") is None:
+                height = tip
+                cursors.rewind(rows, self.name)
+                cursors.advance(rows, self.name, height)
+        self.height = self._stored = height
+
+    def _follow(self, after: int, last: int, stored: int) -> None:
+        blocks = map(self._blocks.read, range(after + 1, last + 1))
+        actions = [each.action for block in blocks for each in block.actions]
+        checkpoint = last - stored >= CHECKPOINT_BLOCKS
+        if actions or checkpoint:
+            # Even to see that a patient is not here: a writer may be adding their first group,
+            # decided on an earlier state. A transaction that changes nothing is not synced.
+            with self._database.writing() as rows, self._state() as state:
+                if _note(rows, state, actions) or checkpoint:
+                    cursors.advance(rows, self.name, last)
+                    self._stored = last
+        self.height = max(self.height, last)
+
+    # One patient.
+
+    def _update(self, rows: Rows, state: DecodedState, owner: bytes) -> None:
+        """Replaces all rows about a patient."""
+
+        def everybody() -> dict[bytes, int]:
+            named = named_staff(state, self._submitter.member, owner)
+            return dict.fromkeys((ANY_STAFF, *named), _EVERY_PURPOSE)
+
+        groups = _groups_of(rows, owner)
+        decided = self._decide(state, groups, everybody, UPDATE_COST_MAX)
+        _clear(rows, owner)
+        rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
+        for key, (number, before) in groups.items():
+            # Others' records stay in their group: a consent that ends then rewrites none of them.
+            indexed = 0 if key.author == self._submitter.owner and decided.is_open(key) else number
+            if indexed != before:
+                rows.run("UPDATE grp SET carried = ? WHERE id = ?", (indexed, number))
+                self._regroup(rows, *key, indexed)
+                groups[key] = (number, indexed)
+        self._store(rows, owner, groups, decided)
+        readers = [(self._number(each), owner, left) for each, left in decided.undecided.items()]
+        rows.many("INSERT INTO named_reader VALUES (?, ?)", [r[:2] for r in readers if r[0]])
+        left = [(*each, int(decided.failed)) for each in readers if each[2]]
+        rows.many("INSERT INTO undecided VALUES (?, ?, ?, ?)", left)
+
+    def _decide(
+        self,
+        state: DecodedState,
+        groups: Collection[GroupKey],
+        wanted: Callable[[], dict[bytes, int]],
+        cost_max: int,
+    ) -> _Decided:
+        """Decides the `wanted` purposes of each reader, as far as `cost_max` goes. If that fails,
+        nobody is permitted anything."""
+        member, at_ms = self._submitter.member, self._submitter.next_block_ms()
+        try:
+            decided = _Decided(wanted())
+            for reader, purposes in decided.undecided.items():
+                permitted = PermittedPeriods(state, member, reader, groups, at_ms)
+                decided.until_ms = min(decided.until_ms, permitted.until_ms)
+                for purpose, bit in (each for each in _BITS.items() if each[1] & purposes):
+                    decided.cost += permitted.cost
+                    if decided.cost > cost_max:
+                        return decided
+                    for group, periods in permitted.of(purpose).items():
+                        for key in ((group, reader, *each) for each in periods):
+                            decided.permitted[key] = decided.permitted.get(key, 0) | bit
+                    decided.undecided[reader] -= bit
+        except Exception as error:
+            if is_local(error):
+                raise
+            _LOG.error("a patient is left out of searches: %s", in_short(error))
+            return _Decided({ANY_STAFF: _EVERY_PURPOSE}, until_ms=at_ms + RETRY_MS, failed=True)
+        return decided
+
+    def _store(
+        self,
+        rows: Rows,
+        owner: bytes,
+        groups: Mapping[GroupKey, tuple[int, int]],
+        decided: _Decided,
+    ) -> None:
+        rows.many(
+            "INSERT INTO permission VALUES (?, ?, ?, ?, ?)",
+            [
+                (indexed, self._number(reader), start << ID_SHIFT, end << ID_SHIFT, purposes)
+                for (group, reader, start, end), purposes in decided.permitted.items()
+                if (indexed := groups[group][1])
+            ],
+        )
+        if decided.until_ms < END_MS:
+            _schedule(rows, owner, decided.until_ms)
+
+    def _number(self, reader: bytes) -> int:
+        return 0 if reader == ANY_STAFF else self._database.keys.number("reader", reader) | 1
+
+    @contextmanager
+    def _state(self) -> Iterator[DecodedState]:
+        with self._backend.store.snapshot() as snapshot:
+            yield DecodedState(snapshot)
+
+    def _tip(self) -> int:
+        tip = self._backend.store.tip()
+        assert tip is not None, "a running node has a genesis block"
+        return tip.header.height
+
+
+def _note(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
+    """Makes the patients whom `actions` concern due; False if none of them is in the index."""
+    named = {patient for each in actions for patient in CONCERNED[type(each)](each)}
+    indexed = [
+        each
+        for each in sorted({each for patient in named for each in same_person(state, patient)})
+        if rows.one("SELECT 1 FROM grp WHERE owner = ? LIMIT 1", (each,))
+    ]
+    for patient in indexed:
+        _schedule(rows, patient, 0)
+    for record in _single_records(state, actions):
+        # An erasure can still be refused after its first step.
+        rows.run("DELETE FROM withheld WHERE record = ?", (record,))
+        if is_record_erased(state, record):
+            add = "INSERT INTO withheld SELECT record, ? FROM resource WHERE record = ?"
+            rows.run(add, (owner_of(record), record))
+    return bool(indexed)
+
+
+def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[bytes]:
+    for action in actions:
+        if isinstance(action, RecordMove):
+            yield action.record
+        elif isinstance(action, ErasureApprove):
+            erasure = patient_queries.erasure(state, action.erasure)
+            if erasure is not None and erasure.record is not None:
+                yield erasure.record
+
+
+def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
+    """The columns `id` and `carried` of each group of a patient."""
+    found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
+    return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
+
+
+def _schedule(rows: Rows, owner: bytes, at_ms: int) -> None:
+    rows.run(
+        "INSERT INTO due VALUES (?, ?) ON CONFLICT (owner)"
+        " DO UPDATE SET at_ms = excluded.at_ms WHERE excluded.at_ms < due.at_ms",
+        (owner, at_ms),
+    )
+
+
+def _clear(rows: Rows, owner: bytes) -> None:
+    rows.run("DELETE FROM named_reader WHERE owner = ?", (owner,))
+    rows.run("DELETE FROM undecided WHERE owner = ?", (owner,))
+    rows.run("DELETE FROM due WHERE owner = ?", (owner,))

@@ -1,0 +1,351 @@
+"""The tables that searches join say what the ledger's decision function says."""
+
+import random
+from contextlib import nullcontext
+from itertools import count, product
+from types import SimpleNamespace
+from typing import Any, get_args
+
+import pytest
+
+from gateway.database import Database, Rows, Schema, cursors
+from gateway.follower import FollowedAction, FollowedBlock
+from gateway.records import permitted_periods, visibility
+from gateway.records.permissions import Requester
+from gateway.records.visibility import CONCERNED, ID_SHIFT, RETRY_MS, Visibility
+from ledger.actions import Action
+from ledger.decision import Target, decide_for_staff, target_of
+from ledger.execute import Execution
+from ledger.ids import emergency_summary, owner_of
+from ledger.prepare import Prepared
+from ledger.schema.care import EMERGENCY, EmergencyClose, ErasureApprove
+from ledger.schema.fields import Period, Purpose
+from ledger.schema.identity import ORGANIZATION
+from ledger.schema.person import PatientMerge, PatientSeparate
+from ledger.schema.record import SCOPE
+from ledger.state import DecodedState
+from tests.ledger.consent_world import (
+    ANNA,
+    HOSPITAL_A,
+    IMAGING,
+    consent_of,
+    decision,
+    emergency,
+    erasure,
+    grant,
+    revoke,
+)
+from tests.ledger.ledger_world import (
+    GENERAL,
+    START_MS,
+    DictState,
+    World,
+    opening,
+    person,
+    put,
+    record_of,
+)
+from tests.ledger.odd_stories import STORIES, founding
+from tests.ledger.odd_world import HOUR_MS, OddWorld
+
+PATIENTS = ("anna", "ben")
+PURPOSES: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HRESCH")
+TABLES = ("grp", "permission", "named_reader", "undecided", "due", "withheld")
+INDEX = Schema(
+    "index", 1, ("CREATE TABLE resource (id {id}, record {bytes}, whose {bytes}, grp bigint)",)
+)
+
+
+class Hospital(World):
+    """Hospital A's tables beside a ledger on a dict, with an index that has every record."""
+
+    def __init__(self, database: Database) -> None:
+        super().__init__()
+        database.declare(INDEX)
+        self.database = database
+        self.blocks: dict[int, FollowedBlock] = {}
+        self.records: list[bytes] = []
+        self.names = map(str, count())
+        self.restart()
+        for patient in PATIENTS:
+            self.register(patient)
+            for author, category in product("ab", categories(patient)):
+                self.submit(f"doctor-{author}", opening(person(patient), category))
+            for author in "ab":
+                self.write(patient, author)
+
+    def restart(self) -> None:
+        store = SimpleNamespace(
+            tip=lambda: SimpleNamespace(header=self), snapshot=lambda: nullcontext(self.state)
+        )
+        submitter: Any = SimpleNamespace(
+            backend=SimpleNamespace(store=store),
+            member="hospital-a",
+            owner=HOSPITAL_A,
+            next_block_ms=lambda: self.next_block.timestamp_ms,
+        )
+        self.visibility = Visibility(self.database, submitter, regroup)
+        vars(self.visibility)["_blocks"] = SimpleNamespace(read=self.blocks.get)
+
+    def commit(self, *transactions: Prepared) -> Execution:
+        done = super().commit(*transactions)
+        actions = tuple(
+            FollowedAction(0, 0, b"", action)
+            for each, result in zip(transactions, done.results, strict=True)
+            for action in each.actions
+            if result.ok and type(action) in CONCERNED
+        )
+        self.blocks[self.height] = FollowedBlock(self.height, self.timestamp_ms, actions)
+        return done
+
+    def write(self, patient: str, author: str, category: bytes = GENERAL) -> None:
+        self.index(self.put(patient, author, category))
+
+    def put(self, patient: str, author: str, category: bytes) -> bytes:
+        name = next(self.names)
+        record = record_of(patient, name)
+        assert self.submit(f"doctor-{author}", put(record, name, category)).ok
+        return record
+
+    def index(self, record: bytes) -> None:
+        target = target_of(DecodedState(self.state), record)
+        assert target is not None
+        assert target.recorded_ms is not None
+        key = (target.patient, target.category, target.author)
+        # The first or the last id of its millisecond.
+        number = target.recorded_ms << ID_SHIFT | record[-1] % 2 * ((1 << ID_SHIFT) - 1)
+        with self.database.writing() as rows:
+            group = self.visibility.groups(rows, [key])[key]
+            row = (number, record, b"".join(key), group)
+            rows.run("INSERT INTO resource VALUES (?, ?, ?, ?)", row)
+        self.records.append(record)
+
+    def consent(self, grantee: str, effect: Any, **terms: Any) -> bytes:
+        consent = consent_of("anna", grantee, next(self.names))
+        assert self.submit("anna", grant(consent, effect, **terms)).ok
+        return consent
+
+    def found(
+        self, reader: str = "doctor-a", purpose: Purpose = "TREAT"
+    ) -> tuple[set[bytes], bool]:
+        """The records, and whether they are said to be incomplete."""
+        with self.visibility.reading(Requester(person(reader), purpose)) as (rows, sight):
+            found = rows.all(f"SELECT record FROM resource t WHERE {sight.condition('t')}")
+        return {record for (record,) in found}, sight.incomplete
+
+    def check(self) -> None:
+        for reader, purpose in product(("doctor-a", "nurse-a", "gateway-a"), PURPOSES):
+            permitted = {r for r in self.records if decision(self, reader, r, purpose).permit}
+            assert self.found(reader, purpose) == (permitted, False), (reader, purpose)
+
+    def count(self, table: str) -> int:
+        with self.database.reading() as rows:
+            return int(rows.value(f"SELECT COUNT(*) FROM {table}"))
+
+
+def regroup(rows: Rows, owner: bytes, category: bytes, author: bytes, group: int) -> None:
+    rows.run("UPDATE resource SET grp = ? WHERE whose = ?", (group, owner + category + author))
+
+
+def categories(patient: str) -> tuple[bytes, ...]:
+    return GENERAL, IMAGING, emergency_summary(person(patient))
+
+
+@pytest.fixture
+def hospital(database: Database) -> Hospital:
+    return Hospital(database)
+
+
+class History:
+    """Random events; the ledger may refuse some."""
+
+    def __init__(self, hospital: Hospital, seed: int) -> None:
+        self.hospital, self.random = hospital, random.Random(seed)
+        self.later = [
+            hospital.put(patient, author, category)
+            for patient in PATIENTS
+            for author, category in product("ab", categories(patient))
+        ]
+        self.random.shuffle(self.later)
+        self.ends = [0, *range(START_MS + 9_000, hospital.timestamp_ms, 1_000), 2**47]
+        self.undoing: list[tuple[str, Action]] = []
+
+    def step(self) -> None:
+        if self.later:
+            self.hospital.index(self.later.pop())
+        events = (self.consent, self.undo, self.emergency, self.merge, self.erase, self.wait)
+        (event,) = self.random.choices(events, (8, 4, 2, 2, 1, 2))
+        event(self.random.choice(PATIENTS), next(self.hospital.names))
+
+    def consent(self, patient: str, name: str) -> None:
+        pick, now_ms = self.random.choice, self.hospital.timestamp_ms
+        grantee = pick(("hospital-a", "hospital-a", "doctor-a", "nurse-a", "doctor-b"))
+        action = grant(
+            consent_of(patient, grantee, name),
+            "deny" if pick((True, False)) else "permit",
+            purposes=tuple(self.random.sample(PURPOSES, pick((0, 0, 1, 2)))),
+            categories=self.random.sample(categories(patient), pick((0, 0, 1, 2))),
+            data_period=pick((None, Period(*sorted(self.random.sample(self.ends, 2))))),
+            start_ms=pick((None, None, now_ms + 4_000)),
+            until_ms=pick((None, now_ms + 7_000, 2**47)),
+        )
+        self.hospital.submit(patient, action)
+        self.undoing.append((patient, revoke(action.consent)))
+
+    def emergency(self, patient: str, name: str) -> None:
+        action = emergency(name, patient)
+        self.hospital.submit("doctor-a", action)
+        self.undoing.append(("doctor-a", EmergencyClose(action.emergency)))
+
+    def merge(self, *_: str) -> None:
+        who = (ANNA, person("ben"), person("doctor-a"))
+        if not self.hospital.submit("doctor-a", PatientMerge(*who)).ok:
+            assert self.hospital.submit("doctor-a", PatientSeparate(*who)).ok
+
+    def erase(self, patient: str, name: str) -> None:
+        own = [each for each in self.hospital.records if owner_of(each) == person(patient)]
+        one = erasure(name, patient, record=self.random.choice(own))
+        action = self.random.choice((one, erasure(name, patient, IMAGING)))
+        self.hospital.submit(patient, action)
+        self.hospital.submit("admin-a", ErasureApprove(action.erasure))
+
+    def undo(self, *_: str) -> None:
+        if self.undoing:
+            self.hospital.submit(*self.undoing.pop(self.random.randrange(len(self.undoing))))
+
+    def wait(self, *_: str) -> None:
+        self.hospital.pass_time(self.random.choice((1_000, 5 * HOUR_MS)))
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_tables_agree_with_the_ledger(
+    hospital: Hospital, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Everything, a part, or nothing is decided before a search asks.
+    monkeypatch.setattr(visibility, "UPDATE_COST_MAX", (10**6, 600, 0)[seed % 3])
+    history = History(hospital, seed)
+    for step in range(40):
+        history.step()
+        if step % 7 == 0:
+            hospital.restart()
+        hospital.check()
+
+
+def test_own_records_need_no_rows_unless_a_denial_touches_them(hospital: Hospital) -> None:
+    assert (hospital.count("resource WHERE grp = 0"), hospital.count("permission")) == (2, 0)
+    denial = hospital.consent("doctor-a", "deny")
+    hospital.check()
+    assert hospital.count("resource WHERE grp = 0") == 1
+    hospital.submit("anna", revoke(denial))
+    hospital.check()
+    assert (hospital.count("resource WHERE grp = 0"), hospital.count("permission")) == (2, 0)
+
+
+@pytest.mark.parametrize("suspended", [person("doctor-a"), HOSPITAL_A], ids=["reader", "hospital"])
+def test_who_may_not_read_finds_nothing(hospital: Hospital, suspended: bytes) -> None:
+    assert hospital.found()[0]
+    hospital.suspend(suspended)
+    for reader in ("doctor-a", "admin-a", "doctor-b", "nobody"):
+        assert hospital.found(reader) == (set(), False)
+
+
+def test_many_data_periods_are_decided_when_a_search_needs_them(
+    hospital: Hospital, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for start_ms in range(START_MS, START_MS + 64_000, 1_000):
+        hospital.consent("hospital-a", "permit", data_period=Period(start_ms, start_ms + 1))
+    assert hospital.found() == (set(hospital.records[:3]), False)
+    assert hospital.count("undecided") == 1, "the other purposes"
+    monkeypatch.setattr(visibility, "SEARCH_COST_MAX", 1)
+    assert hospital.found(purpose="HRESCH") == ({hospital.records[2]}, True)
+    assert hospital.found() == (set(hospital.records[:3]), False)
+
+
+def test_a_failure_hides_one_patient_until_it_is_over(
+    hospital: Hospital, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def failing(state: Any, actor: Any, target: Target, *more: Any) -> Any:
+        assert target.patient != ANNA
+        return decide_for_staff(state, actor, target, *more)
+
+    hospital.consent("nurse-a", "deny")
+    hospital.submit("ben", grant(consent_of("ben", "hospital-a")))
+    with monkeypatch.context() as patch:
+        patch.setattr(permitted_periods, "decide_for_staff", failing)
+        assert hospital.found("nurse-a") == (set(hospital.records[2:]), True)
+    hospital.pass_time(RETRY_MS)
+    hospital.check()
+
+
+def test_blocks_about_others_write_nothing(hospital: Hospital) -> None:
+    def cursor() -> int:
+        hospital.found()
+        with hospital.database.reading() as rows:
+            return cursors.height(rows, Visibility.name)
+
+    before = cursor()
+    hospital.register("carl")
+    assert hospital.submit("carl", grant(consent_of("carl", "hospital-a"))).ok
+    assert cursor() == before
+    assert hospital.visibility.height == hospital.height
+
+
+def test_nothing_is_kept_of_a_forgotten_patient(hospital: Hospital) -> None:
+    hospital.consent("doctor-a", "permit", until_ms=START_MS + HOUR_MS)
+    asked = erasure(record=hospital.records[0])
+    hospital.submit("anna", asked)
+    hospital.submit("admin-a", ErasureApprove(asked.erasure))
+    hospital.check()
+    assert [each for each in TABLES if not hospital.count(each)] == ["undecided"]
+    with hospital.database.writing() as rows:
+        for each in PATIENTS:
+            hospital.visibility.forget(rows, person(each))
+    assert not any(map(hospital.count, TABLES))
+
+
+# Which actions matter.
+
+READ_AS_THEY_ARE = (
+    b"consent/",
+    b"consents-in-force/",
+    b"emergency-latest/",
+    b"patient-links/",
+    b"policies",
+    b"tombstone/",
+)
+
+
+def grounds(state: DictState) -> set[object]:
+    """What the tables depend on. Readers are checked at each search, and records are indexed."""
+    found: set[object] = set()
+    for key, value in state.entries.items():
+        if key.startswith(READ_AS_THEY_ARE):
+            found.add((key, value))
+        elif key.startswith(b"emergency/"):
+            entry = EMERGENCY.decode(value)
+            found.add((key, entry.opened_ms, entry.ends_ms, entry.categories))
+        elif key.startswith(b"scope/"):
+            scope = SCOPE.decode(value)
+            found |= {(key, each.category) for each in scope.categories if each.erased}
+            found |= {key} if scope.erased else set()
+        elif key.startswith(b"organization/"):
+            found.add((key, ORGANIZATION.decode(value).role))
+    return found
+
+
+def test_exactly_the_actions_that_change_a_decision_are_followed() -> None:
+    """Runs an example of every kind of action, so a new kind is classified by what it does."""
+    world = OddWorld()
+    world.enact(world.tell(founding(world)))
+    founded, tried, changing = world.state, set(), set()
+    for story in STORIES:
+        world.state = DictState(founded.entries)
+        step = world.tell(story(world, ""))
+        before = grounds(world.state)
+        world.enact(step)
+        *earlier, kind = map(type, step.actions)
+        tried.add(kind)
+        if grounds(world.state) != before and CONCERNED.keys().isdisjoint(earlier):
+            changing.add(kind)
+    assert tried == set(get_args(Action))
+    assert changing == set(CONCERNED), "gateway.records.visibility.CONCERNED has to list them"
