@@ -18,7 +18,7 @@ import pytest
 
 from gateway.database import Database, Keys
 from gateway.database.engines import PostgresqlDatabase, open_database
-from gateway.database.sqlite import in_memory
+from gateway.database.sqlite import SqliteDatabase, in_memory
 
 KEY: Final = b"vault key of".ljust(32, b".")
 ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
@@ -113,3 +113,9 @@ def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes 
     if engine == "sqlite":
         return in_memory(Keys(key))
     return PostgresqlDatabase(server().new_url(), Keys(key))
+
+
+def leave_unencrypted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """So that a test can search SQLite's files for bytes."""
+    monkeypatch.setattr(SqliteDatabase, "_unlock", lambda *_: None)
+    monkeypatch.setattr(SqliteDatabase, "_check_encrypted", lambda _: None)

@@ -10,8 +10,8 @@ SCHEMA: Final = Schema(
     "items",
     1,
     (
-        "CREATE TABLE item (number {id}, shelf {text} NOT NULL, tag {bytes} NOT NULL, "
-        "sealed {bytes} NOT NULL, UNIQUE (shelf, tag))",
+        """CREATE TABLE item (number {id}, shelf {text} NOT NULL, tag {bytes} NOT NULL,
+            sealed {bytes} NOT NULL, UNIQUE (shelf, tag))""",
     ),
 )
 

@@ -20,7 +20,10 @@ PROBLEMS: Final = {
     ),
     "database.damaged": ("is damaged or was changed", f"check the disk, then {_REBUILD}"),
     "database.replaced": ("was removed or replaced while the node ran", "restart the node"),
-    "database.full": ("has no room left", "free some space on its disk"),
+    "database.full": (
+        "has no room left",
+        "free some space on its disk; beyond 256 GiB, use PostgreSQL",
+    ),
     "database.not_writable": (
         "cannot be read or written",
         "check its disk, the free space there, and the node's permissions",
@@ -30,7 +33,7 @@ PROBLEMS: Final = {
     "database.too_old": ("was written by an earlier release", _REBUILD),
     "database.not_encrypted": (
         "would not be encrypted",
-        "uninstall the package apsw, reinstall apsw-sqlite3mc, then restart the node",
+        "uninstall apsw, reinstall apsw-sqlite3mc, delete gateway/gateway.db, and restart the node",
     ),
     "database.not_utf8": ("does not use UTF-8", "create it with `createdb --encoding UTF8`"),
     "database.closed": ("is closed because the node is stopping", "start the node again"),

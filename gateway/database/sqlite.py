@@ -1,8 +1,9 @@
 """SQLite, with every page encrypted and authenticated by SQLite3 Multiple Ciphers."""
 
+import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,9 +12,15 @@ import apsw
 from gateway.database.database import Connection, Database
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 from gateway.database.keys import Keys
+from gateway.database.overwriting import PAGE_BYTES, PAGES_MAX, overwriting
 
+_LOG: Final = logging.getLogger("medlock.gateway")
 DATABASE_FILE: Final = "gateway.db"
 LOCK_WAIT_MS: Final = 2_000
+PURGE_WAIT_MS: Final = 10_000
+"""How long a purge holds up the writers while it waits for older readers."""
+LOG_PAGES: Final = 4_096
+"""The length of the log at which it is moved into the database."""
 WRITER_CACHE_KIB: Final = 32_768
 READER_CACHE_KIB: Final = 8_192
 _STEPS: Final = 100_000
@@ -82,6 +89,33 @@ class _Connection(Connection):
         self.raw.close()
 
 
+class _FileConnection(_Connection):
+    """Runs its checkpoints itself, so that all of them are `overwriting`."""
+
+    def __init__(self, raw: apsw.Connection) -> None:
+        super().__init__(raw)
+        self._log_pages = 0
+        raw.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+        raw.set_wal_hook(self._committed)
+
+    def _committed(self, _raw: apsw.Connection, _name: str, pages: int) -> int:
+        self._log_pages = pages
+        return apsw.SQLITE_OK
+
+    def begin(self, *, writes: bool) -> None:
+        # Not after the commit, which a checkpoint that fails would seem to have undone.
+        if self._log_pages >= LOG_PAGES:
+            self.checkpoint("PASSIVE")
+            self._log_pages = 0
+        super().begin(writes=writes)
+
+    def checkpoint(self, mode: str) -> bool:
+        """False if another connection was in the way."""
+        self.all("PRAGMA schema_version")  # A first read opens the log.
+        with overwriting(self.raw):
+            return not self.value(f"PRAGMA wal_checkpoint({mode})")
+
+
 class SqliteDatabase(Database):
     """A file with its write-ahead log beside it."""
 
@@ -93,38 +127,71 @@ class SqliteDatabase(Database):
         self.path = path
 
     def purge(self) -> None:
-        """Moves the log into the database and empties it."""
+        """Moves the log into the database, and overwrites it."""
         self._prepare()
         with self._write_lock, self._watched():
-            connection = self._connect(writes=True)
-            try:
-                if connection.value("PRAGMA wal_checkpoint(TRUNCATE)"):
-                    raise DatabaseProblem("database.locked")
-            finally:
-                connection.close()
+            self._empty_log(PURGE_WAIT_MS)
+            # Cached pages still have their unallocated parts, and would carry them into the log.
+            self._disconnect()
 
-    def _connect(self, *, writes: bool) -> _Connection:
+    def close(self) -> None:
+        """Empties the log first, so that the file alone is the whole database."""
+        with self._write_lock:
+            try:
+                if self._idle[True] and self._instance is not None:
+                    self._empty_log(0)
+            except DatabaseProblem as problem:
+                _LOG.info("the database's log is left as it is: %s", problem.code)
+            finally:
+                super().close()
+
+    def _empty_log(self, wait_ms: int) -> None:
+        with closing(self._connect(writes=True)) as connection:
+            connection.raw.set_busy_timeout(wait_ms)
+            if not connection.checkpoint("TRUNCATE"):
+                raise DatabaseProblem("database.locked")
+
+    def _connect(self, *, writes: bool) -> _FileConnection:
         try:
-            self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not self.path.exists():
-                self.path.touch(mode=0o600)
-            raw = apsw.Connection(str(self.path))
-            raw.set_busy_timeout(LOCK_WAIT_MS)
-            self._unlock(raw)
-            raw.pragma("journal_mode", "WAL")
-            raw.pragma("synchronous", "FULL")
-            raw.pragma("secure_delete", "ON")
-            raw.pragma("temp_store", "MEMORY")
-            raw.pragma("cache_size", -(WRITER_CACHE_KIB if writes else READER_CACHE_KIB))
-            raw.pragma("query_only", int(not writes))
+            self._create_file()
+            raw = apsw.Connection(str(self.path), flags=apsw.SQLITE_OPEN_READWRITE)
+            with ExitStack() as on_error:
+                connection = on_error.enter_context(closing(_FileConnection(raw)))
+                raw.set_busy_timeout(LOCK_WAIT_MS)
+                raw.pragma("page_size", PAGE_BYTES)
+                self._unlock(raw)
+                raw.pragma("journal_mode", "WAL")
+                raw.pragma("max_page_count", PAGES_MAX)
+                raw.pragma("synchronous", "FULL")
+                raw.pragma("secure_delete", "ON")
+                raw.pragma("temp_store", "MEMORY")
+                raw.pragma("cache_size", -(WRITER_CACHE_KIB if writes else READER_CACHE_KIB))
+                raw.pragma("query_only", int(not writes))
+                if self._instance is None:
+                    self._check_encrypted()
+                on_error.pop_all()
         except (apsw.Error, OSError) as error:
             raise _translated(error) from None
-        return _Connection(raw)
+        return connection
+
+    def _create_file(self) -> None:
+        if self.path.exists():
+            return
+        if self._instance is not None:
+            raise DatabaseProblem("database.replaced")
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.path.touch(mode=0o600)
 
     def _unlock(self, raw: apsw.Connection) -> None:
         raw.pragma("cipher", "chacha20")
-        if raw.pragma("key", "raw:" + self.keys.derive(b"pages").hex()) != "ok":
-            raise DatabaseProblem("database.not_encrypted")
+        raw.pragma("key", "raw:" + self.keys.derive(b"pages").hex())
+
+    def _check_encrypted(self) -> None:
+        """Plain SQLite ignores a key. The file is read through SQLite, because closing a descriptor
+        of our own would release all of this process's locks on it."""
+        with closing(apsw.Connection(str(self.path), flags=apsw.SQLITE_OPEN_READONLY)) as keyless:
+            if keyless.read("main", 0, 0, 16)[1] == b"SQLite format 3\0":
+                raise DatabaseProblem("database.not_encrypted")
 
 
 class _MemoryDatabase(Database):

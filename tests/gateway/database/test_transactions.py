@@ -13,9 +13,7 @@ from gateway.database.sqlite import in_memory
 THINGS = Schema(
     "things",
     1,
-    (
-        "CREATE TABLE thing (a {text}, b {bytes}, c bigint, PRIMARY KEY (a) {include:c}) {clustered}",
-    ),
+    ("CREATE TABLE thing (a {text}, b {bytes}, c bigint, PRIMARY KEY(a) {include:c}){clustered}",),
 )
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
 

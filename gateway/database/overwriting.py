@@ -1,0 +1,110 @@
+"""Overwrites the two places in which SQLite leaves deleted data in spite of `secure_delete`.
+
+When SQLite rebalances a b-tree, copies of the rows that it moved stay in the unallocated part of
+their old page. And it truncates its log without overwriting it. No setting changes either, so two
+methods of the open log file are wrapped during checkpoints
+(https://sqlite.org/c3ref/io_methods.html). This needs ctypes, because it has to happen above the
+cipher. Never wrap the methods of the main file: the cipher recognises a database by them, and would
+leave its log unencrypted.
+"""
+
+import ctypes
+import os
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from ctypes import CFUNCTYPE, Structure, c_int, c_int64, c_void_p
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+PAGE_BYTES: Final = 8_192
+PAGES_MAX: Final = (2 << 24) - 1
+"""Overflow and freelist pages begin with a page number. Up to here its first byte is 0 or 1, and
+cannot be mistaken for the type of a b-tree page."""
+_HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
+"""By type of b-tree page (https://sqlite.org/fileformat2.html, section 1.6)."""
+_HEADER: Final = struct.Struct(">B2xHH")
+_ZEROS_BYTES: Final = 1 << 20
+_READ: Final = CFUNCTYPE(c_int, c_void_p, c_void_p, c_int, c_int64)
+_TRUNCATE: Final = CFUNCTYPE(c_int, c_void_p, c_int64)
+
+
+class _Methods(Structure):
+    """`sqlite3_io_methods`, version 3."""
+
+    _fields_ = (
+        ("version", c_int),
+        ("close", c_void_p),
+        ("read", _READ),
+        ("write", c_void_p),
+        ("truncate", _TRUNCATE),
+        ("others", c_void_p * 14),
+    )
+
+
+@contextmanager
+def overwriting(raw: apsw.Connection) -> Iterator[None]:
+    """For a checkpoint of `raw`, which has read from the database. Zeroes the unallocated part of
+    each page on its way from the log to the database, and the log before it is truncated, while
+    SQLite's locks keep everybody else out."""
+    path, log = Path(raw.filename_wal), c_void_p()
+    raw.file_control("main", apsw.SQLITE_FCNTL_JOURNAL_POINTER, ctypes.addressof(log))
+    slot = c_void_p.from_address(_not_null(log))
+    original = _Methods.from_address(_not_null(slot))
+    assert original.version == 3, "the version of SQLite is pinned"
+
+    def read(file: int, buffer: int, size: int, offset: int) -> int:
+        result: int = original.read(file, buffer, size, offset)
+        if result == apsw.SQLITE_OK and size == PAGE_BYTES:
+            _clear(buffer)
+        return result
+
+    def truncate(file: int, size: int) -> int:
+        _overwrite(path, size)
+        return int(original.truncate(file, size))
+
+    wrapped = _Methods.from_buffer_copy(original)
+    wrapped.read, wrapped.truncate = _READ(_for_c(read)), _TRUNCATE(_for_c(truncate))
+    slot.value = ctypes.addressof(wrapped)
+    try:
+        yield
+    finally:
+        slot.value = ctypes.addressof(original)
+
+
+def _for_c(method: Callable[..., int]) -> Callable[..., int]:
+    def guarded(*arguments: int) -> int:
+        try:
+            return method(*arguments)
+        except BaseException:  # noqa: BLE001 - ctypes would drop it, and might report success
+            return apsw.SQLITE_IOERR
+
+    return guarded
+
+
+def _clear(page: int) -> None:
+    """Leaves other pages alone, and so the first one, which holds only the schema."""
+    kind, cells, content = _HEADER.unpack(ctypes.string_at(page, _HEADER.size))
+    if kind in _HEADER_BYTES:
+        start = _HEADER_BYTES[kind] + 2 * cells
+        if start < content <= PAGE_BYTES:
+            ctypes.memset(page + start, 0, content - start)
+
+
+def _overwrite(path: Path, start: int) -> None:
+    size = path.stat().st_size
+    with path.open("r+b") as file:
+        file.seek(start)
+        # The header first: with a valid one, a crash would have the log's older half replayed.
+        for end in (min(start + 32, size), size):
+            while file.tell() < end:
+                file.write(bytes(min(_ZEROS_BYTES, end - file.tell())))
+            file.flush()
+            os.fsync(file.fileno())
+
+
+def _not_null(pointer: c_void_p) -> int:
+    assert pointer.value is not None, "the file is open"
+    return pointer.value

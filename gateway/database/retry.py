@@ -1,0 +1,25 @@
+"""For background tasks, which wait for the database instead of ending the node."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from gateway.database.errors import DatabaseProblem
+from node.backend import Backend
+
+RETRY_S_MIN: Final = 0.05
+RETRY_S_MAX: Final = 2.0
+
+T = TypeVar("T")
+
+
+async def patiently(backend: Backend, work: Callable[[], T]) -> T:
+    """Runs `work` in a thread, and again after each `DatabaseProblem`, which the database itself
+    reports in the log and in `status`."""
+    pause_s = RETRY_S_MIN
+    while True:
+        try:
+            return await backend.in_thread(work)
+        except DatabaseProblem:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, RETRY_S_MAX)
