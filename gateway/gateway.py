@@ -9,6 +9,7 @@ import logging
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, tzinfo
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -73,6 +74,8 @@ class GatewaySettings:
     epcis: EpcisSettings = DEFAULTS
     patient_webhook: str | None = None
     oidc: OidcSettings | None = None
+    time_zone: tzinfo = UTC
+    """Applies to FHIR dates that name no zone."""
 
 
 DEFAULT_SETTINGS: Final = GatewaySettings()
@@ -103,7 +106,8 @@ class Gateway:
         self.key_rotator = KeyRotator(submitter, vault, self.keyring)
         self.writer = RecordWriter(submitter, vault, self.keyring, self.key_rotator, wallets)
         self.deferred = DeferredAccesses(submitter, local_log, LocalLogBroken)
-        self.catalogue = Catalogue(submitter, vault, self.keyring)
+        self.time_zone = settings.time_zone
+        self.catalogue = Catalogue(submitter, vault, self.keyring, self.time_zone)
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.keyring, self.writer, self.catalogue)
         self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget])

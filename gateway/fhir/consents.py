@@ -8,6 +8,7 @@ instead of being stored in part. A Consent with status `active` is granted by th
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, tzinfo
 from typing import Final, cast, get_args
 
 from client.builder import Provision
@@ -156,10 +157,10 @@ def of_request(request: bytes, entry: RequestEntry, organization: Member) -> Res
     return found
 
 
-def to_grant(resource: Resource) -> Grant:
+def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
     """What a valid Consent with status `active` grants. Raises `FhirProblem` (422) with everything
     that the ledger cannot express."""
-    reader = _ConsentReader(resource)
+    reader = _ConsentReader(resource, zone)
     reader.expect_status("active")
     reader.frame()
     grantee = reader.grantee()
@@ -171,10 +172,10 @@ def to_grant(resource: Resource) -> Grant:
     return Grant(patient, grantee, provision)
 
 
-def to_draft(resource: Resource, organization: str) -> Draft:
+def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft:
     """What a valid Consent with status `proposed` or `draft` requests for `organization`, which
     posts it. Raises `FhirProblem` (422) with everything that a request cannot express."""
-    reader = _ConsentReader(resource)
+    reader = _ConsentReader(resource, zone)
     reader.expect_status("proposed", "draft")
     reader.frame()
     provision = reader.provision()
@@ -199,7 +200,8 @@ def to_draft(resource: Resource, organization: str) -> Draft:
 class _ConsentReader:
     """Reads one Consent; collects what cannot be expressed."""
 
-    def __init__(self, resource: Resource) -> None:
+    def __init__(self, resource: Resource, zone: tzinfo) -> None:
+        self._zone = zone
         self._resource = resource
         self._issues: list[Issue] = []
         terms = resource.get("provision")
@@ -316,7 +318,10 @@ class _ConsentReader:
 
     def _period(self, name: str) -> tuple[int | None, int | None]:
         value = self.terms.get(name)
-        start_ms, end_ms = start_of(value), end_of(value)
+        start_ms, end_ms = start_of(value, self._zone), end_of(value, self._zone)
+        if start_ms is not None and start_ms == start_of({"start": "1970"}, self._zone):
+            # Many systems write this day for "always". East of Greenwich it begins before 0.
+            start_ms = max(start_ms, 0)
         for bound, each in (("start", start_ms), ("end", end_ms)):
             if each is not None and not 0 <= each < FOREVER_MS:
                 self.add_issue(

@@ -11,6 +11,7 @@ import logging
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
+from datetime import UTC, tzinfo
 from itertools import islice
 from threading import Lock
 from typing import Final
@@ -179,7 +180,10 @@ class View:
 class Catalogue:
     """One per gateway. Methods that are not coroutines block: call them in a thread."""
 
-    def __init__(self, submitter: Submitter, vault: Vault, keyring: Keyring) -> None:
+    def __init__(
+        self, submitter: Submitter, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
+    ) -> None:
+        self._time_zone = time_zone
         self._submitter = submitter
         self._backend = submitter.backend
         self._vault = vault
@@ -260,7 +264,7 @@ class Catalogue:
     def add(self, items: Sequence[CatalogueItem]) -> None:
         """Adds current versions, durable at return. Raises `Busy` if the vault is full and
         `OSError` if the disk is; the items are still found until the process ends."""
-        entries = [(_entry(each), each.updated_ms) for each in items]
+        entries = [(_entry(each, self._time_zone), each.updated_ms) for each in items]
         with self._changing:
             entries = self._unerased(entries)
             with self._lock:
@@ -429,13 +433,13 @@ class Catalogue:
         return queries.organization_of_owner(state, owner_of(record)) is not None
 
 
-def _entry(item: CatalogueItem) -> IndexEntry:
+def _entry(item: CatalogueItem, zone: tzinfo) -> IndexEntry:
     return IndexEntry(
         item.record,
         item.version,
         item.category,
         item.author,
-        extract_bytes(item.resource),
+        extract_bytes(item.resource, zone),
         demographics_of(item.resource, item.updated_ms),
     )
 

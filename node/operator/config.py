@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Final, get_type_hints
 from urllib.parse import urlsplit
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from chain.errors import InvalidMessage
 from chain.transport import check_address
@@ -138,6 +139,13 @@ def _words(value: Any) -> tuple[str, ...]:
     return tuple(map(_word, value if isinstance(value, list | tuple) else [value]))
 
 
+def _time_zone(value: Any) -> str:
+    try:
+        return ZoneInfo(_word(value)).key
+    except (ZoneInfoNotFoundError, ValueError, OSError, TypeError):
+        raise ValueError("the name of a time zone, such as America/Los_Angeles,") from None
+
+
 def _networks(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
@@ -224,6 +232,10 @@ class NodeConfig:
         ),
     ] = 0
     workers: Annotated[int, Setting("workers", _integer(1, 64), "threads for crypto and disk")] = 2
+    time_zone: Annotated[
+        str | None,
+        Setting("time_zone", _time_zone, "of FHIR dates that name none; the system's if not set"),
+    ] = None
     api_listen: Annotated[str, Setting("api.listen", _address, "where the HTTP API listens")] = (
         "127.0.0.1:7070"
     )

@@ -6,6 +6,7 @@ and cause no error: records written by other tools are indexed as far as possibl
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from datetime import UTC, tzinfo
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value
@@ -51,23 +52,25 @@ _ADDRESS_PARTS: Final = (
 )
 
 
-def extract(resource: dict[str, Value]) -> Entry:
-    """The index entry of `resource`; its encoding has at most `ENTRY_BYTES_MAX` bytes."""
+def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
+    """The index entry of `resource`; its encoding has at most `ENTRY_BYTES_MAX` bytes. Dates
+    without a time are read in `zone`."""
     for values_max in _VALUES_CUT:
-        entry = _Extraction(values_max).of(resource)
+        entry = _Extraction(values_max, zone).of(resource)
         if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
             return entry
     raise AssertionError("one value of each parameter fits")
 
 
-def extract_bytes(resource: dict[str, Value]) -> bytes:
+def extract_bytes(resource: dict[str, Value], zone: tzinfo = UTC) -> bytes:
     """The index entry of `resource`, encoded."""
-    return ENTRY.encode(extract(resource))
+    return ENTRY.encode(extract(resource, zone))
 
 
 @dataclass(slots=True)
 class _Extraction:
     values_max: int
+    zone: tzinfo
     tokens: dict[str, tuple[Token, ...]] = field(default_factory=dict)
     texts: dict[str, tuple[str, ...]] = field(default_factory=dict)
     dates: dict[str, tuple[tuple[int, int], ...]] = field(default_factory=dict)
@@ -107,7 +110,7 @@ class _Extraction:
                 self._keep(self.texts, parameter, _texts(values))
                 return self._keep(self.tokens, parameter, _tokens(parameter, resource, values))
             case "date":
-                return self._keep(self.dates, parameter, _dates(values))
+                return self._keep(self.dates, parameter, _dates(values, self.zone))
             case "string" | "uri":
                 return self._keep(self.strings, parameter, _strings(values))
             case "reference":
@@ -227,33 +230,33 @@ def _texts(values: tuple[Value, ...]) -> Iterator[str]:
 # Dates, strings, quantities
 
 
-def _dates(values: tuple[Value, ...]) -> Iterator[tuple[int, int]]:
+def _dates(values: tuple[Value, ...], zone: tzinfo) -> Iterator[tuple[int, int]]:
     for value in values:
-        yield from _date(value)
+        yield from _date(value, zone)
 
 
-def _date(value: Value) -> Iterator[tuple[int, int]]:
+def _date(value: Value, zone: tzinfo) -> Iterator[tuple[int, int]]:
     """Ranges of a date, dateTime or instant, a Period, or a Timing."""
     if isinstance(value, str):
-        found = parse_date(value)
+        found = parse_date(value, zone)
         if found is not None:
             yield found.low, found.high
     elif isinstance(value, dict):
-        start, end = _bound(value.get("start")), _bound(value.get("end"))
+        start, end = _bound(value.get("start"), zone), _bound(value.get("end"), zone)
         if start is not None or end is not None:
             low = start.low if start else OPEN_LOW_MS
             yield low, max(low + 1, end.high if end else OPEN_HIGH_MS)
         events = value.get("event")
         for each in events if isinstance(events, list) else ():
             if isinstance(each, str):
-                yield from _date(each)
+                yield from _date(each, zone)
         period = _member(value.get("repeat"), "boundsPeriod")
         if isinstance(period, dict) and "repeat" not in period:
-            yield from _date(period)
+            yield from _date(period, zone)
 
 
-def _bound(value: Value) -> DateRange | None:
-    return parse_date(value) if isinstance(value, str) else None
+def _bound(value: Value, zone: tzinfo) -> DateRange | None:
+    return parse_date(value, zone) if isinstance(value, str) else None
 
 
 def _strings(values: tuple[Value, ...]) -> Iterator[str]:

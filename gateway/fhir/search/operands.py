@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from datetime import tzinfo
 from typing import Final
 
 from gateway.fhir.search.criteria import (
@@ -36,9 +37,10 @@ _URI: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.\-]*:\S+\Z")
 
 class OperandReader:
     """Parses the values of one query. `base` is the gateway's own URL: references below it count as
-    relative. `now_ms` is the reference point of "ap"."""
+    relative. `now_ms` is the reference point of "ap"; `zone` applies to dates that name none."""
 
-    def __init__(self, now_ms: int, base: str | None) -> None:
+    def __init__(self, now_ms: int, base: str | None, zone: tzinfo) -> None:
+        self._zone = zone
         self._now_ms = now_ms
         self._base = base.rstrip("/") + "/" if base else None
 
@@ -81,7 +83,7 @@ class OperandReader:
 
     def _date(self, name: str, text: str) -> Operand:
         prefix, rest = _prefix(text)
-        wanted = parse_date(rest)
+        wanted = parse_date(rest, self._zone)
         if wanted is None:
             raise SearchProblem("search.wrong_date", name, "a date or dateTime expected")
         if prefix == "ap":

@@ -7,6 +7,7 @@ more than was asked for (FHIR R4 §3.1.1.3, Prefer: handling).
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from datetime import UTC, tzinfo
 from hashlib import sha256
 from typing import Final, Literal, TypeAlias, cast
 from urllib.parse import parse_qsl
@@ -118,18 +119,19 @@ def parse_query(
     *,
     lenient: bool = False,
     base: str | None = None,
+    zone: tzinfo = UTC,
 ) -> Query:
     """The query for resources of `resource_type`; raises `SearchProblem`.
 
     `lenient` (Prefer: handling=lenient) ignores unknown parameters and unsupported modifiers; wrong
-    values are still errors. `base` is the gateway's own URL.
+    values are still errors. `base` is the gateway's own URL, `zone` its time zone.
     """
     pairs = tuple((name, value) for name, value in pairs if name not in _UNHEEDED)
     if len(pairs) > PARAMETERS_MAX:
         raise SearchProblem(
             "search.too_many_parameters", "", f"at most {PARAMETERS_MAX}", "too-costly"
         )
-    return _Parser(resource_type, OperandReader(now_ms, base), lenient).read(pairs)
+    return _Parser(resource_type, OperandReader(now_ms, base, zone), lenient).read(pairs)
 
 
 class _Parser:

@@ -1,14 +1,17 @@
 """Dates and numbers as FHIR defines them: ranges whose width is the precision.
 
 A date is [low, high) in milliseconds since 1970 in UTC (FHIR R4 §3.1.1.4.7): "2013" is a whole
-year. Without a time zone UTC is assumed. A number in a query covers half of its last digit on both
-sides (§3.1.1.4.6); a number in a resource is exact, unless it is a range or has a comparator.
+year. Without a time zone the server's is meant. A number in a query covers half of its last digit
+on both sides (§3.1.1.4.6); a number in a resource is exact, unless it is a range or has a
+comparator.
 """
 
 import re
 from calendar import monthrange
-from datetime import date
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Context, Decimal, InvalidOperation
+from functools import cache
+from hashlib import sha256
 from typing import Final, Literal, NamedTuple, TypeAlias, cast, get_args
 
 Prefix: TypeAlias = Literal["eq", "ne", "gt", "lt", "ge", "le", "sa", "eb", "ap"]
@@ -21,8 +24,13 @@ DIGITS_MAX: Final = 40
 EXPONENT_MAX: Final = 400
 _DAY_MS: Final = 86_400_000
 _EPOCH_DAYS: Final = date(1970, 1, 1).toordinal()
+_MILLISECOND: Final = timedelta(milliseconds=1)
+_LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - what a clock shows, in any zone
+_LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
+_EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
+"""From 1900 to 2060."""
 _DATE: Final = re.compile(
-    r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d{1,12}))?)?"
+    r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
     r"(Z|[+\- ]\d\d:\d\d)?)?)?)?\Z",
     re.ASCII,
 )
@@ -45,10 +53,11 @@ class NumberRange(NamedTuple):
     high: Decimal | None
 
 
-def parse_date(text: str) -> DateRange | None:
+def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
     """The range of `text`; None if it is not a date, dateTime or instant.
 
-    A space in place of the sign of a zone is a plus that was decoded as one.
+    `zone` applies if `text` names none, so a day may have 23 or 25 hours. A time that occurs twice
+    is the first one. A space in place of the sign of a zone is a plus that was decoded as one.
     """
     match = _DATE.match(text)
     if match is None or "00" in match.group(2, 3):
@@ -60,8 +69,28 @@ def parse_date(text: str) -> DateRange | None:
         return None
     low = first * _DAY_MS
     if match.group(4) is None:
-        return DateRange(low, low + _days(year, month, day) * _DAY_MS)
-    return _moment(low, match)
+        low, high = _utc_ms(low, zone), _utc_ms(low + _days(year, month, day) * _DAY_MS, zone)
+        # Countries that moved across the date line have skipped whole days.
+        return DateRange(low, max(high, low + 1))
+    return _moment(low, match, zone)
+
+
+@cache
+def zone_edition(zone: tzinfo) -> str:
+    """A digest of when days begin in `zone`. Stored ranges are stale once it differs.
+
+    A zone's name would not do: its rules change with the law, and the system's may have no name.
+    """
+    days = _EDITION_DAYS if zone.utcoffset(None) is None else (0,)
+    starts = [_utc_ms(day * _DAY_MS, zone) for day in days]
+    return sha256(str(starts).encode()).hexdigest()[:16]
+
+
+def _utc_ms(local_ms: int, zone: tzinfo) -> int:
+    """The moment at which clocks in `zone` show `local_ms`."""
+    offset = zone.utcoffset(_LOCAL_EPOCH + min(local_ms, _LAST_LOCAL_MS) * _MILLISECOND)
+    assert offset is not None, "a zone has an offset at every time"
+    return local_ms - offset // _MILLISECOND
 
 
 def _days(year: int, month: int, day: int) -> int:
@@ -72,7 +101,7 @@ def _days(year: int, month: int, day: int) -> int:
     return 366 if monthrange(year, 2)[1] == 29 else 365
 
 
-def _moment(low: int, match: re.Match[str]) -> DateRange | None:
+def _moment(low: int, match: re.Match[str], zone: tzinfo) -> DateRange | None:
     hour, minute, second = (int(each) if each else 0 for each in match.group(4, 5, 6))
     if hour > 23 or minute > 59 or second > 60:
         return None
@@ -81,13 +110,13 @@ def _moment(low: int, match: re.Match[str]) -> DateRange | None:
     if fraction := match.group(7):
         low += int(fraction[:3].ljust(3, "0"))
         width = 10 ** (3 - min(len(fraction), 3))
-    offset = _offset_ms(match.group(8))
+    offset = _offset_ms(match.group(8)) if match.group(8) else low - _utc_ms(low, zone)
     return None if offset is None else DateRange(low - offset, low - offset + width)
 
 
-def _offset_ms(zone: str | None) -> int | None:
+def _offset_ms(zone: str) -> int | None:
     """How far a zone is east of Greenwich; at most 14 hours (FHIR R4 §2.24.0.1, dateTime)."""
-    if zone is None or zone == "Z":
+    if zone == "Z":
         return 0
     hours, minutes = int(zone[1:3]), int(zone[4:6])
     if minutes > 59 or hours * 60 + minutes > 14 * 60:

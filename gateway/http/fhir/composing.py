@@ -115,7 +115,13 @@ class Composer:
         the caller may see. A Patient who is replaced does not count beside others."""
         exchange = self._exchange
         now_ms = self._gateway.submitter.clock.wall_ms()
-        query = parse_query(lookup.type, decode_pairs(lookup.query), now_ms, base=exchange.base)
+        query = parse_query(
+            lookup.type,
+            decode_pairs(lookup.query),
+            now_ms,
+            base=exchange.base,
+            zone=exchange.gateway.time_zone,
+        )
         if not query.criteria:
             raise problem(
                 412, "condition.empty", "the condition matches every resource", "http.condition"

@@ -264,7 +264,7 @@ def draft(exchange: Exchange, step: Step) -> AccessRequest:
             fix="post it with the status proposed: this asks the patient",
         )
     try:
-        asked = to_draft(step.resource, submitter.member)
+        asked = to_draft(step.resource, submitter.member, exchange.gateway.time_zone)
     except FhirProblem as refusal:
         raise refusal.inside(expression) from None
     return AccessRequest(

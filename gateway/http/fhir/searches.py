@@ -46,7 +46,12 @@ async def search(
     exchange = exchange.afresh()
     now_ms = exchange.gateway.submitter.clock.wall_ms()
     query = parse_query(
-        resource_type, pairs, now_ms, lenient=exchange.prefer.lenient, base=exchange.base
+        resource_type,
+        pairs,
+        now_ms,
+        lenient=exchange.prefer.lenient,
+        base=exchange.base,
+        zone=exchange.gateway.time_zone,
     )
     check_interaction(resource_type, "search-type", "http.type")
     check_scopes(exchange, query)
