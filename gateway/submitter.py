@@ -3,8 +3,9 @@
 The only place in the gateway that signs. Must not know what the transactions are for.
 """
 
+import asyncio
 import logging
-from collections.abc import Mapping
+from contextlib import nullcontext
 from hashlib import sha256
 from typing import Final
 
@@ -18,6 +19,7 @@ from client.wallet import Wallet
 from ledger import queries
 from ledger.authority import organization_of
 from ledger.ids import organization_owner
+from ledger.prepare import prepare
 from ledger.state import decoded
 from node.backend import Backend, Busy, Committed
 from node.blocks.admission import NO_ROOM, account_of
@@ -30,6 +32,10 @@ VALIDITY_MS: Final = 60_000
 primary takes, and than the clocks of members may differ."""
 COMMIT_S: Final = 10.0
 """How long to wait for a commit by default."""
+MANY_ATTACHMENTS: Final = 256
+LARGE_AT_ONCE: Final = 3
+"""Transactions with that many attachments that wait for a block together. A primary proposes one
+only while it remembers who holds each attachment (`replication.HOLDINGS_MEMBER_MAX`)."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
@@ -62,6 +68,7 @@ class Submitter:
         self.account = account_of(self.member, wallet.principal)
         """On which its attachments wait for their blocks."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
+        self._large = asyncio.Semaphore(LARGE_AT_ONCE)
 
     @property
     def recipient(self) -> Recipient:
@@ -109,11 +116,12 @@ class Submitter:
         Raises `Rejected` if the ledger's rules refuse it, on admission or in the block,
         `InvalidMessage`, `Busy`, and `NoQuorum` if it was not committed in time.
         """
-        if not self.backend.can_commit():
-            raise NoQuorum(submitted=False)
-        inline = await self._inline(built)
-        transaction_id = await self.backend.submit(built.raw, inline)
-        committed = await self.backend.committed(transaction_id, timeout_s)
+        async with self._large if len(built.attachments) > MANY_ATTACHMENTS else nullcontext():
+            if not self.backend.can_commit():
+                raise NoQuorum(submitted=False)
+            inline = await self._inline(built)
+            transaction_id = await self.backend.submit(built.raw, inline)
+            committed = await self.backend.committed(transaction_id, timeout_s)
         if committed is None:
             raise NoQuorum(submitted=True)
         if not committed.result.ok:
@@ -129,13 +137,14 @@ class Submitter:
         parameters = await backend.in_thread(self.parameters)
         if sum(map(len, built.attachments)) <= parameters.inline_attachment_bytes_max:
             return built.attachments
-        items = {sha256(raw).digest(): raw for raw in built.attachments}
-        await backend.in_thread(lambda: self._upload(items))
-        for digest, raw in items.items():
-            backend.uploaded(digest, len(raw))
+        # Not an offer for each: peers would take thousands of them for a flood.
+        backend.announce(await backend.in_thread(lambda: self._upload(built, parameters)))
         return ()
 
-    def _upload(self, items: Mapping[bytes, bytes]) -> None:
+    def _upload(self, built: BuiltTransaction, parameters: Parameters) -> list[bytes]:
+        """Stores the attachments, unless the transaction exceeds a limit; returns their hashes."""
+        prepare(built.raw, parameters)
+        items = {sha256(raw).digest(): raw for raw in built.attachments}
         store = self.backend.attachments
         try:
             store.put_many(items.items(), dict.fromkeys(items, self.account))
@@ -146,3 +155,4 @@ class Submitter:
             ) from None
         except QuotaExceeded:
             raise Busy("attachment.quota", NO_ROOM) from None
+        return list(items)

@@ -101,6 +101,11 @@ class Backend(Protocol):
         """The block of `height` where it is one of the latest; None where it must be read."""
         ...
 
+    def announce(self, attachments: Sequence[bytes]) -> None:
+        """Tells the peers, in one message, that the attachments of a transaction that is about to
+        be submitted are on this node's disk. They fetch them when they get the transaction."""
+        ...
+
     def uploaded(self, attachment: bytes, size: int) -> None:
         """A client's upload is complete: other nodes may copy it."""
         ...

@@ -161,6 +161,10 @@ class NodeBackend:
         """See `Backend.fresh`."""
         return self._node.waiting.fresh(height)
 
+    def announce(self, attachments: Sequence[bytes]) -> None:
+        """Tells the peers that these are here."""
+        self._node.replication.announce(attachments)
+
     def uploaded(self, attachment: bytes, size: int) -> None:
         """See `Backend.uploaded`."""
         self._node.replication.uploaded(attachment, size)

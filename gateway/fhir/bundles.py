@@ -15,7 +15,7 @@ from gateway.fhir.outcome import FhirProblem, Issue, IssueType, problem, refuse
 from gateway.fhir.references import Form, form_of
 from gateway.fhir.validation import validate, validate_frame
 
-ENTRIES_MAX: Final = 512
+ENTRIES_MAX: Final = 1_000
 URL_LENGTH_MAX: Final = 4_096
 
 Resource = dict[str, Value]

@@ -235,10 +235,14 @@ def of_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
     explained = INVALID.get(error.code)
     expression = _expression(error.field, root)
     code: IssueType = "too-long" if status == 413 else "structure"
+    text = error.cause or (explained.rule if explained else "not what an honest sender makes")
+    if status == 413 and explained and error.cause:
+        # The rule names the network's parameter, the cause its value.
+        text = f"{explained.rule.removesuffix('.')}: {error.cause}"
     return problem(
         status,
         error.code,
-        error.cause or (explained.rule if explained else "not what an honest sender makes"),
+        text,
         *expression,
         code=code,
         fix=explained.fix if explained else "",

@@ -22,7 +22,7 @@ from gateway.fhir.references import Form, conditional, form_of, references, rela
 from gateway.fhir.rewriting import Target, Use, by_table, rewrite, split_suffix
 from ledger.ids import owner_of
 
-LOOKUPS_MAX: Final = 512
+LOOKUPS_MAX: Final = 3_000
 """Distinct conditions of one bundle."""
 
 Action = Literal["create", "update", "delete", "keep", "read"]
@@ -145,6 +145,7 @@ class _Planning:
     id, and one entry has it."""
     shared: set[str] = field(default_factory=set)
     """The "Type/id" of several entries, which names none of them."""
+    new_patients: list[Entry] = field(default_factory=list)
     by_index: dict[int, Entry] = field(default_factory=dict)
     external: dict[ExternalReference, None] = field(default_factory=dict)
 
@@ -154,6 +155,7 @@ class _Planning:
             self.by_index[entry.index] = entry
             self.name(entry)
         self.check_overlaps()
+        self.new_patients = [each for each in self.created() if _is_patient(each)]
         owners = {each.index: self.owner(each) for each in self.created()}
         self.refuse()
         ids = self.assigned(owners)
@@ -312,7 +314,7 @@ class _Planning:
         create of, say, an Organization) and those without a patient belong to the organisation."""
         request = entry.request
         assert request is not None
-        patients = [each for each in self.created() if _is_patient(each)]
+        patients = self.new_patients
         if is_administrative(resource):
             shared = request.if_none_exist is not None or request.method == "PUT"
             if shared or len(patients) != 1:

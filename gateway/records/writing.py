@@ -8,6 +8,7 @@ transaction is committed, the content is sealed again, once. Must not know FHIR.
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from itertools import islice
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from chain.errors import Rejected
@@ -29,6 +30,8 @@ from node.backend import Committed
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """The ledger's refusals if the chain has moved on since the keys were chosen."""
+OPENED_AT_ONCE_MAX: Final = 256
+"""Categories that one transaction opens."""
 
 T = TypeVar("T")
 
@@ -276,7 +279,7 @@ class RecordWriter:
         destinations = list(dict.fromkeys(destinations))
         if not destinations:
             return {}
-        names = [await self._name_of(destination) for destination in destinations]
+        names = await self._names_of(destinations)
         distinct = list(dict.fromkeys(names))
         keys = await self._key_rotator.ready(distinct)
         found = {(key.name.owner, key.name.category): key for key in keys}
@@ -285,23 +288,47 @@ class RecordWriter:
             for destination, name in zip(destinations, names, strict=True)
         }
 
-    async def _name_of(self, destination: Destination) -> CategoryName:
-        """The category as it is open for the organisation, in any epoch; opens it if necessary."""
-        found = await self._submitter.backend.in_thread(lambda: self._look(destination))
-        if isinstance(found, CategoryName):
-            return found
-        async with self._opening:
-            found = await self._submitter.backend.in_thread(lambda: self._look(destination))
-            if isinstance(found, CategoryName):
-                return found
-            builder = self._submitter.builder()
-            key = await self._submitter.backend.in_thread(
-                lambda: found.key_in(builder, destination.owner)
-            )
-            await self._submitter.commit(builder)
-            keep = self._vault.keep_keys if destination.category is None else self._vault.keep_found
-            await self._submitter.backend.in_thread(lambda: keep(key))
-            return key.name
+    async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
+        """The categories as they are open for the organisation, in any epoch; opens them if
+        necessary."""
+        in_thread = self._submitter.backend.in_thread
+        names: dict[Destination, CategoryName] = {}
+
+        def look() -> dict[Destination, _ToOpen]:
+            """Fills `names`; returns what to open next. That is one category for each owner, since
+            two destinations may mean the same one."""
+            closed: dict[bytes, tuple[Destination, _ToOpen]] = {}
+            for each in destinations:
+                found = names.get(each) or self._look(each)
+                if isinstance(found, CategoryName):
+                    names[each] = found
+                else:
+                    closed.setdefault(each.owner, (each, found))
+            most = min(OPENED_AT_ONCE_MAX, self._submitter.parameters().actions_max)
+            return dict(islice(closed.values(), most))
+
+        if await in_thread(look):
+            while len(names) < len(destinations):
+                async with self._opening:
+                    if closed := await in_thread(look):
+                        names |= await self._open(closed)
+        return [names[each] for each in destinations]
+
+    async def _open(self, closed: "dict[Destination, _ToOpen]") -> dict[Destination, CategoryName]:
+        in_thread, builder = self._submitter.backend.in_thread, self._submitter.builder()
+        keys = await in_thread(
+            lambda: {each: how.key_in(builder, each.owner) for each, how in closed.items()}
+        )
+        await self._submitter.commit(builder)
+
+        def keep() -> None:
+            self._vault.keep_keys(*(key for each, key in keys.items() if each.category is None))
+            for each, key in keys.items():
+                if each.category is not None:
+                    self._vault.keep_found(key)
+
+        await in_thread(keep)
+        return {each: key.name for each, key in keys.items()}
 
     def _look(self, destination: Destination) -> "CategoryName | _ToOpen":
         submitter = self._submitter

@@ -13,6 +13,15 @@ from node.operator.errors import OperatorError
 
 PARAMETERS: Final = Parameters.__struct_fields__
 """What the consortium agrees on, by name."""
+NEW_NETWORK: Final = Parameters(
+    actions_max=2_048,
+    attachments_max=2_048,
+    transaction_bytes_max=512 << 10,
+    transaction_weight_max=4_096,
+    block_weight_max=6_144,
+)
+"""Room for a FHIR transaction of 1,000 entries. The largest registers 1,000 patients, each with two
+actions, two attachments and a weight of 4. A block has room for urgent transactions beside it."""
 
 
 def make_genesis(
@@ -22,7 +31,7 @@ def make_genesis(
     parameters: Mapping[str, int],
     time_ms: int,
 ) -> Genesis:
-    """The checked genesis of the members in `cards`; parameters not named keep their default.
+    """The checked genesis of the members in `cards`; parameters not named are `NEW_NETWORK`'s.
 
     The first proposer is the first validator unless named. Raises `OperatorError` (E013).
     """
@@ -35,7 +44,7 @@ def make_genesis(
     if not voting:
         raise OperatorError("E013", "no card names a node, so there would be no validator")
     try:
-        agreed = msgspec.structs.replace(Parameters(), **parameters)
+        agreed = msgspec.structs.replace(NEW_NETWORK, **parameters)
         made = Genesis(chain_id, time_ms, agreed, members, first_proposer or voting[0])
         # Struct constructors check no types, so everything passes once through the decoder's rules.
         made = msgspec.convert(msgspec.to_builtins(made, builtin_types=(bytes,)), Genesis)

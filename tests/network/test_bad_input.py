@@ -24,6 +24,7 @@ from client.wire import CONTENT_TYPE, SUBMISSION, Submission, to_base64url
 from ledger.actions import ACTION
 from ledger.ids import organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
+from node.operator.founding import NEW_NETWORK
 from tests.network.world import Testnet, in_half_an_hour_ms
 
 pytestmark = pytest.mark.network
@@ -137,7 +138,7 @@ def of_senders(forge: Forger) -> list[Case]:
 def of_sizes(forge: Forger) -> list[Case]:
     retraction = ACTION.encode(RecordRetract(bytes(32), 2))
     large = forge.builder()
-    for _ in range(300):
+    for _ in range(NEW_NETWORK.transaction_bytes_max // 1_000):
         large.enrol(card(new_wallet("clinician", AT, os.urandom)))
     return [
         Case(
@@ -150,7 +151,7 @@ def of_sizes(forge: Forger) -> list[Case]:
         Case("a body of 5 MiB", bytes(5 << 20), 413, "http.body_too_large", "body"),
         Case(
             "too many actions",
-            forge.bare(*[retraction] * 513),
+            forge.bare(*[retraction] * (NEW_NETWORK.actions_max + 1)),
             400,
             "transaction.too_many_actions",
             "actions",

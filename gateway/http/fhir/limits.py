@@ -6,8 +6,6 @@ DOCUMENT_BYTES_MAX: Final = 8 << 20
 """A resource or a bundle, as JSON."""
 SEARCH_FORM_BYTES_MAX: Final = 1 << 16
 SEARCH_PARAMETERS_MAX: Final = 64
-BATCH_ENTRIES_MAX: Final = 512
-"""Entries of one batch or transaction."""
 EVERYTHING_RECORDS_MAX: Final = 10_000
 """Records that one `$everything` opens; for more, use `_type` or `_since`."""
 LEDGER_SCAN_MAX: Final = 5_000

@@ -5,9 +5,10 @@ Refused with 409 is what would mix two people's records: a number that is known,
 somebody else; an update or a conditional create that finds somebody else's Patient.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Final
 
+from chain.transaction import APPROVALS_MAX
 from gateway.fhir.bundles import Entry
 from gateway.fhir.demographics import Demographics, demographics_of
 from gateway.fhir.identity import to_record
@@ -50,6 +51,9 @@ class PatientEntries:
             and (found := demographics_of(each.resource, self._at_ms)) is not None
         }
         self._pseudonyms: dict[int, bytes] = {}
+        self._new: set[bytes] = set()
+        self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
+        """The people of earlier entries with their pseudonyms, by their numbers."""
 
     @property
     def people(self) -> Sequence[Demographics]:
@@ -60,14 +64,20 @@ class PatientEntries:
         """The pseudonym of the Patient that `entry` creates: the existing one if the hospital knows
         the patient, else a new one."""
         person = self._people[entry.index]
-        before = [(patient, self._people[index]) for index, patient in self._pseudonyms.items()]
+        numbers = self._gateway.known_patients.numbers(person)
+        before = [each for number in numbers for each in self._numbered.get(number, ())]
         try:
             patient = self._gateway.known_patients.recognise(person, before)
         except AnotherPerson as other:
             raise _conflict(entry, other, *_KNOWN_NUMBER) from None
         if patient is None:
-            self.new.append(self._gateway.writer.new_patient(demo_wallet=self._demo_wallets))
+            # Each demo wallet co-signs the transaction.
+            demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
+            self.new.append(self._gateway.writer.new_patient(demo_wallet=demo_wallet))
             patient = self.new[-1].principal
+            self._new.add(patient)
+        for number in numbers:
+            self._numbered.setdefault(number, {})[patient, person] = None
         self._pseudonyms[entry.index] = patient
         return patient
 
@@ -77,7 +87,7 @@ class PatientEntries:
 
     def is_new(self, patient: bytes) -> bool:
         """True for a patient whom this transaction registers."""
-        return any(each.principal == patient for each in self.new)
+        return patient in self._new
 
     def check_update(self, step: Step, record: bytes, version: int) -> None:
         """Checks that the new version of the Patient in `record` is about the same person as its

@@ -151,13 +151,14 @@ async def test_conditions_and_references_by_condition_inside_of_a_bundle(world: 
 
 
 async def test_a_transaction_that_cannot_fit_is_refused_whole(world: World) -> None:
-    resources = [patient("Liz"), *(observation() for _ in range(520))]
+    resources = [patient("Liz"), *(observation() for _ in range(1_000))]
     reply = await world.a.post("", transaction(*resources))
     assert (reply.status, reply.reason) == (413, "bundle.too_many")
     # One action more than the ledger takes: the patient is registered, too.
     reply = await world.a.post("/", transaction(*resources[:512]))
     assert reply.status == 413, reply.body
     assert reply.issue["expression"] == ["Bundle"]
+    assert b"actions_max: at most 512" in reply.body
     assert (await world.a.get("/Observation", who="service")).document["total"] == 0
 
 

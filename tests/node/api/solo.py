@@ -276,6 +276,9 @@ class Solo:
     def fresh(self, height: int) -> FreshBlock | None:
         return self._waiting.fresh(height)
 
+    def announce(self, attachments: Sequence[bytes]) -> None:
+        self.offers += [(each, self.attachments.size(each)) for each in attachments]
+
     def uploaded(self, attachment: bytes, size: int) -> None:
         self.offers.append((attachment, size))
 
