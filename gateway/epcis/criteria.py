@@ -10,8 +10,9 @@ from types import MappingProxyType
 from typing import Final, Literal, Protocol
 
 from gateway.epcis.facets import PRODUCT, Facets, number_text
-from gateway.epcis.postings import term
 
+Term = tuple[str, str]
+"""A facet and one of its values; with an empty value, that the facet exists."""
 Comparison = Literal["GT", "GE", "LT", "LE", "EQ"]
 _COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = MappingProxyType(
     {
@@ -33,7 +34,7 @@ class Criterion(Protocol):
         ...
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """See the class."""
         ...
 
@@ -52,9 +53,9 @@ class OneOf:
         )
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """One for every value."""
-        return frozenset(term(facet, value) for facet in self.facets for value in self.values)
+        return frozenset((facet, value) for facet in self.facets for value in self.values)
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,14 +86,14 @@ class Matching:
         )
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """One for every value, and for every pattern its product, or else that there is any
         item."""
-        wanted = [term(facet, value) for facet in self.facets for value in self.values]
+        wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
                 product = pattern.product
-                wanted.append(term(facet) if product is None else term(PRODUCT + facet, product))
+                wanted.append((facet, "") if product is None else (PRODUCT + facet, product))
         return frozenset(wanted)
 
 
@@ -112,10 +113,10 @@ class Within:
         )
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """Those of the places themselves, and of what is within one."""
         facets = (self.facet, PRODUCT + self.facet)
-        return frozenset(term(facet, each) for facet in facets for each in self.values)
+        return frozenset((facet, each) for facet in facets for each in self.values)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,9 +130,9 @@ class Exists:
         return self.facet in facets.there
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """The one for its existence."""
-        return frozenset({term(self.facet)})
+        return frozenset({(self.facet, "")})
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,11 +154,11 @@ class Compared:
         return any(compare(value, bound) for value in values for bound in self.bounds)
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """Those of the bounds if it has to equal one, else the one for its existence."""
         if self.comparison == "EQ" and not self.timed:
-            return frozenset(term(self.facet, number_text(Decimal(bound))) for bound in self.bounds)
-        return frozenset({term(self.facet)})
+            return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
+        return frozenset({(self.facet, "")})
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,10 +172,10 @@ class EitherOf:
         return any(each.met(facets) for each in self.among)
 
     @property
-    def terms(self) -> frozenset[int] | None:
+    def terms(self) -> frozenset[Term] | None:
         """Those of all of them."""
         wanted = [each.terms for each in self.among]
-        found: frozenset[int] = frozenset()
+        found: frozenset[Term] = frozenset()
         for each in wanted:
             if each is None:
                 return None

@@ -223,7 +223,7 @@ class Index:
     def _slots(self, query: Query) -> Iterable[int]:
         """Those that stand under the terms of all criteria, the rarest first."""
         groups = [each.terms for each in query.criteria]
-        wanted = [each for each in groups if each is not None]
+        wanted = [[term(*one) for one in each] for each in groups if each is not None]
         if not wanted:
             return range(len(self))
         wanted.sort(key=lambda terms: sum(map(self._postings.count, terms)))
