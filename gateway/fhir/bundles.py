@@ -22,7 +22,7 @@ Resource = dict[str, Value]
 Kind = Literal["transaction", "batch"]
 Method = Literal["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH"]
 
-_WITH_RESOURCE: Final = ("POST", "PUT")
+_WITH_RESOURCE: Final = ("POST", "PUT", "PATCH")
 _READING: Final = ("GET", "HEAD")
 
 
@@ -30,9 +30,10 @@ _READING: Final = ("GET", "HEAD")
 class Request:
     """What an entry asks for: Bundle.entry.request.
 
-    `type` and `id` are the parts of the URL, `query` what follows "?": the condition of a
-    conditional update or delete, or a search. `rest` is what else a reading URL has, such as
-    "_history/2" or "$everything". `if_match` is the version that the client knows.
+    `type` and `id` are the first two parts of the URL, `query` what follows "?": a condition, or a
+    search. `rest` is what else a reading URL has, such as "_history/2" or "$everything".
+    `if_match` is the version that the client knows. `based_on` is the version from which a patch
+    has made this update; `own_id` the id in the URL, if the client has chosen it.
     """
 
     method: Method
@@ -44,11 +45,20 @@ class Request:
     if_match: int | None = None
     if_none_match: str | None = None
     if_modified_since: str | None = None
+    based_on: int | None = None
+    own_id: str | None = None
+
+    @property
+    def path(self) -> str:
+        """The URL below the base, without the query: "/Patient/1", or "" for the base itself."""
+        return "".join(f"/{each}" for each in (self.type, self.id, self.rest) if each)
 
     @property
     def is_read(self) -> bool:
-        """True if it changes nothing."""
-        return self.method in _READING
+        """True if it changes nothing. Searches and operations do not, even by POST."""
+        last = self.path.rpartition("/")[2]
+        asks = self.method == "POST" and (last == "_search" or last.startswith("$"))
+        return asks or self.method in _READING
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -56,7 +66,7 @@ class Entry:
     """One entry of a bundle.
 
     `problem` is what is wrong with the entry of a batch; a transaction with a problem is refused as
-    a whole.
+    a whole. `patch` is the body of a PATCH that is a request of its own.
     """
 
     index: int
@@ -64,6 +74,7 @@ class Entry:
     resource: Resource | None
     request: Request | None
     problem: FhirProblem | None = None
+    patch: Value = None
 
     @property
     def expression(self) -> str:
@@ -172,16 +183,20 @@ def read_bundle(value: Resource) -> BundleRequest:
 
 def response_bundle(kind: Kind, responses: Sequence[EntryResponse]) -> Resource:
     """The response: one entry for each of the request's, in its order (FHIR R4 §3.1.0.11.3)."""
-    return {
-        "resourceType": "Bundle",
-        "type": f"{kind}-response",
-        "entry": [each.document() for each in responses],
-    }
+    bundle: Resource = {"resourceType": "Bundle", "type": f"{kind}-response"}
+    return {**bundle, "entry": [each.document() for each in responses]} if responses else bundle
 
 
 def location(resource_type: str, fhir_id: str, version: int) -> str:
     """Bundle.entry.response.location: relative to the base URL, with the version."""
     return f"{resource_type}/{fhir_id}/_history/{version}"
+
+
+def condition_in(text: str | None, resource_type: str) -> str | None:
+    """The search in If-None-Exist, before which clients put nothing, "?", "Type?" or a URL."""
+    url, mark, query = (text or "").partition("?")
+    is_url = mark and "=" not in url and url.rpartition("/")[2] in {"", resource_type}
+    return query if is_url else text
 
 
 def _check_transaction(entries: Sequence[Entry]) -> None:
@@ -241,7 +256,7 @@ def _entry(value: Value, index: int) -> Entry:
         else:
             issues.append(read)
     status = 400
-    if isinstance(resource, dict):
+    if isinstance(resource, dict) and not (request and request.is_read):
         wrong = validate(resource)
         if wrong is not None:
             status = 422 if not issues else 400
@@ -277,19 +292,10 @@ def _request(value: Resource, place: str) -> Request | Issue:
     method, url = value["method"], value["url"]
     if not isinstance(method, str) or not isinstance(url, str):
         return _issue("required", "bundle.no_request", "method and url expected", place)
-    if method == "PATCH":
-        return _issue(
-            "not-supported",
-            "bundle.unsupported_method",
-            "PATCH is not supported",
-            f"{place}.method",
-        )
-    path, mark, query = url.removeprefix("/").partition("?")
-    parts = path.split("/")
-    reads = method in _READING
+    path, mark, query = url.partition("?")
+    parts = path.removeprefix("/").removesuffix("/").split("/")
     fhir_id = parts[1] if len(parts) > 1 else None
-    plain = len(parts) <= 2 and (fhir_id is None or ID.match(fhir_id))
-    if len(url) > URL_LENGTH_MAX or not parts[0].isalpha() or not (plain or reads):
+    if len(url) > URL_LENGTH_MAX or "//" in path:
         return _wrong_url(place)
     if_match = value.get("ifMatch")
     version = to_etag(if_match) if isinstance(if_match, str) else None
@@ -301,7 +307,7 @@ def _request(value: Resource, place: str) -> Request | Issue:
         fhir_id,
         query if mark else None,
         "/".join(parts[2:]),
-        _text(value, "ifNoneExist"),
+        condition_in(_text(value, "ifNoneExist"), parts[0]),
         version,
         _text(value, "ifNoneMatch"),
         _text(value, "ifModifiedSince"),
@@ -315,13 +321,15 @@ _METHODS: Final[dict[str, Method]] = {name: name for name in get_args(Method)}
 def _unfitting(request: Request, place: str) -> Issue | None:
     """What in a request is not allowed with its method (FHIR R4 §3.1.0.11)."""
     named, asked = request.id is not None, request.query is not None
-    if request.method == "POST" and (named or asked):
-        return _wrong_url(place)
-    if request.method in {"PUT", "DELETE"} and (named == asked or request.query == ""):
+    plain = (
+        request.type.isalpha() and not request.rest and (not named or ID.match(request.id or ""))
+    )
+    targets = 0 if request.method == "POST" else 1
+    if not request.is_read and (not plain or named + asked != targets or request.query == ""):
         return _wrong_url(place)
     if request.if_none_exist is not None and request.method != "POST":
         return _unexpected(f"{place}.ifNoneExist")
-    if request.if_match is not None and request.method not in {"PUT", "DELETE"}:
+    if request.if_match is not None and request.method not in {"PUT", "PATCH", "DELETE"}:
         return _unexpected(f"{place}.ifMatch")
     if request.if_none_match is not None and not request.is_read:
         return _unexpected(f"{place}.ifNoneMatch")
@@ -335,10 +343,12 @@ def _fitting(request: Request, resource: Value, place: str) -> Iterator[Issue]:
         if resource is not None:
             yield _issue("structure", "bundle.resource", "no resource here", here)
         return
+    if request.is_read:
+        return
     if not isinstance(resource, dict):
         yield _issue("required", "bundle.no_resource", "missing", here)
         return
-    if resource.get("resourceType") != request.type:
+    if request.method != "PATCH" and resource.get("resourceType") != request.type:
         yield _issue("value", "bundle.wrong_type", "the type in request.url expected", here)
     if request.method == "PUT" and request.id is not None and resource.get("id") != request.id:
         yield _issue("value", "bundle.wrong_id", "the id in request.url expected", f"{here}.id")

@@ -5,11 +5,13 @@ from typing import Final, Protocol
 
 from client.fhir_json import Value
 from gateway.fhir.names import Resource
+from gateway.fhir.patches import JSON_PATCH, MERGE_PATCH
 from gateway.fhir.supported import SUPPORTED, SYSTEM_INTERACTIONS, Support
 
 FHIR_VERSION: Final = "4.0.1"
 FORMATS: Final = ("application/fhir+json", "json")
 _SECURITY: Final = "http://terminology.hl7.org/CodeSystem/restful-security-service"
+_OAUTH_URIS: Final = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris"
 _EVERYTHING: Final = "http://hl7.org/fhir/OperationDefinition/Patient-everything"
 _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
 
@@ -24,12 +26,14 @@ class SearchParameter(Protocol):
     def kind(self) -> str: ...
 
 
-def capability_statement(
+def capability_statement(  # noqa: PLR0913 - all that the statement says of its node
     search: Mapping[str, Sequence[SearchParameter]],
     *,
     base: str,
     version: str,
     date: str,
+    token_endpoint: str,
+    cors: bool = False,
     includes: Mapping[str, Sequence[str]] | None = None,
     reverse_includes: Mapping[str, Sequence[str]] | None = None,
 ) -> Resource:
@@ -55,6 +59,7 @@ def capability_statement(
         "kind": "instance",
         "fhirVersion": FHIR_VERSION,
         "format": list(FORMATS),
+        "patchFormat": [JSON_PATCH, FORMATS[0], MERGE_PATCH],
         "software": {"name": "Medlock", "version": version},
         "implementation": {"description": "FHIR gateway of a Medlock node", "url": base},
         "rest": [
@@ -63,7 +68,13 @@ def capability_statement(
                 "documentation": "Every read is decided by the ledger and logged on the chain "
                 "before it is answered. One transaction is one transaction of the ledger.",
                 "security": {
-                    "cors": False,
+                    "extension": [
+                        {
+                            "url": _OAUTH_URIS,
+                            "extension": [{"url": "token", "valueUri": token_endpoint}],
+                        }
+                    ],
+                    "cors": cors,
                     "service": [{"coding": [{"system": _SECURITY, "code": "SMART-on-FHIR"}]}],
                     "description": "SMART Backend Services, with scopes by type.",
                 },

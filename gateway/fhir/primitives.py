@@ -34,7 +34,7 @@ _URI: Final = re.compile(r"\S+\Z")
 _OID: Final = re.compile(r"urn:oid:[0-2](?:\.(?:0|[1-9][0-9]*))+\Z")
 _UUID: Final = re.compile(r"urn:uuid:[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
-_WHITE: Final = re.compile(r"\s+")
+_WHITE: Final = re.compile(r"[ \t\r\n]+")
 _DECIMAL: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE]([+-]?[0-9]{1,4}))?\Z")
 _INTEGER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,9})\Z")
 

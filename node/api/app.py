@@ -8,6 +8,7 @@ from aiohttp import web
 
 from node.api import openapi, pages
 from node.api.calls import Api
+from node.api.cors import add_cors_headers, answer_preflight
 from node.api.dispatch import API, add_security_headers, counted, delay_anonymous, endpoint
 from node.api.listener import Runner, TlsFiles, serve
 from node.api.metrics import ApiMetrics
@@ -28,13 +29,14 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     registered: RegisteredKeys | None = None,
     public_url: str | None = None,
     trusted_proxies: Sequence[str] = (),
+    cors_origins: Sequence[str] = (),
 ) -> web.Application:
     """The application over `backend`. `clock` is the wall's, in seconds since 1970-01-01 UTC.
 
     Fault injection exists only where `development`. `extension` is what a gateway adds. Callers
     reach the node at `public_url`, where there is one; `trusted_proxies`, addresses or networks,
-    are believed whom they forward. Raises `UndeclaredRoute` where a route does not say who may call
-    it.
+    are believed whom they forward. Pages of `cors_origins` may use FHIR. Raises `UndeclaredRoute`
+    where a route does not say who may call it.
     """
     served = [route for route in routes if development or not route.development]
     if extension is not None:
@@ -48,6 +50,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         registered=registered,
         public_url=public_url,
         trusted_proxies=[ip_network(each) for each in trusted_proxies],
+        cors_origins=frozenset(cors_origins),
     )
     backend.tables.add(api.occupancy)
     api.reindex = extension.reindex if extension is not None else None
@@ -55,14 +58,20 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     api.openapi = msgspec.json.encode(document)
     api.docs = pages.reference(document)
     refusals = extension.refusals if extension is not None else {}
-    app = web.Application(middlewares=[delay_anonymous, answer_problems(refusals)])
+    app = web.Application(
+        middlewares=[delay_anonymous, answer_preflight, answer_problems(refusals)]
+    )
     app[API] = api
     if extension is not None:
         extension.attach(app)
     app.on_response_prepare.append(add_security_headers)
+    app.on_response_prepare.append(add_cors_headers)
     app.on_shutdown.append(_end_streams)
     for route in served:
-        app.router.add_route(route.method, route.pattern, counted(route, endpoint(route)))
+        handler = counted(route, endpoint(route))
+        for pattern in (route.pattern, *route.aliases):
+            for method in (route.method, "HEAD") if route.head else (route.method,):
+                app.router.add_route(method, pattern, handler)
     return app
 
 

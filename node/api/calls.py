@@ -90,6 +90,7 @@ class Api:
     public_url: str | None = None
     """Where callers reach the node whatever it listens on, as the operator says."""
     trusted_proxies: Sequence[Network] = ()
+    cors_origins: frozenset[str] = frozenset()
     started_s: float = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     openapi: bytes = b""

@@ -92,6 +92,6 @@ class FhirNeed:
     def spellings(self, resource_type: str | None) -> list[str]:
         """Scopes that would be sufficient, each on its own: for all types, and for this one."""
         kind = resource_type or self.resource_type
-        word = "read" if set(self.permissions) <= set("rs") else "write"
-        spelled = [f"system/{ANY_TYPE}.{word}"]
+        word = next(each for each, letters in _V1.items() if set(self.permissions) <= set(letters))
+        spelled = [f"system/{ANY_TYPE}.{LETTERS if word == '*' else word}"]
         return spelled if kind is None else [*spelled, f"system/{kind}.{self.permissions}"]

@@ -91,6 +91,9 @@ def _operation(route: Route) -> dict[str, Any]:
             for status in _problems_of(route)
         },
     }
+    also = [f"{route.method} {each}" for each in route.aliases] + ["HEAD"] * route.head
+    if also:
+        operation["description"] = f"Also as {', '.join(also)}"
     if route.parameters:
         operation["parameters"] = [_parameter(each) for each in route.parameters]
     if route.body:

@@ -11,7 +11,7 @@ from node.api.calls import JSON, MSGPACK, Call
 from node.api.parameters import Parameter
 
 Respond = Callable[[Call], Awaitable[web.StreamResponse]]
-METHODS: Final = ("GET", "POST", "PUT", "DELETE", "OPTIONS")
+METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 Interface = Literal["fhir", "epcis"]
 """What a gateway speaks, each with refusals of its own."""
 
@@ -60,6 +60,10 @@ class Route:
     interface: Interface | None = None
     any_query: bool = False
     """Parameters that are not declared are ignored, not refused."""
+    aliases: Sequence[str] = ()
+    """Other spellings of `path`."""
+    head: bool = False
+    """HEAD is answered too: as GET, without the body."""
 
     @property
     def pattern(self) -> str:

@@ -156,6 +156,20 @@ def _networks(value: Any) -> tuple[str, ...]:
         raise ValueError("addresses, or networks such as 10.0.0.0/24,") from None
 
 
+def _origins(value: Any) -> tuple[str, ...]:
+    """Spelled as a browser sends them, or they would never match."""
+    expected = "origins as https://HOST[:PORT], or http:// for this machine only,"
+    try:
+        urls = [urlsplit(_public_url(each).lower()) for each in _systems(value)]
+    except ValueError:
+        raise ValueError(expected) from None
+    if any(each.path or "*" in each.netloc for each in urls):
+        raise ValueError(expected)
+    return tuple(
+        each.geturl().removesuffix(":443" if each.scheme == "https" else ":80") for each in urls
+    )
+
+
 def _systems(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
@@ -261,6 +275,10 @@ class NodeConfig:
             _networks,
             "addresses and networks that are believed whose requests they forward",
         ),
+    ] = ()
+    api_cors_origins: Annotated[
+        tuple[str, ...],
+        Setting("api.cors_origins", _origins, "origins of browser apps that may use FHIR"),
     ] = ()
     p2p_listen: Annotated[
         str, Setting("p2p.listen", _address, "where peers connect to, over mutual TLS")

@@ -266,6 +266,8 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
     # Of their own: chance may have deleted the others.
     known |= with_events(visit.base, visit.headers("service"), 3, "kept")
     queries = {"getVerdict": f"?code={quote(names.sscc(1))}"}
+    for verb in ("update", "patch", "delete"):
+        queries[f"{verb}ResourceByCondition"] = f"?_id={known['id'][1]}"
     missing = []
     operations = [result.ok() for result in visit.schema.get_all_operations()]
     # What is deleted is there for the others first, and what hangs on it before itself.
@@ -297,7 +299,6 @@ def fhir_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
     }
     bodies: dict[str, Any] = {
         "postBundle": bundle,
-        "postBundleToRoot": bundle,
         "createBinary": {
             "resourceType": "Binary",
             "contentType": "x/y",
@@ -307,6 +308,9 @@ def fhir_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
         "validateResource": patient,
         "createResource": patient,
         "updateResource": {**patient, "id": record},
+        "updateResourceByCondition": patient,
+        "patchResource": {"active": True},
+        "patchResourceByCondition": {"active": False},
     }
     form = {"data": b"_count=1", "type": "application/x-www-form-urlencoded"}
     return {

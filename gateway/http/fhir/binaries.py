@@ -25,11 +25,15 @@ from gateway.fhir.references import relative
 from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
 from gateway.http.fhir.exchange import Exchange, Resource, answer, version_headers
 from gateway.http.fhir.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
-from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, accepts, if_none_match
-from gateway.http.fhir.reads import record_named
+from gateway.http.fhir.negotiation import (
+    CONTENT_TYPE,
+    JSON_TYPES,
+    if_none_match,
+    wants_resource,
+)
+from gateway.http.fhir.reads import record_named, version_named
 from gateway.http.fhir.writes import check_query, check_valid
 from gateway.records.catalogue import CatalogueItem
-from gateway.records.reading import OpenedStream
 from gateway.records.writing import Destination, Draft
 from ledger.ids import new_record_id, owner_of
 from node.api.bodies import too_slow
@@ -47,6 +51,11 @@ COMMIT_S: Final = 60.0
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
+_INERT: Final = {
+    "Content-Disposition": "attachment",
+    "Content-Security-Policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
+}
+"""Any member can write HTML or SVG, and it is served from the origin of the node's pages."""
 _GROUP: Final = 3 << 14
 """A multiple of three, so that the base64 of a group needs no padding."""
 
@@ -262,32 +271,21 @@ async def _created(
 
 
 async def read(exchange: Exchange) -> web.StreamResponse:
-    """`GET Binary/id`."""
+    """`GET Binary/id`, also of one version: as a resource if the client asks for FHIR."""
+    version = version_named(exchange)
     record = await record_named(exchange, "Binary", str(exchange.call.arguments["id"]))
-    stream = await exchange.gateway.reader.stream(exchange.requester, record)
-    return await streamed(exchange, stream)
-
-
-async def streamed(exchange: Exchange, stream: OpenedStream) -> web.StreamResponse:
-    """Streams a Binary whose read was decided and logged; as a resource if the client accepts
-    FHIR."""
+    stream = await exchange.gateway.reader.stream(exchange.requester, record, version)
     entry = stream.entry
     headers = version_headers(entry.version, entry.timestamp_ms)
     if entry.version in if_none_match(exchange.request):
         return web.Response(status=304, headers=headers)
-    parts = await BinaryParts.open(stream.pieces)
-    if _wants_fhir(exchange):
+    parts = BinaryParts(stream.pieces, exchange.call.backend)
+    await parts.open()
+    if wants_resource(exchange.request, parts.media_type):
         pieces = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
         return await _sent(exchange, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
-    return await _sent(exchange, {**headers, "Content-Type": parts.media_type}, parts.as_bytes())
-
-
-def _wants_fhir(exchange: Exchange) -> bool:
-    if exchange.request.query.get("_format") is not None:
-        return True
-    return bool(exchange.request.headers.getall("Accept", [])) and accepts(
-        exchange.request, frozenset(JSON_TYPES)
-    )
+    headers |= {**_INERT, "Content-Type": parts.media_type}
+    return await _sent(exchange, headers, parts.as_bytes())
 
 
 async def _sent(
@@ -295,6 +293,8 @@ async def _sent(
 ) -> web.StreamResponse:
     first = await anext(pieces, b"")
     response = web.StreamResponse(headers=headers)
+    if exchange.request.method == "HEAD":
+        return response
     await response.prepare(exchange.request)
     try:
         async with asyncio.timeout(CHUNK_S_MAX):

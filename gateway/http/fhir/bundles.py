@@ -5,11 +5,9 @@ does not fit (413). Each entry of a batch has a transaction of its own.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
-
-from aiohttp import web
 
 from gateway.fhir.bundles import (
     BundleRequest,
@@ -19,26 +17,27 @@ from gateway.fhir.bundles import (
     read_bundle,
     response_bundle,
 )
-from gateway.fhir.identity import to_version
 from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
-from gateway.fhir.search.query import decode_pairs
 from gateway.fhir.supported import Interaction
-from gateway.http.fhir import reads, refusals, searches
-from gateway.http.fhir.composing import Composer, StepResult
-from gateway.http.fhir.exchange import Exchange, answer
-from gateway.http.fhir.writes import check_query, representation
+from gateway.http.fhir import reads, refusals
+from gateway.http.fhir.composing import StepResult
+from gateway.http.fhir.exchange import Exchange, Resource
+from gateway.http.fhir.negotiation import version_in
+from gateway.http.fhir.readings import READINGS, Reading
+from gateway.http.fhir.writes import carry_out, check_query, representation
 
 BATCH_AT_ONCE_MAX: Final = 8
 """Entries of a batch that are processed concurrently."""
-_LETTERS: Final = {"POST": "c", "PUT": "u", "DELETE": "d", "GET": "r", "HEAD": "r"}
+_LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
 _INTERACTIONS: Final[dict[str, Interaction]] = {
     "POST": "create",
     "PUT": "update",
+    "PATCH": "patch",
     "DELETE": "delete",
 }
 
 
-async def bundle(exchange: Exchange) -> web.Response:
+async def bundle(exchange: Exchange) -> Resource:
     """`POST` to the base URL."""
     check_query(exchange)
     value = await exchange.resource("Bundle")
@@ -47,11 +46,11 @@ async def bundle(exchange: Exchange) -> web.Response:
         responses = await _transaction(exchange, asked)
     else:
         responses = await _batch(exchange, asked)
-    return answer(response_bundle(asked.kind, responses))
+    return await exchange.in_thread(lambda: response_bundle(asked.kind, responses))
 
 
 async def _transaction(exchange: Exchange, asked: BundleRequest) -> list[EntryResponse]:
-    _check_allowed(exchange, asked.entries)
+    await exchange.in_thread(lambda: _check_allowed(exchange, asked.entries))
     read_entries = [
         each for each in asked.entries if each.request is not None and each.request.is_read
     ]
@@ -70,11 +69,11 @@ async def _transaction(exchange: Exchange, asked: BundleRequest) -> list[EntryRe
             ),
         )
     if read_entries:
-        return [await _read(exchange, each) for each in read_entries]
+        return await _read_all(exchange, read_entries)
     if not asked.entries:
         return []
     try:
-        done = await Composer(exchange, asked.entries).carry_out()
+        done = await carry_out(exchange, asked.entries)
     except FhirProblem:
         raise
     except Exception as error:
@@ -92,18 +91,18 @@ def _check_allowed(exchange: Exchange, entries: Sequence[Entry]) -> None:
     for each in entries:
         request = each.request
         assert request is not None, "an entry without a request was refused"
-        _check_type(each)
-        letter = "s" if request.is_read and request.id is None else _LETTERS[request.method]
-        exchange.require(letter, request.type, each.request_expression("url"))
+        if request.is_read:
+            _reading(exchange, each)
+        else:
+            _check_type(each)
+            exchange.require(_LETTERS[request.method], request.type, each.request_expression("url"))
 
 
 def _check_type(entry: Entry) -> None:
     assert entry.request is not None
     try:
         reads.known_type(entry.request.type)
-        interaction = _INTERACTIONS.get(entry.request.method)
-        if interaction is not None:
-            reads.check_interaction(entry.request.type, interaction, "http.url")
+        reads.check_interaction(entry.request.type, _INTERACTIONS[entry.request.method], "http.url")
     except FhirProblem as refusal:
         raise refusal.inside(entry.request_expression("url")) from None
 
@@ -127,47 +126,58 @@ async def _alone(exchange: Exchange, entry: Entry) -> EntryResponse:
         _check_allowed(exchange, [entry])
         if entry.request.is_read:
             return await _read(exchange, entry)
-        (done,) = await Composer(exchange, [entry]).carry_out()
+        (done,) = await carry_out(exchange, [entry])
         return _response(exchange, done)
     except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
         refusal = refusals.of(error)
         return EntryResponse(refusal.status, outcome=refusal.document())
 
 
+async def _read_all(exchange: Exchange, entries: Sequence[Entry]) -> list[EntryResponse]:
+    """Several at once, so that their log entries share blocks; raises the first refusal."""
+    responses = []
+    for start in range(0, len(entries), BATCH_AT_ONCE_MAX):
+        some = [_read(exchange, each) for each in entries[start : start + BATCH_AT_ONCE_MAX]]
+        for result in await asyncio.gather(*some, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            responses.append(result)
+    return responses
+
+
 async def _read(exchange: Exchange, entry: Entry) -> EntryResponse:
     request = entry.request
     assert request is not None, "an entry without a request was refused"
-    if request.method == "HEAD":
-        raise problem(
-            405,
-            "bundle.head",
-            "HEAD is not supported in a bundle",
-            entry.request_expression("method"),
-        )
-    if request.id is None:
-        found = await searches.search(exchange, request.type, decode_pairs(request.query or ""))
-        return EntryResponse(200, resource=found)
-    if request.query:
-        raise _unread(entry)
-    head, _, version = request.rest.partition("/")
-    number = to_version(version) if head == "_history" else None
-    if request.rest and number is None:
-        raise _unread(entry)
-    found_version = await reads.found(exchange, request.type, request.id, number)
-    return EntryResponse(
-        200,
-        version=found_version.version,
-        last_modified_ms=found_version.updated_ms,
-        resource=found_version.resource,
-    )
+    reading, arguments = _reading(exchange, entry)
+    found = await reading.work(exchange.of_entry(entry, arguments))
+    if isinstance(found, reads.FoundVersion):
+        response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
+        known, place = request.if_none_match, entry.request_expression("ifNoneMatch")
+        if known is not None and version_in(known, place) == found.version:
+            return replace(response, status=304, resource=None)
+    else:
+        response = EntryResponse(200, resource=found)
+    return replace(response, resource=None) if request.method == "HEAD" else response
 
 
-def _unread(entry: Entry) -> FhirProblem:
-    return problem(
+def _reading(exchange: Exchange, entry: Entry) -> tuple[Reading, Mapping[str, str]]:
+    """The interaction that the entry's URL names, if the token allows it, and its arguments."""
+    assert entry.request is not None, "an entry without a request was refused"
+    place, path = entry.request_expression("url"), entry.request.path
+    method = "POST" if entry.request.method == "POST" else "GET"
+    for reading in READINGS:
+        arguments = reading.arguments(path) if reading.method == method else None
+        if arguments is None:
+            continue
+        if reading.permissions:
+            resource_type = reading.resource_type or reads.known_type(arguments["type"], place)
+            exchange.require(reading.permissions, resource_type, place)
+        return reading, arguments
+    raise problem(
         400,
         "bundle.unsupported_read",
-        "a bundle may read Type/id, Type/id/_history/version and Type?search",
-        entry.request_expression("url"),
+        "not the URL of a read, search, history or operation, relative to the base",
+        place,
         code="not-supported",
     )
 

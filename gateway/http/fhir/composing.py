@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from typing import Final
 
+from chain.errors import Rejected
 from client.fhir_json import canonical
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
@@ -31,25 +32,25 @@ from gateway.fhir.planning import (
     plan,
 )
 from gateway.fhir.references import relative
-from gateway.fhir.search.query import decode_pairs, parse_query
-from gateway.http.fhir import ledger_resources, patient_searches
+from gateway.http.fhir import ledger_resources
+from gateway.http.fhir.conditions import matching
 from gateway.http.fhir.exchange import Exchange, Resource
-from gateway.http.fhir.finding import check_scopes
 from gateway.http.fhir.ledger_resources import LEDGER_TYPES
 from gateway.http.fhir.patient_entries import PatientEntries
+from gateway.http.fhir.unchanged import unchanged
 from gateway.records.catalogue import CatalogueItem
 from gateway.records.writing import Destination, Draft
 from ledger import queries
 from ledger.decision import target_of
 from ledger.ids import emergency_summary, new_record_id, owner_of
-from ledger.persons import survivor
 from ledger.schema.consent import AccessRequest
-from ledger.schema.person import LINKS_MAX
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
+OVERTAKEN: Final = "record.version_out_of_order"
+"""The rejection of a write that another one has preceded."""
 EMERGENCY_SUMMARY: Final = "emergency-summary"
 """The code of a tag (meta.tag, system `names.CATEGORY`) for the category that an emergency opens;
 other codes are categories of the patient, 32 hex digits."""
@@ -94,7 +95,7 @@ class Composer:
 
         Raises `FhirProblem` if nothing was done, `Rejected`, `InvalidMessage`, `Busy`, `NoQuorum`.
         """
-        conditions = lookups(self._entries)
+        conditions = await self._exchange.in_thread(lambda: lookups(self._entries))
         async with AsyncExitStack() as held:
             if conditions:
                 # The second of two concurrent conditional creates has to find what the first made.
@@ -102,44 +103,27 @@ class Composer:
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
             )
-            found = {each: await self._matching(each) for each in conditions}
+            found = await matching(self._exchange, conditions)
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
-            done = await self._commit(changes, drafts)
+            done = await self._without_effect(changes)
+            changes = [each for each in changes if each.step.entry.index not in done]
+            done |= await self._commit(changes, drafts)
         return [
             done.get(each.entry.index) or _unchanged(each)
             for each in sorted(steps, key=lambda each: each.entry.index)
         ]
 
-    async def _matching(self, lookup: Lookup) -> tuple[str, ...]:
-        """The ids of resources that match a condition, two if there are several, among those that
-        the caller may see. A Patient who is replaced does not count beside others."""
-        exchange = self._exchange
-        now_ms = self._gateway.submitter.clock.wall_ms()
-        query = parse_query(
-            lookup.type,
-            decode_pairs(lookup.query),
-            now_ms,
-            base=exchange.base,
-            zone=exchange.gateway.time_zone,
+    async def _without_effect(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
+        """The results of the updates that need no new version."""
+        updates = [each for each in changes if each.step.action == "update"]
+        same = await unchanged(
+            self._exchange, {each.record: (each.step.type, each.content) for each in updates}
         )
-        if not query.criteria:
-            raise problem(
-                412, "condition.empty", "the condition matches every resource", "http.condition"
-            )
-        check_scopes(exchange, query)
-
-        def look() -> tuple[bytes, ...]:
-            with self._gateway.catalogue.view(exchange.requester) as view:
-                asked = replace(query, count=1 + LINKS_MAX, page=None, summary="false")
-                matches = patient_searches.find(exchange, view, asked).matches
-                if lookup.type == "Patient":
-                    used = [each for each in matches if _is_used(view.state, owner_of(each))]
-                    matches = tuple(used) or matches
-                return matches[:2]
-
-        found = await exchange.in_thread(look)
-        patient_searches.log_search(exchange, query, len(found))
-        return tuple(record_id(each) for each in found)
+        return {
+            each.step.entry.index: _done(replace(each, version=kept.version), kept.timestamp_ms)
+            for each in updates
+            if (kept := same.get(each.record)) is not None and kept.version == each.version - 1
+        }
 
     # Checks before anything is sent.
 
@@ -245,6 +229,8 @@ class Composer:
                 step.entry.request_expression("ifMatch"),
                 fix="read it again, and apply your change to the current version",
             )
+        if request.based_on not in {None, entry.version}:
+            raise Rejected(OVERTAKEN, "version")
         if step.action == "delete":
             return _Change(step, record, entry.version + 1, None, b"")
         assert step.resource is not None, "an update has a content"
@@ -398,11 +384,6 @@ def _without_ours(entry: Entry) -> Entry:
     if resource is None or resource.get("resourceType") not in {"CarePlan", "Goal"}:
         return entry
     return replace(entry, resource=without_ledger_extensions(resource))
-
-
-def _is_used(state: DecodedState, patient: bytes) -> bool:
-    """False for a patient whom another one replaces."""
-    return survivor(state, patient) == patient
 
 
 def _add(draft: Draft, change: _Change) -> None:

@@ -10,15 +10,13 @@ from hashlib import sha256
 from typing import Final
 from urllib.parse import quote, urlencode
 
-from aiohttp import web
-
 from client.fhir_json import Number, Value
 from gateway.fhir.identity import to_milliseconds, to_pseudonym, to_record
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.search.index import Position
 from gateway.fhir.search.paging import open_position, seal_position
 from gateway.fhir.search.query import COUNT_MAX, PAGE
-from gateway.http.fhir.exchange import Exchange, Resource, answer
+from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.http.fhir.finding import TRIES_MAX, index_opened, read_page
 from gateway.http.fhir.limits import EVERYTHING_RECORDS_MAX
 from gateway.http.fhir.reads import known_type, unknown_parameter
@@ -63,7 +61,7 @@ class _Page:
     following: Position | None
 
 
-async def everything(exchange: Exchange) -> web.Response:
+async def everything(exchange: Exchange) -> Resource:
     """`GET Patient/{id}/$everything`."""
     asked = _asked(exchange)
     now_ms = exchange.gateway.submitter.clock.wall_ms()
@@ -78,7 +76,7 @@ async def everything(exchange: Exchange) -> web.Response:
     if page.following is not None:
         token = seal_position(page.following, asked.digest, key, now_ms, requester)
         links.append({"relation": "next", "url": _url(url, asked, token)})
-    return answer(await exchange.in_thread(lambda: _bundle(exchange, page, links)))
+    return await exchange.in_thread(lambda: _bundle(exchange, page, links))
 
 
 def _asked(exchange: Exchange) -> _Parameters:

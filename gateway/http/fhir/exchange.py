@@ -1,23 +1,28 @@
 """One FHIR request: its caller and purpose, the gateway, and how responses are built."""
 
+import gzip
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from email.utils import formatdate
+from functools import partial
 from typing import Final, TypeVar
 
 from aiohttp import web
 
 from client.fhir_json import Value, canonical, parse
+from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import etag
 from gateway.fhir.outcome import problem
+from gateway.fhir.search.query import decode_pairs
 from gateway.gateway import Gateway
 from gateway.http.app_key import gateway_of
 from gateway.http.fhir.left_out import LeftOut
-from gateway.http.fhir.limits import DOCUMENT_BYTES_MAX, SEARCH_FORM_BYTES_MAX
+from gateway.http.fhir.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from gateway.http.fhir.negotiation import (
     CONTENT_TYPE,
     JSON_TYPES,
     Prefer,
+    accepts_gzip,
     check_format,
     prefer_of,
     purpose_of,
@@ -34,13 +39,14 @@ Resource = dict[str, Value]
 @dataclass(frozen=True, slots=True)
 class Exchange:
     """A request whose headers have been checked. `requester` is the caller with the stated purpose
-    of use."""
+    of use. With `entry`, query and body are those of this entry of a bundle."""
 
     call: Call
     gateway: Gateway
     requester: Requester
     prefer: Prefer
     left_out: LeftOut = field(default_factory=LeftOut)
+    entry: Entry | None = None
 
     @property
     def request(self) -> web.Request:
@@ -55,9 +61,18 @@ class Exchange:
     @property
     def query(self) -> list[tuple[str, str]]:
         """The URL's parameters in their order, without those for the format."""
-        return [
-            pair for pair in self.request.query.items() if pair[0] not in {"_format", "_pretty"}
-        ]
+        asked = None if self.entry is None else self.entry.request
+        pairs = self.request.query.items() if asked is None else decode_pairs(asked.query or "")
+        return [pair for pair in pairs if pair[0] not in {"_format", "_pretty"}]
+
+    @property
+    def has_body(self) -> bool:
+        """False for a GET, and for a POST that says everything in its URL."""
+        return self.request.body_exists if self.entry is None else self.entry.resource is not None
+
+    def of_entry(self, entry: Entry, arguments: Mapping[str, str]) -> "Exchange":
+        """The exchange for an entry of this bundle, whose URL has `arguments` in its path."""
+        return replace(self.afresh(), call=replace(self.call, arguments=arguments), entry=entry)
 
     def afresh(self) -> "Exchange":
         """The same with nothing left out so far: the entries of a batch share one exchange."""
@@ -82,9 +97,11 @@ class Exchange:
                 fix=f"ask for system/{resource_type}.{permissions}",
             )
 
-    async def body(self) -> Value:
+    async def body(self, media_types: tuple[str, ...] = JSON_TYPES) -> Value:
         """The JSON document in the body, exactly as it was written."""
-        raw = await read_bounded(self.request, JSON_TYPES, DOCUMENT_BYTES_MAX)
+        if self.entry is not None:
+            return self.entry.resource
+        raw = await read_bounded(self.request, media_types, DOCUMENT_BYTES_MAX)
         return await self.in_thread(lambda: parse(raw))
 
     async def resource(self, *types: str) -> Resource:
@@ -105,6 +122,11 @@ class Exchange:
 
     async def form(self) -> list[tuple[str, str]]:
         """The fields of a search form, after those of the URL (FHIR R4 §3.1.0.8.1)."""
+        if not self.has_body:
+            return self.query
+        if self.entry is not None:
+            text = "a search in a bundle has its parameters in the URL"
+            raise problem(400, "bundle.resource", text, self.entry.resource_expression)
         fields = await read_pairs(self.request, SEARCH_FORM_BYTES_MAX)
         return self.query + [pair for pair in fields if pair[0] not in {"_format", "_pretty"}]
 
@@ -115,16 +137,35 @@ def base_of(call: Call) -> str:
 
 
 def served(
-    work: Callable[[Exchange], Awaitable[web.StreamResponse]],
+    work: Callable[[Exchange], Awaitable[web.StreamResponse | Resource]],
+    check: Callable[[web.Request], None] = check_format,
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
-    """Turns `work` into a route that checks the format and the purpose of use first."""
+    """Turns `work` into a route that checks the format and the purpose of use first, and
+    compresses the response unless it is streamed."""
 
     async def respond(call: Call) -> web.StreamResponse:
-        check_format(call.request)
+        check(call.request)
         requester = Requester(call.authenticated.principal, purpose_of(call.request))
-        return await work(Exchange(call, gateway_of(call), requester, prefer_of(call.request)))
+        exchange = Exchange(call, gateway_of(call), requester, prefer_of(call.request))
+        result = await work(exchange)
+        response = (
+            raw_answer(await exchange.in_thread(partial(canonical, result)))
+            if isinstance(result, dict)
+            else result
+        )
+        if isinstance(response, web.Response) and isinstance(body := response.body, bytes):
+            response.headers["Vary"] = "Accept-Encoding"
+            if len(body) >= GZIP_BYTES_MIN and accepts_gzip(call.request):
+                response.body = await exchange.in_thread(lambda: compressed(body))
+                response.headers["Content-Encoding"] = "gzip"
+        return response
 
     return respond
+
+
+def compressed(body: bytes) -> bytes:
+    """`body` in gzip, at a level that is quick. Blocks."""
+    return gzip.compress(body, compresslevel=3, mtime=0)
 
 
 def answer(

@@ -17,3 +17,5 @@ CHUNK_BYTES: Final = 1 << 16
 """Bytes of a stream in memory at a time."""
 CHUNK_S_MAX: Final = 30.0
 """How long the next piece of a stream may take, in either direction."""
+GZIP_BYTES_MIN: Final = 1_024
+"""A shorter response is not worth compressing."""

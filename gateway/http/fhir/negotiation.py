@@ -11,7 +11,7 @@ from typing import Final, Literal, cast, get_args
 
 from aiohttp import web
 
-from gateway.fhir.identity import to_etag
+from gateway.fhir.identity import to_etag, to_version
 from gateway.fhir.outcome import FhirProblem, problem
 from ledger.schema.fields import Purpose
 
@@ -50,16 +50,40 @@ def check_format(request: web.Request) -> None:
 
 def accepts(request: web.Request, media_types: frozenset[str]) -> bool:
     """True if the client names one of `media_types`, or none at all."""
-    named = [each for line in request.headers.getall("Accept", []) for each in line.split(",")]
-    return not any(each.strip() for each in named) or any(
-        _media_type(each) in media_types for each in named
-    )
+    weights = _weights(request, "Accept")
+    return not weights or any(weights.get(each) for each in media_types)
 
 
-def _media_type(item: str) -> str | None:
-    """The name of the type; None if its weight is zero (RFC 9110 §12.4.2)."""
-    name, *parameters = (part.strip().lower() for part in item.split(";"))
-    return None if any(re.fullmatch(r"q=0(\.0*)?", each) for each in parameters) else name
+def accepts_gzip(request: web.Request) -> bool:
+    """True if the response may be compressed (RFC 9110 §12.5.3)."""
+    weights = _weights(request, "Accept-Encoding")
+    return weights.get("gzip", weights.get("*", 0)) > 0
+
+
+def check_binary_format(request: web.Request) -> None:
+    """As `check_format`, but every type that is not FHIR's asks for a Binary's content."""
+    named = _weights(request, "Accept")
+    if "_format" in request.query or all("fhir" in each for each in named):
+        check_format(request)
+
+
+def wants_resource(request: web.Request, media_type: str) -> bool:
+    """True if a Binary of `media_type` is asked for as a resource (FHIR R4, binary.html#rest)."""
+    weights = _weights(request, "Accept")
+    own = media_type.partition(";")[0].strip().lower()
+    weight = max(weights.get(each, 0) for each in JSON_TYPES if each == FHIR_JSON or each != own)
+    return "_format" in request.query or (weight > 0 and weight >= weights.get(own, 0))
+
+
+def _weights(request: web.Request, header: str) -> dict[str, float]:
+    """What the header lists, each with its weight (RFC 9110 §12.4.2)."""
+    weights: dict[str, float] = {}
+    for item in ",".join(request.headers.getall(header, [])).split(","):
+        name, *parameters = (part.strip().lower() for part in item.split(";"))
+        given = [each[2:] for each in parameters if re.fullmatch(r"q=[01](\.[0-9]*)?", each)]
+        if name:
+            weights[name] = max(weights.get(name, 0), float(given[0]) if given else 1)
+    return weights
 
 
 def prefer_of(request: web.Request) -> Prefer:
@@ -108,8 +132,9 @@ def if_match(request: web.Request) -> int | None:
 
 
 def if_none_match(request: web.Request) -> tuple[int, ...]:
-    """The versions that the client has."""
-    return _versions(request, "If-None-Match") or ()
+    """The versions that the client has. fhirpy sends the bare number."""
+    bare = to_version(request.headers.get("If-None-Match", ""))
+    return (bare,) if bare else _versions(request, "If-None-Match") or ()
 
 
 def version_in(text: str, expression: str) -> int:

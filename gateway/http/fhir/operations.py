@@ -1,22 +1,23 @@
 """The capability statement, and validation of a resource without storing it."""
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
 from aiohttp import web
 
-from client.fhir_json import Value
+from client.fhir_json import Value, canonical
 from gateway.fhir.capability import capability_statement
 from gateway.fhir.outcome import ISSUES_MAX, FhirProblem, Issue, outcome, problem
 from gateway.fhir.search.parameters import ID, LAST_UPDATED, TYPES, Parameter, parameters_of
 from gateway.fhir.supported import SUPPORTED
 from gateway.fhir.validation import validate as fault_of
-from gateway.http.fhir.exchange import Exchange, Resource, answer, base_of
-from gateway.http.fhir.negotiation import check_format
+from gateway.http.fhir.exchange import Exchange, Resource, base_of, compressed, raw_answer
+from gateway.http.fhir.negotiation import accepts_gzip, check_format
 from gateway.http.fhir.reads import known_type
 from node.api.calls import Call
 
-STATEMENT_DATE: Final = "2026-11-27"
+STATEMENT_DATE: Final = "2026-12-25"
 """When the statement last changed."""
 _MODES: Final = frozenset({"create", "update", "delete"})
 
@@ -24,6 +25,18 @@ _MODES: Final = frozenset({"create", "update", "delete"})
 async def metadata(call: Call) -> web.Response:
     """`GET metadata`, without a token."""
     check_format(call.request)
+    base, endpoint = base_of(call), call.api.token_endpoint(call.request)
+    plain, packed = await call.backend.in_thread(
+        lambda: _statement(base, endpoint, call.backend.version, cors=bool(call.api.cors_origins))
+    )
+    if accepts_gzip(call.request):
+        return raw_answer(packed, headers={"Vary": "Accept-Encoding", "Content-Encoding": "gzip"})
+    return raw_answer(plain, headers={"Vary": "Accept-Encoding"})
+
+
+@lru_cache(maxsize=16)
+def _statement(base: str, token_endpoint: str, version: str, *, cors: bool) -> tuple[bytes, bytes]:
+    """Plain and compressed. Anybody may ask, so it is made once for each name of the node."""
     parameters = {name: _parameters(name) for name in SUPPORTED}
     includes = {
         name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]
@@ -31,12 +44,15 @@ async def metadata(call: Call) -> web.Response:
     }
     statement = capability_statement(
         parameters,
-        base=base_of(call),
-        version=call.backend.version,
+        base=base,
+        version=version,
+        token_endpoint=token_endpoint,
+        cors=cors,
         date=STATEMENT_DATE,
         includes=includes,
     )
-    return answer(statement)
+    plain = canonical(statement)
+    return plain, compressed(plain)
 
 
 def _parameters(resource_type: str) -> Sequence[Parameter]:
@@ -44,7 +60,7 @@ def _parameters(resource_type: str) -> Sequence[Parameter]:
     return [ID, LAST_UPDATED, *(own[name] for name in sorted(own))]
 
 
-async def validate(exchange: Exchange) -> web.Response:
+async def validate(exchange: Exchange) -> Resource:
     """`POST Type/$validate`: the issues of a resource are the response, not an error."""
     resource_type = known_type(exchange.call.arguments["type"])
     mode = _mode(exchange)
@@ -59,14 +75,14 @@ async def validate(exchange: Exchange) -> web.Response:
             "the type differs from that in the path",
             ("resourceType",),
         )
-        return answer(outcome([wrong]))
+        return outcome([wrong])
     refusal = await exchange.in_thread(lambda: fault_of(resource))
     issues = list(refusal.issues) if refusal is not None else []
     if mode == "update" and "id" not in resource:
         issues.append(
             Issue("required", "fhir.no_id", "an update has an id", (f"{resource_type}.id",))
         )
-    return answer(outcome(issues[:ISSUES_MAX]))
+    return outcome(issues[:ISSUES_MAX])
 
 
 def _mode(exchange: Exchange) -> str:

@@ -6,7 +6,7 @@ client has the current version (304).
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from aiohttp import web
@@ -42,7 +42,7 @@ _HISTORY: Final = "_history"
 _METHODS: Final = {1: "POST"}
 
 
-def known_type(resource_type: str) -> str:
+def known_type(resource_type: str, expression: str = "http.type") -> str:
     """`resource_type`; raises `FhirProblem` (404) if FHIR R4 has no such type."""
     if resource_type == _HISTORY:
         raise no_such_history()
@@ -51,7 +51,7 @@ def known_type(resource_type: str) -> str:
             404,
             "fhir.unknown_type",
             "not a type of resource that this gateway supports",
-            "http.type",
+            expression,
             code="not-supported",
             fix="see /fhir/R4/metadata",
         )
@@ -102,21 +102,30 @@ class FoundVersion:
     updated_ms: int
 
 
-async def read(exchange: Exchange) -> web.Response:
-    """`GET Type/id`."""
-    resource_type, fhir_id = named(exchange)
-    wanted = _wanted(exchange, resource_type)
-    return _answered(exchange, await found(exchange, resource_type, fhir_id, None), wanted)
+def version_answer(exchange: Exchange, what: FoundVersion) -> web.Response:
+    """The response to a read: 304 if the client has this version."""
+    headers = version_headers(what.version, what.updated_ms)
+    if what.version in if_none_match(exchange.request):
+        return web.Response(status=304, headers=headers)
+    return answer(what.resource, headers=headers)
 
 
-async def version(exchange: Exchange) -> web.Response:
-    """`GET Type/id/_history/version`."""
+async def read(exchange: Exchange) -> FoundVersion:
+    """`GET Type/id` and `GET Type/id/_history/version`."""
     resource_type, fhir_id = named(exchange)
     wanted = _wanted(exchange, resource_type)
+    what = await found(exchange, resource_type, fhir_id, version_named(exchange))
+    return replace(what, resource=cut(what.resource, wanted.summary, wanted.elements))
+
+
+def version_named(exchange: Exchange) -> int | None:
+    """The version in the path, if it has one; raises `FhirProblem` (404) if it is not valid."""
+    if "version" not in exchange.call.arguments:
+        return None
     number = to_version(exchange.call.arguments["version"])
     if number is None:
         raise unknown("http.version")
-    return _answered(exchange, await found(exchange, resource_type, fhir_id, number), wanted)
+    return number
 
 
 async def found(
@@ -204,31 +213,22 @@ def unknown_parameter() -> FhirProblem:
     )
 
 
-def _answered(exchange: Exchange, what: FoundVersion, wanted: Query) -> web.Response:
-    headers = version_headers(what.version, what.updated_ms)
-    if what.version in if_none_match(exchange.request):
-        return web.Response(status=304, headers=headers)
-    return answer(cut(what.resource, wanted.summary, wanted.elements), headers=headers)
-
-
 # History
 
 
-async def history(exchange: Exchange) -> web.Response:
+async def history(exchange: Exchange) -> Resource:
     """`GET Type/id/_history`: all versions, newest first."""
     resource_type, fhir_id = named(exchange)
     since_ms = _since(exchange)
     if resource_type in LEDGER_TYPES:
         kept = await ledger_resources.read(exchange, resource_type, fhir_id)
         entries = [_version_entry(exchange, kept.resource, kept.version, kept.updated_ms)]
-        return answer(_bundle(exchange, entries))
+        return _bundle(exchange, entries)
     record = await record_named(exchange, resource_type, fhir_id)
     versions = await exchange.in_thread(lambda: _versions(exchange, record))
     if not versions:
         raise unknown()
-    return answer(
-        _bundle(exchange, await _opened(exchange, resource_type, record, versions, since_ms))
-    )
+    return _bundle(exchange, await _opened(exchange, resource_type, record, versions, since_ms))
 
 
 def _since(exchange: Exchange) -> int | None:

@@ -1,23 +1,32 @@
 """The FHIR routes: every interaction, who may use it, and its responses."""
 
+from dataclasses import replace
 from typing import Any, Final
 
-from gateway.http.fhir import binaries, bundles, everything, operations, reads, searches, writes
-from gateway.http.fhir.exchange import BASE, served
-from gateway.http.fhir.negotiation import JSON_TYPES
+from aiohttp import web
+
+from client.wire import DISCOVERY_PATH
+from gateway.fhir.patches import JSON_PATCH
+from gateway.http.fhir import binaries, bundles, operations, reads, writes
+from gateway.http.fhir.exchange import BASE, Exchange, Resource, served
+from gateway.http.fhir.negotiation import JSON_TYPES, check_binary_format
+from gateway.http.fhir.readings import READINGS, Reading
 from node.api.access import PUBLIC, Access, fhir
 from node.api.bodies import FORM
+from node.api.calls import JSON
 from node.api.openapi import FHIR_JSON, OPERATION_OUTCOME
+from node.api.operations import smart_configuration
 from node.api.parameters import Parameter
 from node.api.routing import Answer, Media, Respond, Route
 
-REFUSALS: Final = (400, 404, 405, 406, 408, 409, 410, 412, 413, 415, 422, 503)
+REFUSALS: Final = (400, 404, 405, 406, 408, 409, 410, 411, 412, 413, 415, 422, 503)
 """The body is always an OperationOutcome."""
 _RESOURCE: Final[dict[str, Any]] = {
     "type": "object",
     "properties": {"resourceType": {"type": "string"}},
     "required": ["resourceType"],
 }
+_OBJECT: Final[dict[str, Any]] = {"type": "object"}
 _OCTETS: Final[dict[str, Any]] = {
     "type": "string",
     "contentMediaType": "application/octet-stream",
@@ -44,7 +53,16 @@ _FOUND: Final = Answer(200, "as asked", (Media(FHIR_JSON, _RESOURCE),))
 _UNCHANGED: Final = Answer(304, "the client has this version")
 _CREATED: Final = Answer(201, "created", (Media(FHIR_JSON, _RESOURCE),))
 _THERE: Final = Answer(200, "there already, or replaced", (Media(FHIR_JSON, _RESOURCE),))
-_JUDGED: Final = Answer(200, "what was found", (Media(FHIR_JSON, OPERATION_OUTCOME),))
+_DELETED: Final = Answer(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),))
+_BINARY: Final = Answer(
+    200,
+    "as FHIR where that is asked for, else as the bytes",
+    (Media(FHIR_JSON, _RESOURCE), Media("*/*", _OCTETS)),
+)
+_PATCH_BODY: Final = tuple(
+    Media(each, {"type": "array", "items": _OBJECT} if each == JSON_PATCH else _OBJECT)
+    for each in writes.PATCH_TYPES
+)
 
 
 def _route(  # noqa: PLR0913, PLR0917 - one line of a table
@@ -70,6 +88,40 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
         body,
         REFUSALS,
         interface="fhir",
+        aliases=(f"{BASE}{path}/",),
+        head=method == "GET",
+    )
+
+
+def _reading(reading: Reading) -> Route:
+    async def work(exchange: Exchange) -> web.Response | Resource:
+        found = await reading.work(exchange)
+        return found if isinstance(found, dict) else reads.version_answer(exchange, found)
+
+    body = (Media(FORM, _SEARCH_FORM),) if reading.path.endswith("_search") else _JSON_BODY
+    route = _route(
+        reading.method,
+        reading.path,
+        reading.name,
+        reading.summary,
+        served(work),
+        fhir(reading.permissions, reading.resource_type),
+        (_FOUND, _UNCHANGED) if reading.work is reads.read else (_FOUND,),
+        body if reading.method == "POST" else (),
+    )
+    return replace(route, aliases=(*route.aliases, *(BASE + each for each in reading.aliases)))
+
+
+def _changing(route: Route) -> tuple[Route, Route]:
+    """By id, and by a condition in the query."""
+    path = route.path.removesuffix("/{id}")
+    return route, replace(
+        route,
+        path=path,
+        name=f"{route.name}ByCondition",
+        summary=f"{route.summary}, found by the search in the query",
+        parameters=(_TYPE,),
+        aliases=(f"{path}/",),
     )
 
 
@@ -92,13 +144,13 @@ FHIR_ROUTES: Final = (
         body=_JSON_BODY,
     ),
     _route(
-        "POST",
-        "/",
-        "postBundleToRoot",
-        "The same, where a client spells the base with a slash",
-        served(bundles.bundle),
-        fhir(""),
-        body=_JSON_BODY,
+        "GET",
+        DISCOVERY_PATH,
+        "getFhirSmartConfiguration",
+        "How to get a token",
+        smart_configuration,
+        PUBLIC,
+        (Answer(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
     ),
     _route(
         "POST",
@@ -110,57 +162,22 @@ FHIR_ROUTES: Final = (
         (_CREATED,),
         (*_JSON_BODY, Media("*/*", _OCTETS)),
     ),
-    _route(
-        "GET",
-        "/Binary/{id}",
-        "readBinary",
-        "A Binary, as FHIR or as its own bytes",
-        served(binaries.read),
-        fhir("r", "Binary"),
-        (
-            Answer(
-                200,
-                "as FHIR, or as the bytes where these are what is accepted",
-                (Media(FHIR_JSON, _RESOURCE), Media("*/*", _OCTETS)),
-            ),
-            _UNCHANGED,
-        ),
+    *(
+        _route(
+            "GET",
+            path,
+            name,
+            "A Binary, as FHIR or as its own bytes",
+            served(binaries.read, check_binary_format),
+            fhir("r", "Binary"),
+            (_BINARY, _UNCHANGED),
+        )
+        for path, name in (
+            ("/Binary/{id}", "readBinary"),
+            ("/Binary/{id}/_history/{version}", "readBinaryVersion"),
+        )
     ),
-    _route(
-        "GET",
-        "/Patient/{id}/$everything",
-        "readEverything",
-        "All that the caller may see of a patient",
-        served(everything.everything),
-        fhir("rs", "Patient"),
-    ),
-    _route(
-        "GET",
-        "/{type}",
-        "searchByUrl",
-        "Search among the resources of a type",
-        served(searches.by_url),
-        fhir("s"),
-    ),
-    _route(
-        "POST",
-        "/{type}/_search",
-        "searchByForm",
-        "Search, with the parameters in a form",
-        served(searches.by_form),
-        fhir("s"),
-        body=(Media(FORM, _SEARCH_FORM),),
-    ),
-    _route(
-        "POST",
-        "/{type}/$validate",
-        "validateResource",
-        "Judge a resource without storing it",
-        served(operations.validate),
-        fhir("r"),
-        (_JUDGED,),
-        _JSON_BODY,
-    ),
+    *map(_reading, READINGS),
     _route(
         "POST",
         "/{type}",
@@ -171,49 +188,39 @@ FHIR_ROUTES: Final = (
         (_CREATED, _THERE),
         _JSON_BODY,
     ),
-    _route(
-        "GET",
-        "/{type}/{id}",
-        "readResource",
-        "The current version of a resource",
-        served(reads.read),
-        fhir("r"),
-        (_FOUND, _UNCHANGED),
+    *_changing(
+        _route(
+            "PUT",
+            "/{type}/{id}",
+            "updateResource",
+            "Replace or create a resource",
+            served(writes.update),
+            fhir("u"),
+            (_THERE, _CREATED),
+            _JSON_BODY,
+        )
     ),
-    _route(
-        "PUT",
-        "/{type}/{id}",
-        "updateResource",
-        "The next version of a resource; with If-Match, only on top of that version",
-        served(writes.update),
-        fhir("u"),
-        (_THERE,),
-        _JSON_BODY,
+    *_changing(
+        _route(
+            "PATCH",
+            "/{type}/{id}",
+            "patchResource",
+            "Change parts of a resource",
+            served(writes.patch),
+            fhir("ru"),
+            (_THERE,),
+            _PATCH_BODY,
+        )
     ),
-    _route(
-        "DELETE",
-        "/{type}/{id}",
-        "deleteResource",
-        "Mark a resource as entered in error",
-        served(writes.delete),
-        fhir("d"),
-        (Answer(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),)), Answer(204, "deleted")),
-    ),
-    _route(
-        "GET",
-        "/{type}/{id}/_history",
-        "readHistory",
-        "All versions of a resource, newest first",
-        served(reads.history),
-        fhir("r"),
-    ),
-    _route(
-        "GET",
-        "/{type}/{id}/_history/{version}",
-        "readVersion",
-        "One version of a resource",
-        served(reads.version),
-        fhir("r"),
-        (_FOUND, _UNCHANGED),
+    *_changing(
+        _route(
+            "DELETE",
+            "/{type}/{id}",
+            "deleteResource",
+            "Mark a resource as entered in error",
+            served(writes.delete),
+            fhir("d"),
+            (_DELETED, Answer(204, "deleted")),
+        )
     ),
 )

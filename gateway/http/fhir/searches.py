@@ -5,8 +5,6 @@ from dataclasses import replace
 from typing import Final
 from urllib.parse import quote, urlencode
 
-from aiohttp import web
-
 from client.fhir_json import Number, Value
 from gateway.fhir.outcome import Issue, outcome
 from gateway.fhir.search.index import Position
@@ -14,7 +12,7 @@ from gateway.fhir.search.paging import open_position, seal_position
 from gateway.fhir.search.query import PAGE, Query, parse_query
 from gateway.fhir.search.summary import cut
 from gateway.http.fhir import ledger_resources, refusals
-from gateway.http.fhir.exchange import Exchange, Resource, answer
+from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.http.fhir.finding import Page, check_scopes, find
 from gateway.http.fhir.joining import joined
 from gateway.http.fhir.ledger_resources import LEDGER_TYPES
@@ -25,25 +23,22 @@ from gateway.records.reading import Opened
 from ledger.decision import Decision
 
 PAGE_KEY: Final = b"pages"
+_ACCURATE: Final = ("_total", "accurate")
+_TOTAL_METHOD: Final = ("_totalMethod", "count")
+"""How fhirpy asks for an accurate total."""
 
 
-async def by_url(exchange: Exchange) -> web.Response:
-    """`GET Type?parameters`."""
+async def of_type(exchange: Exchange) -> Resource:
+    """`GET Type?parameters`, and `POST Type/_search`, whose parameters proxies do not log."""
     resource_type = known_type(exchange.call.arguments["type"])
-    return answer(await search(exchange, resource_type, exchange.query))
-
-
-async def by_form(exchange: Exchange) -> web.Response:
-    """`POST Type/_search`: the same, without parameters in the URL, which proxies may log."""
-    resource_type = known_type(exchange.call.arguments["type"])
-    return answer(await search(exchange, resource_type, await exchange.form()))
+    return await search(exchange, resource_type, await exchange.form())
 
 
 async def search(
     exchange: Exchange, resource_type: str, pairs: Iterable[tuple[str, str]]
 ) -> Resource:
     """The searchset Bundle of one page."""
-    exchange = exchange.afresh()
+    pairs = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
     now_ms = exchange.gateway.submitter.clock.wall_ms()
     query = parse_query(
         resource_type,

@@ -1,15 +1,26 @@
-"""Writes one resource: create, update, delete (FHIR R4 §3.1.0.8, §3.1.0.4, §3.1.0.7)."""
+"""Writes one resource: create, update, patch, delete (FHIR R4 §3.1.0.4 to §3.1.0.8)."""
+
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import urlencode
 
 from aiohttp import web
 
-from gateway.fhir.bundles import Request, SingleWrite, location
+from chain.errors import Rejected
+from client.fhir_json import Value
+from gateway.fhir.bundles import Entry, Method, Request, SingleWrite, condition_in, location
+from gateway.fhir.fhirpath_patch import malformed
 from gateway.fhir.meta import with_server_elements
 from gateway.fhir.outcome import Issue, outcome, problem
+from gateway.fhir.patches import JSON_PATCH, MERGE_PATCH
+from gateway.fhir.supported import SUPPORTED, Interaction
 from gateway.fhir.validation import validate
 from gateway.http.fhir import reads
-from gateway.http.fhir.composing import Composer, StepResult
+from gateway.http.fhir.composing import OVERTAKEN, Composer, StepResult
 from gateway.http.fhir.exchange import Exchange, Resource, answer, version_headers
-from gateway.http.fhir.negotiation import if_match
+from gateway.http.fhir.finding import TRIES_MAX
+from gateway.http.fhir.negotiation import JSON_TYPES, if_match
+from gateway.http.fhir.patching import as_updates
 from gateway.http.fhir.reads import (
     check_interaction,
     known_type,
@@ -18,46 +29,86 @@ from gateway.http.fhir.reads import (
     record_named,
 )
 
+PATCH_TYPES: Final = (JSON_PATCH, MERGE_PATCH, *JSON_TYPES)
+
 
 async def create(exchange: Exchange) -> web.Response:
-    """`POST Type`."""
+    """`POST Type`. The condition is in If-None-Exist or, as fhirpy sends it, in the URL."""
     resource_type = known_type(exchange.call.arguments["type"])
     check_interaction(resource_type, "create", "http.type")
-    check_query(exchange)
+    condition = condition_in(exchange.request.headers.get("If-None-Exist"), resource_type)
+    if condition is None and SUPPORTED[resource_type].conditional:
+        condition = urlencode(exchange.query) or None
+    else:
+        check_query(exchange)
     resource = await exchange.resource(resource_type)
     await check_valid(exchange, resource)
-    condition = exchange.request.headers.get("If-None-Exist")
     request = Request("POST", resource_type, if_none_exist=condition)
     return await _commit(exchange, request, resource)
 
 
 async def update(exchange: Exchange) -> web.Response:
-    """`PUT Type/id`."""
-    resource_type, fhir_id = named(exchange)
-    check_interaction(resource_type, "update", "http.type")
-    check_query(exchange)
-    resource = await exchange.resource(resource_type)
-    if resource.get("id") != fhir_id:
+    """`PUT Type/id` and `PUT Type?condition`."""
+    request = _request(exchange, "PUT", "update")
+    resource = await exchange.resource(request.type)
+    if request.id is not None and resource.get("id") != request.id:
         raise problem(
-            400, "fhir.wrong_id", "the id in the URL expected", f"{resource_type}.id", code="value"
+            400, "fhir.wrong_id", "the id in the URL expected", f"{request.type}.id", code="value"
         )
     await check_valid(exchange, resource)
-    request = Request("PUT", resource_type, fhir_id, if_match=if_match(exchange.request))
     return await _commit(exchange, request, resource)
 
 
+async def patch(exchange: Exchange) -> web.Response:
+    """`PATCH Type/id` and `PATCH Type?condition`."""
+    request = _request(exchange, "PATCH", "patch")
+    body = await exchange.body(PATCH_TYPES)
+    if exchange.request.content_type == JSON_PATCH and not isinstance(body, list):
+        raise malformed("an array of operations expected")
+    return await _commit(exchange, request, None, body)
+
+
 async def delete(exchange: Exchange) -> web.Response:
-    """`DELETE Type/id`: marks it as entered in error. Earlier versions stay in the history, and on
-    the chain."""
-    resource_type, fhir_id = named(exchange)
-    check_interaction(resource_type, "delete", "http.type")
-    check_query(exchange)
-    request = Request("DELETE", resource_type, fhir_id, if_match=if_match(exchange.request))
-    return await _commit(exchange, request, None)
+    """`DELETE Type/id` and `DELETE Type?condition`: marks it as entered in error. Earlier versions
+    stay in the history, and on the chain."""
+    return await _commit(exchange, _request(exchange, "DELETE", "delete"), None)
+
+
+def _request(exchange: Exchange, method: Method, interaction: Interaction) -> Request:
+    resource_type = known_type(exchange.call.arguments["type"])
+    check_interaction(resource_type, interaction, "http.type")
+    version = if_match(exchange.request)
+    if "id" in exchange.call.arguments:
+        check_query(exchange)
+        return Request(method, *named(exchange), if_match=version)
+    check_interaction(resource_type, "search-type", "http.type")
+    if not exchange.query:
+        raise problem(400, "condition.empty", "an id or a condition expected", "http.url")
+    return Request(method, resource_type, query=urlencode(exchange.query), if_match=version)
+
+
+async def carry_out(exchange: Exchange, entries: Sequence[Entry]) -> list[StepResult]:
+    """Commits `entries` as one transaction; raises as `Composer.carry_out`.
+
+    If another write comes first, it starts again: a patch then applies to that write's result.
+    """
+
+    async def attempt() -> list[StepResult]:
+        ready = await as_updates(exchange, entries)
+        composer = await exchange.in_thread(lambda: Composer(exchange, ready))
+        return await composer.carry_out()
+
+    for _ in range(TRIES_MAX - 1):
+        try:
+            return await attempt()
+        except Rejected as rejection:
+            if rejection.code != OVERTAKEN:
+                raise
+    return await attempt()
 
 
 def check_query(exchange: Exchange) -> None:
-    """Raises `FhirProblem` if there are parameters: a write takes none."""
+    """Raises `FhirProblem` if there are parameters: this write takes none."""
     if exchange.query:
         raise reads.unknown_parameter()
 
@@ -69,8 +120,10 @@ async def check_valid(exchange: Exchange, resource: Resource) -> None:
         raise refusal
 
 
-async def _commit(exchange: Exchange, request: Request, resource: Resource | None) -> web.Response:
-    (result,) = await Composer(exchange, [SingleWrite(0, None, resource, request)]).carry_out()
+async def _commit(
+    exchange: Exchange, request: Request, resource: Resource | None, changes: Value = None
+) -> web.Response:
+    (result,) = await carry_out(exchange, [SingleWrite(0, None, resource, request, patch=changes)])
     return await _answer(exchange, result)
 
 

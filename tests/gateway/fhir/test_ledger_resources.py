@@ -274,6 +274,7 @@ def test_the_statement_says_what_the_tables_say() -> None:
         base="https://hospital-a.example/fhir/R4",
         version="0.1.0",
         date="2026-01-01",
+        token_endpoint="https://hospital-a.example/auth/token",
         includes={"Observation": ("Observation:subject",)},
     )
     document = json.loads(canonical(found))

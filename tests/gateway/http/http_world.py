@@ -35,6 +35,8 @@ from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
 from tests.samples import FHIR
 
+APP = "https://app.example"
+"""The origin of a browser app that the operator allows."""
 BASE = "/fhir/R4"
 SECRET = b"the wallets of patients"
 JSON = {"Content-Type": "application/fhir+json"}
@@ -272,7 +274,13 @@ async def hospital(
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
     gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc)
-    app = make_app(backend, development=False, clock=solo.clock, extension=extension_of(gateway))
+    app = make_app(
+        backend,
+        development=False,
+        clock=solo.clock,
+        extension=extension_of(gateway),
+        cors_origins=[APP],
+    )
     async with open_port(app) as runner:
         there = Hospital(member, backend, gateway, runner, session, staff)
         there.following = asyncio.create_task(gateway.run())

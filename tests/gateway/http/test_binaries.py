@@ -2,7 +2,10 @@
 
 import os
 from base64 import b64decode, b64encode
+from collections.abc import AsyncIterator
+from typing import Any
 
+from gateway.http.fhir.binary_parts import BinaryParts
 from tests.gateway.http.http_world import World
 
 
@@ -65,3 +68,55 @@ async def test_what_is_wrong(world: World) -> None:
     assert odd.status == 415
     observation = (await world.a.get("/Observation", who="service")).resources[0]["id"]
     assert (await world.a.get(f"/Binary/{observation}")).status == 404
+
+
+async def test_whatever_is_accepted_can_be_read_in_both_forms(world: World) -> None:
+    pseudonym, _ = await world.liz()
+    inner = {
+        "extension": [{"url": "urn:x", "valueAttachment": {"contentType": "x/y", "data": "AAAA"}}]
+    }
+    cases: list[tuple[dict[str, Any], bytes]] = [
+        ({"data": "aGVs bG8="}, b"hello"),
+        ({"data": "\taGVs\r\nbG8=\n"}, b"hello"),
+        ({"data": "aGVs\nbG8=", "_contentType": inner}, b"hello"),
+        ({"data": "aGVsbG8=", "meta": {"tag": [{"display": "x" * 70_000}]}}, b"hello"),
+        ({"meta": inner}, b""),
+    ]
+    for members, content in cases:
+        context = {"reference": f"Patient/{pseudonym.hex()}"}
+        sent = {
+            "resourceType": "Binary",
+            "contentType": "x/y",
+            "securityContext": context,
+            **members,
+        }
+        made = await world.a.post("/Binary", sent)
+        assert made.status == 201, made.body
+        path = f"/Binary/{made.document['id']}"
+        assert (await world.a.get(path)).body == content
+        assert (await world.a.get(f"{path}?_format=json")).document == sent | made.document
+
+
+async def test_a_piece_may_end_anywhere_in_the_data(world: World) -> None:
+    head, rest = b'{"contentType":"x/y","data":"', rb'aGV\r\ns bG8=\n","resourceType":"Binary"}'
+
+    async def pieces(cut: int) -> AsyncIterator[bytes]:
+        yield head + rest[:cut]
+        yield rest[cut:]
+
+    for cut in range(len(rest)):
+        parts = BinaryParts(pieces(cut), world.a.solo)
+        await parts.open()
+        assert b"".join([each async for each in parts.as_bytes()]) == b"hello"
+
+
+async def test_any_type_but_fhirs_asks_for_the_content_which_runs_no_script(world: World) -> None:
+    pseudonym, _ = await world.liz()
+    current = await stored(world, pseudonym, b"%PDF")
+    for path in (current, f"{current}/_history/1"):
+        for accept in ("application/pdf", "image/*", "application/pdf, application/json;q=0.1"):
+            for method, body in (("HEAD", b""), ("GET", b"%PDF")):
+                reply = await world.a.ask(method, path, headers={"Accept": accept})
+                assert (reply.headers["Content-Type"], reply.body) == ("application/pdf", body)
+                assert reply.headers["Content-Security-Policy"].startswith("sandbox;")
+        assert (await world.a.get(path, headers={"Accept": "application/fhir+xml"})).status == 406

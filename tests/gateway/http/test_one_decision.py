@@ -32,7 +32,7 @@ ROUTE_OF = {
     "search-type": "searchByUrl",
 }
 """The route of each interaction that reads."""
-WRITING = {"create", "update", "delete"}
+WRITING = {"create", "update", "patch", "delete"}
 READING: dict[str, tuple[str, str, Any]] = {
     "readResource": ("GET", "/{type}/{id}", None),
     "readVersion": ("GET", "/{type}/{id}/_history/1", None),
@@ -40,9 +40,10 @@ READING: dict[str, tuple[str, str, Any]] = {
     "searchByUrl": ("GET", "/{type}?_id={id}", None),
     "searchByForm": ("POST", "/{type}/_search", {"_id": "{id}"}),
     "postBundle": ("POST", "", "{type}/{id}"),
-    "postBundleToRoot": ("POST", "/", "{type}?_id={id}"),
+    "postBundle/search": ("POST", "/", "{type}?_id={id}"),
     "readEverything": ("GET", "/Patient/{owner}/$everything?_type={type}", None),
     "readBinary": ("GET", "/Binary/{id}", None),
+    "readBinaryVersion": ("GET", "/Binary/{id}/_history/1", None),
     "readContent": ("GET", "/v1/records/{id}/content?purpose={purpose}", None),
 }
 """How each route is asked for one resource: the method, the path, and a form or the URL of an entry
@@ -50,14 +51,17 @@ in a batch."""
 NOT_READING = {
     *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
     *("deleteResource", "recognisePatient", "listDuplicates", "mergePatients", "separatePatients"),
-    *("readNote", "readReference"),
+    *("readNote", "readReference", "getFhirSmartConfiguration"),
+    *("updateResourceByCondition", "deleteResourceByCondition"),
+    *("patchResource", "patchResourceByCondition"),
 }
-"""Who is who is tested in `test_repairs`, notes and references in `test_records`."""
+"""Who is who is tested in `test_repairs`, notes and references in `test_records`, what writes
+reveal in `test_patch`."""
 
 
 def test_every_route_has_a_row() -> None:
     routes = {each.name for each in (*FHIR_ROUTES, *RECORD_ROUTES, *PATIENT_ROUTES)}
-    assert routes == READING.keys() | NOT_READING
+    assert routes == {each.partition("/")[0] for each in READING} | NOT_READING
 
 
 async def asked(person: Person, route: str, purpose: Purpose, **names: str) -> Reply:
@@ -104,7 +108,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
         assert codes <= ROUTE_OF.keys() | WRITING, f"no row for one of {codes}"
         routes = [ROUTE_OF[code] for code in sorted(codes - WRITING)]
         found += [(kind, ids[kind], route) for route in routes]
-    once = READING.keys() - ROUTE_OF.values() - {"readBinary"}
+    once = READING.keys() - ROUTE_OF.values() - {"readBinary", "readBinaryVersion"}
     found += [("Observation", ids["Observation"], route) for route in sorted(once)]
     return [*found, ("Binary", ids["Binary"], "readBinary")]
 

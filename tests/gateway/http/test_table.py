@@ -7,7 +7,12 @@ from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
 NEEDS = {
     "getCapabilities": None,
     "postBundle": "",
-    "postBundleToRoot": "",
+    "getFhirSmartConfiguration": None,
+    "readBinaryVersion": "r",
+    "updateResourceByCondition": "u",
+    "patchResource": "ru",
+    "patchResourceByCondition": "ru",
+    "deleteResourceByCondition": "d",
     "createBinary": "c",
     "readBinary": "r",
     "readEverything": "rs",
@@ -34,7 +39,7 @@ def test_every_route_asks_for_its_letters() -> None:
 
 async def test_nobody_else_comes_in(world: World) -> None:
     for route in FHIR_ROUTES:
-        if route.name == "getCapabilities":
+        if NEEDS[route.name] is None:
             continue
         path = route.path.removeprefix("/fhir/R4")
         for name, value in (("type", "Patient"), ("id", "1" * 64), ("version", "1")):
@@ -58,7 +63,7 @@ async def test_a_privacy_officer_reads_audit_events_and_nothing_else(world: Worl
     assert open_to_them == {
         ("getCapabilities", ""),
         ("postBundle", ""),
-        ("postBundleToRoot", ""),
+        ("getFhirSmartConfiguration", ""),
         *((name, "AuditEvent") for name in ("searchByUrl", "searchByForm", "validateResource")),
         *((name, "AuditEvent") for name in ("readResource", "readHistory", "readVersion")),
     }
@@ -75,7 +80,7 @@ async def test_the_description_knows_them(world: World) -> None:
         operation = paths[route.path][route.method.lower()]
         for status in ("400", "404", "406", "410", "422", "429", "500", "503"):
             assert "application/fhir+json" in operation["responses"][status]["content"]
-        assert bool(operation["security"]) == (route.name != "getCapabilities")
+        assert bool(operation["security"]) == (NEEDS[route.name] is not None)
     for schema in schemas_in(paths):
         assert set(schema) <= KEYWORDS, schema
         assert schema.get("type", "object") in TYPES

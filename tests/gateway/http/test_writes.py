@@ -31,7 +31,7 @@ async def test_update_makes_the_next_version_on_top_of_the_one_that_is_named(wor
     stale = await world.a.put(path, changed, headers={"If-Match": 'W/"1"'})
     assert (stale.status, stale.reason) == (412, "record.other_version")
     assert stale.issue["expression"] == ["http.if-match"]
-    third = await world.a.put(path, changed)
+    third = await world.a.put(path, {**changed, "language": "en"})
     assert third.headers["ETag"] == 'W/"3"'
     wrong = await world.a.put(path, changed, headers={"If-Match": "3"})
     assert (wrong.status, wrong.reason) == (400, "http.etag")

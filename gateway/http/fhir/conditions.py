@@ -1,0 +1,56 @@
+"""The conditions of writes and references: searches, under the same rules as every other."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from gateway.fhir.identity import record_id
+from gateway.fhir.outcome import problem
+from gateway.fhir.planning import Lookup
+from gateway.fhir.search.query import Query, decode_pairs, parse_query
+from gateway.http.fhir import patient_searches
+from gateway.http.fhir.exchange import Exchange
+from gateway.http.fhir.finding import check_scopes
+from gateway.records.catalogue import View
+from ledger.ids import owner_of
+from ledger.persons import survivor
+from ledger.schema.person import LINKS_MAX
+
+
+async def matching(
+    exchange: Exchange, conditions: Sequence[Lookup]
+) -> dict[Lookup, tuple[str, ...]]:
+    """The ids of the resources that match each condition, two if there are several, among those
+    that the caller may see. A Patient who is replaced does not count beside others."""
+
+    def look() -> dict[Lookup, tuple[str, ...]]:
+        queries = {each: _query(exchange, each) for each in conditions}
+        with exchange.gateway.catalogue.view(exchange.requester) as view:
+            return {each: _matches(exchange, view, query) for each, query in queries.items()}
+
+    return await exchange.in_thread(look) if conditions else {}
+
+
+def _query(exchange: Exchange, lookup: Lookup) -> Query:
+    now_ms = exchange.gateway.submitter.clock.wall_ms()
+    query = parse_query(
+        lookup.type,
+        decode_pairs(lookup.query),
+        now_ms,
+        base=exchange.base,
+        zone=exchange.gateway.time_zone,
+    )
+    if not query.criteria:
+        raise problem(
+            412, "condition.empty", "the condition matches every resource", "http.condition"
+        )
+    check_scopes(exchange, query)
+    return replace(query, count=1 + LINKS_MAX, page=None, summary="false")
+
+
+def _matches(exchange: Exchange, view: View, query: Query) -> tuple[str, ...]:
+    found = patient_searches.find(exchange, view, query).matches
+    if query.type == "Patient":
+        used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
+        found = tuple(used) or found
+    patient_searches.log_search(exchange, query, len(found[:2]))
+    return tuple(record_id(each) for each in found[:2])

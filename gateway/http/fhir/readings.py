@@ -1,0 +1,82 @@
+"""The interactions that change nothing. Each is a route, and can be an entry of a bundle."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from typing import Final, Literal
+
+from gateway.http.fhir import everything, operations, reads, searches
+from gateway.http.fhir.exchange import Exchange, Resource
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """One interaction at `path` below the base.
+
+    It needs the letters `permissions` for `resource_type`, or else for the type in the path.
+    Without letters, `work` checks the scopes.
+    """
+
+    path: str
+    name: str
+    summary: str
+    work: Callable[[Exchange], Awaitable[Resource | reads.FoundVersion]]
+    permissions: str = ""
+    resource_type: str | None = None
+    method: Literal["GET", "POST"] = "GET"
+    aliases: tuple[str, ...] = ()
+
+    def arguments(self, path: str) -> dict[str, str] | None:
+        """The values of the placeholders; None if `path` is not this interaction's."""
+        for spelling in (self.path, *self.aliases):
+            if spelling.count("/") == path.count("/"):
+                parts = list(zip(spelling.split("/"), path.split("/"), strict=True))
+                if all(ours.startswith("{") or ours == theirs for ours, theirs in parts):
+                    return {ours[1:-1]: theirs for ours, theirs in parts if ours.startswith("{")}
+        return None
+
+
+def _search(search: Reading) -> tuple[Reading, Reading]:
+    """By URL, and by a form that is posted to `_search`."""
+    path = f"{search.path.removesuffix('/*')}/_search"
+    return (
+        replace(search, name=f"{search.name}ByUrl", aliases=(path,)),
+        replace(search, name=f"{search.name}ByForm", path=path, method="POST"),
+    )
+
+
+READINGS: Final = (
+    Reading(
+        "/Patient/{id}/$everything",
+        "readEverything",
+        "All that the caller may see of a patient",
+        everything.everything,
+        "rs",
+        "Patient",
+    ),
+    *_search(Reading("/{type}", "search", "Search in one type", searches.of_type, "s")),
+    Reading(
+        "/{type}/$validate",
+        "validateResource",
+        "Judge a resource without storing it",
+        operations.validate,
+        "r",
+        method="POST",
+        aliases=("/{type}/{id}/$validate",),
+    ),
+    Reading("/{type}/{id}", "readResource", "The current version of a resource", reads.read, "r"),
+    Reading(
+        "/{type}/{id}/_history",
+        "readHistory",
+        "The versions of a resource, newest first",
+        reads.history,
+        "r",
+    ),
+    Reading(
+        "/{type}/{id}/_history/{version}",
+        "readVersion",
+        "One version of a resource",
+        reads.read,
+        "r",
+    ),
+)
+"""The first one whose path fits is taken."""
