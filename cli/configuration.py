@@ -9,6 +9,7 @@ import click
 from cli.output import json_option, print_document, table
 from node.api.registered_keys import RegisteredKeys
 from node.operator.config import SETTINGS, Loaded, load, load_file, variable
+from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
 
 
@@ -87,7 +88,7 @@ def _load(directory: Path | None, file: Path | None) -> Loaded:
 
 def _shown(loaded: Loaded, name: str, *, origin: bool) -> object:
     value = getattr(loaded.config, name)
-    value = str(value) if isinstance(value, Path) else value
+    value = str(value) if isinstance(value, DatabaseUrl | Path) else value
     if not origin:
         return value
     return {

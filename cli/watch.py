@@ -22,6 +22,8 @@ def status(options: ConnectionOptions) -> None:
     shown["disk"] = _disk(document.get("disk"))
     if document.get("gateway"):
         shown["gateway"] = document["gateway"] | {"failures": _failures(document["gateway"])}
+        if "database" in document["gateway"]:
+            shown["gateway"]["database"] = _database(document["gateway"]["database"])
         if "keys" in document["gateway"]:
             shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
     print_document(document, lines(shown))
@@ -129,6 +131,12 @@ def _keys(keys: dict[str, Any]) -> str:
     if keys["overlap"]:
         return f"{begun}; earlier epochs have ended, those of the overlap end at {until}"
     return f"{begun}; complete: the old key opens nothing that was written since {until}"
+
+
+def _database(report: dict[str, Any]) -> str:
+    problem = report["problem"]
+    state = "ok" if problem is None else "[{code}] {cause}: {fix}".format_map(problem)
+    return f"{report['engine']}, {state}"
 
 
 def _failures(gateway: dict[str, Any]) -> list[str]:

@@ -8,7 +8,6 @@ import asyncio
 import logging
 from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta
@@ -17,13 +16,12 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.types import Unsigned
-from client.sealing import Random
-from gateway.keys.encrypted_map import EncryptedMap
-from gateway.keys.sealed_file import FileKeys
+from gateway.database import Database
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.retry import patiently
 from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable
 from node.backend import Backend
-from storage.disk import RealDisk
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
@@ -59,30 +57,34 @@ class _Waiting(NamedTuple):
     due_s: float
 
 
-_FILE: Final = "failures.map"
 _PLACE: Final = Codec[Place](Place, name="place", bytes_max=512)
 _STORED: Final = Codec[_Stored](_Stored, name="failure", bytes_max=4_096)
 
 
 class Failures:
-    """One per gateway, for all its consumers. Lives in the event loop."""
+    """One per gateway, for all its consumers. Lives in the event loop; waits for the database."""
 
-    def __init__(self, folder: Path, secret: bytes, random: Random, backend: Backend) -> None:
-        """Reads the file in `folder`, encrypted with `secret` (32 bytes), or creates it. Everything
-        in it is due at once: a restart or another release may have removed the cause. Blocks."""
-        storage = EncryptedMap(RealDisk(), folder / _FILE, FileKeys(secret), random)
-        self._storage = storage
-        self._in_thread = backend.in_thread
+    def __init__(self, database: Database, backend: Backend) -> None:
+        self._storage = EncryptedMap(database, "failures")
+        self._backend = backend
+        self._is_loaded = False
         self._waiting: FairTable[bytes, Place, _Waiting] = FairTable(FAILURES_MAX)
         self._counts: dict[str, int] = {}
-        for raw in dict(storage.items()).values():
+
+    async def load(self) -> None:
+        """Reads the stored failures, once. All are due at once: a restart or another release may
+        have removed the cause."""
+        items = await patiently(self._backend, self._storage.items)
+        if self._is_loaded:
+            return
+        self._is_loaded = True
+        for _, raw in items:
             try:
                 stored = _STORED.decode(raw)
             except InvalidMessage as refusal:
                 _LOG.error("a stored failure cannot be read: %s", refusal.code)
                 continue
             self._waiting.put(stored.sender, stored.place, _Waiting(stored.error, 1, 0.0))
-        backend.registry.register(self)
 
     async def add(self, place: Place, sender: bytes, error: str) -> None:
         """Stores a failure, or another one at the same place; durable at return. The pause before
@@ -90,25 +92,26 @@ class Failures:
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_Stored(place, sender, error))
-            await self._in_thread(lambda: self._storage.put(_PLACE.encode(place), raw))
+            await patiently(self._backend, lambda: self._storage.put(_PLACE.encode(place), raw))
         attempts = 1 if known is None else known.attempts + 1
         pause_s = min(RETRY_S_MIN * 2 ** min(attempts - 1, 16), RETRY_S_MAX)
         due_s = asyncio.get_running_loop().time() + pause_s
         self._waiting.put(sender, place, _Waiting(error, attempts, due_s))
         self._counts[place.consumer] = self._counts.get(place.consumer, 0) + 1
-        if len(self._storage) > FAILURES_MAX:
+        if await patiently(self._backend, partial(len, self._storage)) > FAILURES_MAX:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
         """Removes from the storage what the table has dropped."""
+        stored = dict(await patiently(self._backend, self._storage.items))
         kept = {_PLACE.encode(place) for _, place, _ in self._all()}
-        for name in dict(self._storage.items()).keys() - kept:
+        for name in stored.keys() - kept:
             _LOG.error("too many failures: one is dropped and will not be retried")
-            await self._in_thread(partial(self._storage.remove, name))
+            await patiently(self._backend, partial(self._storage.remove, name))
 
     async def remove(self, place: Place, sender: bytes) -> None:
         """What failed has succeeded."""
-        await self._in_thread(lambda: self._storage.remove(_PLACE.encode(place)))
+        await patiently(self._backend, lambda: self._storage.remove(_PLACE.encode(place)))
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, Place, bytes] | None:

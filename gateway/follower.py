@@ -13,11 +13,14 @@ what the consumers do.
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from chain.block import BLOCK
 from chain.transaction import BODY, SIGNED
+from gateway.database import DatabaseProblem
+from gateway.database.retry import patiently
 from gateway.failures import Failures, Place
 from gateway.submitter import NoQuorum
 from ledger.actions import Action, decode_action, kind_of
@@ -86,13 +89,13 @@ class CursorStore(Protocol):
 class _ConsumerState:
     """A consumer with its queue. `seen` is the height up to which it has no work left."""
 
-    def __init__(self, consumer: BlockConsumer, cursor: int) -> None:
+    def __init__(self, consumer: BlockConsumer) -> None:
         self.consumer = consumer
         self.queue: asyncio.Queue[FollowedBlock] = asyncio.Queue(QUEUED_BLOCKS_MAX)
         self.busy = False
-        self.offered = cursor
-        self.done = cursor
-        self.durable = cursor
+        self.offered = 0
+        self.done = 0
+        self.durable = 0
 
     @property
     def seen(self) -> int:
@@ -165,7 +168,7 @@ class Follower:
         self._lag_s = lag_s
         self._cursors = cursors
         self._failures = failures
-        self._states = [_ConsumerState(each, cursors.cursor(each.name)) for each in consumers]
+        self._states = [_ConsumerState(each) for each in consumers]
         kinds = frozenset[type[Action]]().union(*(each.kinds for each in consumers))
         self._blocks = BlockReader(backend, kinds)
 
@@ -175,6 +178,10 @@ class Follower:
 
     async def run(self) -> None:
         """Runs until cancelled; the cursors are durable then."""
+        stored = await patiently(self._backend, self._stored)
+        for state, height in zip(self._states, stored, strict=True):
+            state.offered = state.done = state.durable = height
+        await self._failures.load()
         try:
             async with asyncio.TaskGroup() as tasks:
                 for state in self._states:
@@ -189,9 +196,14 @@ class Follower:
         return [(state, state.seen) for state in self._states if state.seen > state.durable]
 
     def _advance(self, seen: Sequence[tuple[_ConsumerState, int]]) -> None:
-        for state, height in seen:
-            self._cursors.advance(state.consumer.name, height)
-            state.durable = height
+        # The database reports the problem, and a cursor that lags only has work repeated.
+        with suppress(DatabaseProblem):
+            for state, height in seen:
+                self._cursors.advance(state.consumer.name, height)
+                state.durable = height
+
+    def _stored(self) -> list[int]:
+        return [self._cursors.cursor(state.consumer.name) for state in self._states]
 
     async def _follow(self) -> None:
         start = min((state.offered for state in self._states), default=0)
@@ -294,14 +306,16 @@ class Follower:
     async def _consume_patiently(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> None:
-        """Retries with increasing pauses while there is no quorum, and until `busy_until_s` while
-        anything is busy: that may last, for example where an attachment is never found."""
+        """Retries with increasing pauses while there is no quorum or no database, and until
+        `busy_until_s` while anything else is busy: that may last, for example where an attachment
+        is never found."""
         pause_s = RETRY_S_MIN
         while True:
             try:
                 return await consumer.consume(block)
             except (NoQuorum, Busy) as later:
-                if isinstance(later, Busy) and asyncio.get_running_loop().time() >= busy_until_s:
+                may_last = not isinstance(later, NoQuorum | DatabaseProblem)
+                if may_last and asyncio.get_running_loop().time() >= busy_until_s:
                     raise
                 _LOG.info("%s waits at height %d: %s", consumer.name, block.height, later.code)
             await asyncio.sleep(pause_s)

@@ -17,17 +17,19 @@ from typing import Any, Final
 from chain.document import to_document
 from client.sealing import Random
 from client.wallet import Wallet, update_wallet
+from gateway.database.cursors import Cursors
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.engines import open_database
+from gateway.database.retry import patiently
 from gateway.failures import Failures
-from gateway.follower import BlockConsumer, CursorStore, Follower
-from gateway.keys.cursors import Cursors
-from gateway.keys.encrypted_map import EncryptedMap
+from gateway.follower import BlockConsumer, Follower
 from gateway.keys.key_release import KeyReleaser
 from gateway.keys.keyring import Keyring
 from gateway.keys.recoveries import complete_recoveries
 from gateway.keys.resealing import KeyResealer
 from gateway.keys.rotation import KeyRotator
-from gateway.keys.sealed_file import FileKeys
 from gateway.keys.service_keys import ServiceKeys, UpdateWallet
+from gateway.keys.standby import stand_by
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
 from gateway.oidc.provider import OidcSettings
 from gateway.oidc.sessions import StaffSessions
@@ -41,7 +43,7 @@ from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
 from gateway.records.reading import AuditedReader
-from gateway.records.staff_names import STAFF_FILE, ReaderIntroducer, StaffNames
+from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroducer, StaffNames
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings, Supply
@@ -49,15 +51,13 @@ from gateway.supply.supply import FOLDER as EPCIS_FOLDER
 from limits.occupancy import Occupancy
 from node.backend import Backend, Busy
 from node.clock import Clock
+from node.operator.database_url import DatabaseUrl
 from node.operator.keys import SERVICE_WALLET, load_service_wallet
 from storage.disk import RealDisk
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 ERASING_FOLDER: Final = "erasing"
 LOCAL_LOG_KEY: Final = b"local log"
-FAILURES_KEY: Final = b"failures"
-STAFF_NAMES_FILE: Final = "staff-names"
-STAFF_NAMES_KEY: Final = b"staff names"
 STAFF_IDS_KEY: Final = b"staff ids"
 INDEXED_S: Final = 10.0
 INDEXED_POLL_S: Final = 0.01
@@ -74,6 +74,7 @@ class GatewaySettings:
     epcis: EpcisSettings = DEFAULTS
     patient_webhook: str | None = None
     oidc: OidcSettings | None = None
+    database: DatabaseUrl | None = None
     time_zone: tzinfo = UTC
     """Applies to FHIR dates that name no zone."""
 
@@ -110,20 +111,19 @@ class Gateway:
         self.catalogue = Catalogue(submitter, vault, self.keyring, self.time_zone)
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.keyring, self.writer, self.catalogue)
-        self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget])
-        names_keys = FileKeys(vault.derive(STAFF_NAMES_KEY))
-        signed_in = EncryptedMap(
-            RealDisk(), folder / STAFF_NAMES_FILE, names_keys, submitter.random
-        )
+        self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget], self.database)
+        self.eraser.also(self.key_rotator.expiry.forget)
+        signed_in = EncryptedMap(self.database, STAFF_SHELF)
         self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
         self.staff_sessions: StaffSessions | None = None
         if settings.oidc is not None:
             id_key = vault.derive(STAFF_IDS_KEY)
             self.staff_sessions = StaffSessions(settings.oidc, submitter, self.staff_names, id_key)
         self.service_keys = ServiceKeys(submitter, update_service_wallet)
+        self._releaser = KeyReleaser(submitter, self.keyring)
         self.consumers: list[BlockConsumer] = [
             self.service_keys,
-            KeyReleaser(submitter, self.keyring),
+            self._releaser,
             self.key_rotator,
             self.key_rotator.expiry,
             KeyResealer(submitter, self.keyring, self.key_rotator),
@@ -144,9 +144,8 @@ class Gateway:
             disk=RealDisk(),
             settings=settings.epcis,
         )
-        self.failures = Failures(
-            folder, vault.derive(FAILURES_KEY), submitter.random, submitter.backend
-        )
+        self.failures = Failures(self.database, submitter.backend)
+        submitter.backend.registry.register(self.failures)
         url = settings.patient_webhook
         self._webhook = None if url is None else PatientWebhook(submitter, url)
         self._followers: list[Follower] = []
@@ -170,11 +169,11 @@ class Gateway:
             return None
         submitter = Submitter(backend, wallet, random, clock)
         with contextlib.ExitStack() as opened:
-            vault = open_vault(directory, passphrase, submitter.owner, random)
+            url = None if settings.database is None else settings.database.whole
+            vault = open_vault(directory, passphrase, submitter.owner, random, url)
             opened.callback(vault.close)
             local_log = LocalLog(directory / GATEWAY_FOLDER, vault.derive(LOCAL_LOG_KEY))
             opened.callback(local_log.close)
-            vault.keep_wallet(wallet)
             wallets = settings.patient_wallets
             gateway = Gateway(
                 submitter,
@@ -213,12 +212,18 @@ class Gateway:
         if self._webhook is not None:
             self._followers.append(Follower(backend, self.vault, [self._webhook], self.failures))
         async with asyncio.TaskGroup() as tasks:
-            for follower in self._followers:
-                tasks.create_task(follower.run())
-            tasks.create_task(self.key_rotator.begin())
+            released = partial(self._height, KeyReleaser.name)
+            tasks.create_task(stand_by(backend, self.database, self._releaser, released))
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_recoveries(self.submitter))
+            await patiently(backend, self._prepare)
+            for follower in self._followers:
+                tasks.create_task(follower.run())
             tasks.create_task(self.supply.run())
+
+    def _prepare(self) -> None:
+        """The first use of the database. The node runs already, and does not depend on it."""
+        self.vault.keep_keys(*self.submitter.wallet.category_keys)
 
     async def indexed(self) -> None:
         """Waits until the records in all blocks up to the present tip can be found. Raises `Busy`
@@ -227,13 +232,12 @@ class Gateway:
         assert tip is not None, "a running node has a genesis block"
         try:
             async with asyncio.timeout(INDEXED_S):
-                while self._indexed_height() < tip.header.height:  # noqa: ASYNC110 - see `Follower`
+                while self._height(CatalogueUpdater.name) < tip.header.height:  # noqa: ASYNC110 - see `Follower`
                     await asyncio.sleep(INDEXED_POLL_S)
         except TimeoutError:
             raise Busy("gateway.behind", "the gateway is still indexing earlier blocks") from None
 
-    def _indexed_height(self) -> int:
-        name = CatalogueUpdater.name
+    def _height(self, name: str) -> int:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
 
     def occupancy(self) -> Iterator[Occupancy]:
@@ -255,6 +259,7 @@ class Gateway:
                 for follower in self._followers
                 for name, height in follower.heights().items()
             },
+            "database": self.database.document(),
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),
             "failures": self.failures.document(),
@@ -308,13 +313,13 @@ class ErasingOnly:
 
     def __init__(self, directory: Path, backend: Backend) -> None:
         """Keeps its cursor in DIR/erasing."""
-        folder = directory / ERASING_FOLDER
-        folder.mkdir(mode=0o700, exist_ok=True)
-        self._cursors = Cursors(RealDisk(), folder, FileKeys(bytes(32)))
-        store: CursorStore = _Heights(self._cursors)
         # Without a wallet there is no secret; heights and names of errors need none.
-        self._failures = Failures(folder, bytes(32), os.urandom, backend)
-        self._follower = Follower(backend, store, [Eraser(backend)], self._failures)
+        self._database = open_database(directory / ERASING_FOLDER, bytes(32))
+        self._failures = Failures(self._database, backend)
+        backend.registry.register(self._failures)
+        self._follower = Follower(
+            backend, Cursors(self._database), [Eraser(backend)], self._failures
+        )
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -322,21 +327,12 @@ class ErasingOnly:
 
     def document(self) -> dict[str, Any]:
         """For `status`."""
-        return {"attendants": self._follower.heights(), "failures": self._failures.document()}
+        return {
+            "attendants": self._follower.heights(),
+            "database": self._database.document(),
+            "failures": self._failures.document(),
+        }
 
     def close(self) -> None:
         """Closes the files; call it after `run` has ended."""
-        self._cursors.close()
-
-
-class _Heights:
-    """Adapts `Cursors` to `CursorStore`."""
-
-    def __init__(self, cursors: Cursors) -> None:
-        self._cursors = cursors
-
-    def cursor(self, name: str) -> int:
-        return self._cursors.height(name)
-
-    def advance(self, name: str, height: int) -> None:
-        self._cursors.advance(name, height)
+        self._database.close()

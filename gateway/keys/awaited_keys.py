@@ -78,8 +78,6 @@ class AwaitedKeys:
             return await self._keyring.find(name)
         except Tampered as refusal:
             return Unreadable(refusal.code)
-        except OSError:
-            return Unavailable("vault.unwritable", "the gateway's vault cannot be written")
 
     async def _await(self, awaited: Sequence[CategoryName], found: Found, after: int) -> None:
         """Checks again after every block above `after`, until all are found or the time is over."""

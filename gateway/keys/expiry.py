@@ -1,24 +1,37 @@
 """Rotates our category keys when consents end by their time, which no action on the chain says.
 
-The ends are kept in memory, the soonest first, and learnt again at each start. What is missed here
-is noticed by the next write.
+The ends are kept in the database. What is missed here is noticed by the next write.
 """
 
-import heapq
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from client.category import CategoryName
+from gateway.database import Database, Schema
 from gateway.follower import FollowedBlock
 from gateway.keys.rights import current_name, next_end_ms
 from gateway.submitter import NoQuorum, Submitter
 from ledger.actions import Action
+from ledger.ids import OWNER_BYTES
+from ledger.scopes import is_erased, scope_of
 from ledger.state import decoded
 from node.backend import Busy
 from node.containment import failing
 
-ENDS_MAX: Final = 262_144
-"""Expiry times that are kept, the earliest ones; the others are noticed by the next write."""
+PAGE_ENDS: Final = 256
+SCHEMA: Final = Schema(
+    "expiry",
+    1,
+    (
+        # `height` is the block that deals with the end, 0 before: where that fails, the block is
+        # consumed again, and later blocks are not concerned.
+        """CREATE TABLE consent_end (owner {bytes}, category {bytes}, at_ms bigint,
+            height bigint NOT NULL, sealed {bytes} NOT NULL,
+            PRIMARY KEY (owner, category, at_ms)) {clustered}""",
+        "CREATE INDEX consent_end_due ON consent_end (height, at_ms, category)",
+    ),
+)
 
 
 class ConsentEnd(NamedTuple):
@@ -36,47 +49,105 @@ class ConsentExpiry:
     kinds: frozenset[type[Action]] = frozenset()
 
     def __init__(
-        self, submitter: Submitter, rotate: Callable[[Sequence[CategoryName]], Awaitable[None]]
+        self,
+        submitter: Submitter,
+        database: Database,
+        rotate: Callable[[Sequence[CategoryName]], Awaitable[None]],
     ) -> None:
         """`rotate` rotates those of the keys that somebody has without a right."""
         self._submitter = submitter
         self._rotate = rotate
-        self._ends: list[ConsentEnd] = []
-        self._known: set[ConsentEnd] = set()
-        self._ended: dict[int, list[ConsentEnd]] = {}
-        """By the height that ended them, until their keys are rotated: a block that is consumed
-        again, because there was no quorum or because one of them failed, no longer finds them in
-        the heap."""
+        database.declare(SCHEMA)
+        self._database = database
+        self._is_resumed = False
+        self._soonest_ms: int | None = 0
+        """No end is earlier; None if there is none. Changes under the database's write lock."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if a consent has ended."""
-        return bool(self._ends) and self._ends[0].at_ms <= block.timestamp_ms
+        """True if a consent may have ended."""
+        soonest_ms = self._soonest_ms
+        return soonest_ms is not None and soonest_ms <= block.timestamp_ms
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the keys that the time of `block` has made outdated."""
-        ended = self._ended.setdefault(block.height, [])
-        while self._ends and self._ends[0].at_ms <= block.timestamp_ms:
-            ended.append(heapq.heappop(self._ends))
-        failed = await failing(self._replace, ended, passing=(NoQuorum, Busy))
-        left = [end for part, _ in failed for end in part]
-        self._known.difference_update(set(ended) - set(left))
-        if failed:
-            self._ended[block.height] = left
-            raise failed[0][1]
-        del self._ended[block.height]
+        in_thread = self._submitter.backend.in_thread
+        await in_thread(partial(self._assign, block))
+        errors: list[Exception] = []
+        while ended := await in_thread(partial(self._assigned, block.height, len(errors))):
+            failed = await failing(self._replace, ended, passing=(NoQuorum, Busy))
+            errors += [error for _, error in failed]
+        if errors:
+            raise errors[0]
+
+    def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
+        """A `gateway.records.erasure.Forget`."""
+        tags = self._tags(owner, category or b"")
+        with self._database.writing() as rows:
+            if category is not None:
+                rows.run("DELETE FROM consent_end WHERE owner = ? AND category = ?", tags)
+            elif record is None:
+                rows.run("DELETE FROM consent_end WHERE owner = ?", tags[:1])
+
+    def _assign(self, block: FollowedBlock) -> None:
+        with self._database.writing() as rows:
+            if not self._is_resumed:
+                rows.run("UPDATE consent_end SET height = 0 WHERE height > 0")
+            rows.run(
+                "UPDATE consent_end SET height = ? WHERE height = 0 AND at_ms <= ?",
+                (block.height, block.timestamp_ms),
+            )
+            self._soonest_ms = rows.value("SELECT min(at_ms) FROM consent_end WHERE height = 0")
+        self._is_resumed = True
+
+    def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
+        """The next ends of a block. Those that were done are deleted, those that `failed` not."""
+        with self._database.reading() as rows:
+            found = []
+            for at_ms, sealed, *tags in rows.all(
+                "SELECT at_ms, sealed, owner, category FROM consent_end WHERE height = ? "
+                "ORDER BY at_ms, category LIMIT ? OFFSET ?",
+                (height, PAGE_ENDS, failed),
+            ):
+                plain = self._database.keys.open(sealed, *tags)
+                found.append(ConsentEnd(at_ms, plain[:OWNER_BYTES], plain[OWNER_BYTES:]))
+            return found
+
+    def _tags(self, owner: bytes, category: bytes) -> tuple[bytes, bytes]:
+        keys = self._database.keys
+        return keys.tag("expiry", owner), keys.tag("expiry", owner, category)
 
     async def _replace(self, ended: Sequence[ConsentEnd]) -> None:
         names = [CategoryName(end.owner, end.category, self._submitter.owner, 0) for end in ended]
         await self._rotate(names)
         await self.watch(names)
+        await self._submitter.backend.in_thread(partial(self._delete, ended))
+
+    def _delete(self, ended: Sequence[ConsentEnd]) -> None:
+        with self._database.writing() as rows:
+            rows.many(
+                "DELETE FROM consent_end WHERE owner = ? AND category = ? AND at_ms = ?",
+                [(*self._tags(end.owner, end.category), end.at_ms) for end in ended],
+            )
 
     async def watch(self, names: Iterable[CategoryName]) -> None:
         """Notes when the next consent expires on which somebody has one of these keys, in any
         epoch."""
-        for end in await self._submitter.backend.in_thread(lambda: self._look(names)):
-            if end not in self._known and len(self._known) < ENDS_MAX:
-                self._known.add(end)
-                heapq.heappush(self._ends, end)
+        if ends := await self._submitter.backend.in_thread(partial(self._look, names)):
+            await self._submitter.backend.in_thread(partial(self._keep, ends))
+
+    def _keep(self, ends: Sequence[ConsentEnd]) -> None:
+        with self._database.writing() as rows:
+            state = decoded(self._submitter.backend.store.state)
+            for at_ms, owner, category in ends:
+                if at_ms >= 1 << 63 or is_erased(scope_of(state, owner), category):
+                    continue
+                tags = self._tags(owner, category)
+                rows.run(
+                    "INSERT INTO consent_end VALUES (?, ?, ?, 0, ?) ON CONFLICT DO NOTHING",
+                    (*tags, at_ms, self._database.keys.seal(owner + category, *tags)),
+                )
+                if self._soonest_ms is None or at_ms < self._soonest_ms:
+                    self._soonest_ms = at_ms
 
     def _look(self, names: Iterable[CategoryName]) -> list[ConsentEnd]:
         with self._submitter.backend.store.snapshot() as snapshot:

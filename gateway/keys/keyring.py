@@ -4,24 +4,23 @@ Keeps what it finds. Must not know who may read: a key that is sealed to the org
 own, and reads are decided and logged elsewhere.
 """
 
-import logging
 from collections import OrderedDict
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 from chain.errors import InvalidMessage
 from client.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.errors import NotForUs, Tampered
+from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from gateway.submitter import Submitter
 from ledger import patient_queries
 from ledger.schema.record import RELEASE, release_key
 from ledger.scopes import is_erased, scope_of
 from ledger.state import StateReader, decoded
-from node.backend import Busy
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
-_LOG: Final = logging.getLogger("medlock.gateway")
 CLOSED_MAX: Final = 65_536
 """Attachments that are remembered as not sealed to us."""
 
@@ -35,7 +34,7 @@ class Keyring:
         self._closed: OrderedDict[bytes, None] = OrderedDict()
 
     def kept(self, name: CategoryName) -> CategoryKey | None:
-        """The key if it is in the vault; does not search for it."""
+        """The key if it is in the vault; does not search for it. Blocks."""
         return self._vault.category_key(name)
 
     async def find(self, name: CategoryName) -> CategoryKey | None:
@@ -43,11 +42,8 @@ class Keyring:
         this node.
 
         Looks in the vault, then in the epoch's seals, then for a release to this organisation.
-        Raises `Tampered` if it is sealed to us but does not open, `OSError` if it cannot be stored.
+        Raises `Tampered` if it is sealed to us but does not open. Works without the database.
         """
-        kept = self._vault.category_key(name)
-        if kept is not None:
-            return kept
         return await self._submitter.backend.in_thread(lambda: self._search(name))
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
@@ -65,6 +61,9 @@ class Keyring:
         return frozenset(each.recipient for each in seals.seals)
 
     def _search(self, name: CategoryName) -> CategoryKey | None:
+        with suppress(DatabaseProblem):
+            if (kept := self.kept(name)) is not None:
+                return kept
         tampered: Tampered | None = None
         for digest in self._sealed(self._submitter.backend.store.state, name):
             if digest in self._closed:
@@ -75,23 +74,25 @@ class Keyring:
                 tampered = refusal
                 continue
             if key is not None:
-                self._keep(key)
+                self.keep(key)
                 return key
         if tampered is not None:
             raise tampered
         return None
 
-    def _keep(self, key: CategoryKey) -> None:
-        """Stores a key. If its scope is erased by now, forgets it again: the erasure may have
-        cleaned the vault before this key was added. If the vault is full, the key is only used."""
-        owner, category = key.name.owner, key.name.category
-        try:
-            self._vault.keep_found(key)
-        except Busy as full:
-            _LOG.warning("a category key is not stored, the vault is full: %s", full.code)
-            return
-        if is_erased(scope_of(decoded(self._submitter.backend.store.state), owner), category):
-            self._vault.forget(owner, category=category)
+    def keep(self, *keys: CategoryKey, general: bool = False) -> None:
+        """Stores keys that are on the chain, unless their scope is erased by now. `general`: they
+        are of their owners' general categories. Blocks.
+
+        A problem of the database, which reports it, fails nothing: the keys are found again.
+        """
+        store = self._vault.keep_keys if general else self._vault.keep_found
+        # Checked within the transaction: an erasure either is seen here, or deletes afterwards.
+        with suppress(DatabaseProblem), self._vault.database.writing():
+            state = decoded(self._submitter.backend.store.state)
+            for key in keys:
+                if not is_erased(scope_of(state, key.name.owner), key.name.category):
+                    store(key)
 
     def _sealed(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
         """The attachments in which the key may be sealed to us."""

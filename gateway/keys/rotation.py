@@ -57,7 +57,6 @@ from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.record import KeyRelease
 from ledger.state import DecodedState, decoded
-from node.containment import failing, in_short
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_ROTATIONS_MAX: Final = 32
@@ -89,10 +88,9 @@ class KeyRotator:
 
     def __init__(self, submitter: Submitter, vault: Vault, keyring: Keyring) -> None:
         self._submitter = submitter
-        self._vault = vault
         self._keyring = keyring
         self._rotating = asyncio.Lock()
-        self.expiry = ConsentExpiry(submitter, self.rotate)
+        self.expiry = ConsentExpiry(submitter, vault.database, self.rotate)
         """Follows the chain too."""
 
     # Rotations that a block requires.
@@ -131,17 +129,6 @@ class KeyRotator:
                 seal(b"", key, b"")  # Raises if the key is still unusable.
                 found.append(name)
         return found
-
-    async def begin(self) -> None:
-        """Finds out once, after the start, which rights to our keys will expire. What expired
-        before is noticed by the next write."""
-
-        async def watch(owners: Sequence[bytes]) -> None:
-            for owner in owners:
-                await self.expiry.watch(await self._ours(owner))
-
-        for _, error in await failing(watch, self._vault.owners()):
-            _LOG.error("the ends of a patient's consents are not known: %s", in_short(error))
 
     async def _ours(self, owner: bytes) -> list[CategoryName]:
         def look() -> list[CategoryName]:
@@ -248,14 +235,9 @@ class KeyRotator:
             return False
         # Never before the commit: where another rotation came first, the vault would hold a key
         # that nobody else has, under the name of the one on the chain.
-        await self._submitter.backend.in_thread(lambda: self._keep(fresh))
+        await self._submitter.backend.in_thread(lambda: self._keyring.keep(*fresh))
         _LOG.info("rotated %d keys at height %d", len(fresh), committed.height)
         return True
-
-    def _keep(self, fresh: Sequence[CategoryKey]) -> None:
-        """Stored as found keys: a rotation does not tell which category is the general one."""
-        for key in fresh:
-            self._vault.keep_found(key)
 
     async def _find(self, name: CategoryName) -> CategoryKey | None:
         try:

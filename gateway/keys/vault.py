@@ -1,470 +1,289 @@
-"""The vault: what only the organisation may know, in memory and in encrypted files.
+"""The vault: category keys, and who the hospital's patients are.
 
-Category keys, the search index's entries with who the hospital's patients are, and the consumers'
-cursors. Reads are answered from memory; a change blocks until it is on disk, so call it in a
-thread. Must not know the chain, from which all of this can be recovered.
+Each row is sealed before it reaches the database, and is found by keyed hashes. Must not know the
+chain, from which all of this can be recovered.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from itertools import groupby
 from pathlib import Path
-from threading import RLock
 from typing import Final
 
-from chain.errors import InvalidMessage
+from chain.codec import Codec
+from chain.types import CategoryId, RecordId
 from client.category import CategoryKey, CategoryName
+from client.redacted import Redacted
 from client.sealing import Random
-from client.wallet import Wallet
-from gateway.database import cursors
+from gateway.database import Database, Rows, Schema
+from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.fhir.demographics import Demographics
-from gateway.keys.sealed_file import FileKeys, NothingWritten
-from gateway.keys.vault_entries import (
-    BATCH,
-    BATCH_BYTES_MAX,
-    INDEX_ENTRY_BYTES_MAX,
-    Batch,
-    IndexEntry,
-    IndexKept,
-    Kept,
-    KeyKept,
-)
-from gateway.keys.vault_folder import VaultFolder
 from gateway.keys.vault_key import open_vault_key
 from ledger.ids import EVENT_CATEGORY, emergency_summary, owner_of
-from node.backend import Busy
-from storage.disk import RealDisk
-from storage.errors import StoreDamaged
-from storage.protocols import Disk
+from ledger.schema.fields import Version
+from node.operator.errors import OperatorError
 
 GATEWAY_FOLDER: Final = "gateway"
-OWNERS_MAX: Final = 262_144
-KEYS_OF_OWNER_MAX: Final = 4_096
-INDEX_ENTRIES_OF_OWNER_MAX: Final = 262_144
-INDEX_BYTES_MAX: Final = 1 << 30
-"""Bytes of all owners' index entries, which are kept in memory."""
-STALE_MIN: Final = 1_024
-"""Outdated entries of an owner below which the owner's file is not rewritten."""
-_OVERHEAD_BYTES: Final = 256
-"""The most that an entry takes in a frame in addition to its own bytes."""
+SCHEMA: Final = Schema(
+    "vault",
+    1,
+    (
+        # `general`: 1 if the key may be that of the owner's general category.
+        """CREATE TABLE category_key (number {id}, tag {bytes} NOT NULL UNIQUE,
+            owner {bytes} NOT NULL, category {bytes} NOT NULL, general bigint NOT NULL,
+            sealed {bytes} NOT NULL)""",
+        "CREATE INDEX category_key_owner ON category_key (owner, category)",
+        """CREATE TABLE person (tag {bytes} PRIMARY KEY, owner {bytes} NOT NULL,
+            category {bytes} NOT NULL, sealed {bytes} NOT NULL)""",
+        "CREATE INDEX person_owner ON person (owner)",
+        """CREATE TABLE person_term (kind bigint, term {bytes}, tag {bytes},
+            PRIMARY KEY (kind, term, tag)) {clustered}""",
+        "CREATE INDEX person_term_tag ON person_term (tag)",
+    ),
+)
+_NUMBER: Final = 0
+_LIKENESS: Final = 1
 
 
-@dataclass(slots=True)
-class _Owned:
-    """Everything that is kept for one owner; `written` counts the entries in the owner's file."""
+class PatientEntry(Redacted, frozen=True):
+    """Whom a `version` of a Patient record is about. `is_ours`: our organisation wrote it."""
 
-    keys: dict[CategoryName, KeyKept] = field(default_factory=dict)
-    entries: dict[bytes, IndexEntry] = field(default_factory=dict)
-    written: int = 0
-
-    def live(self) -> int:
-        return len(self.keys) + len(self.entries)
-
-    def is_stale(self) -> bool:
-        """True if most of the file is outdated."""
-        return self.written > 2 * self.live() + STALE_MIN
-
-    def adds(self, kept: Kept) -> bool:
-        """False if it is known already, or outdated."""
-        match kept:
-            case KeyKept(key, found):
-                known = self.keys.get(key.name)
-                return known is None or known.key != key or known.found > found
-            case IndexKept(entry):
-                indexed = self.entries.get(entry.record)
-                return indexed is None or (indexed != entry and indexed.version <= entry.version)
-
-    def take(self, kept: Kept) -> int:
-        """Returns by how many bytes the index entries grow."""
-        match kept:
-            case KeyKept(key):
-                self.keys[key.name] = kept
-            case IndexKept(entry) if self.adds(kept):
-                before = self.entries.get(entry.record)
-                self.entries[entry.record] = entry
-                return entry.size() - (0 if before is None else before.size())
-            case IndexKept():
-                pass
-        return 0
-
-    def index_bytes(self) -> int:
-        """The size of the index entries."""
-        return sum(entry.size() for entry in self.entries.values())
-
-    def kept(self) -> Iterator[Kept]:
-        """In the order in which it was added: the first key determines the general category."""
-        yield from self.keys.values()
-        yield from map(IndexKept, self.entries.values())
+    record: RecordId
+    version: Version
+    category: CategoryId
+    is_ours: bool
+    person: Demographics
 
 
-class Vault:
-    """Any number of threads. Raises `StoreDamaged` at the start, naming the damaged file."""
+_KEY: Final = Codec[CategoryKey](CategoryKey, name="vault_key", bytes_max=1_024)
+_ENTRY: Final = Codec[PatientEntry](PatientEntry, name="vault_patient", bytes_max=16 << 20)
 
-    def __init__(
-        self,
-        folder: Path,
-        key: bytes,
-        author: bytes,
-        random: Random,
-        disk: Disk | None = None,
-        url: str | None = None,
-    ) -> None:
-        """Reads everything in `folder` (DIR/gateway). `author` is our organisation's owner id."""
-        disk = disk or RealDisk()
-        self._file_keys = FileKeys(key)
+
+class Vault(Cursors):
+    """Any number of threads. Methods block and raise `DatabaseProblem`; a change is durable at
+    return, or with the caller's transaction."""
+
+    def __init__(self, database: Database, author: bytes) -> None:
+        """`author` is our organisation's owner id."""
+        super().__init__(database)
+        database.declare(SCHEMA)
+        self.database = database
+        self._keys = database.keys
         self._author = author
-        self._changing = RLock()
-        self._failed = False
-        self._index_bytes = 0
-        self._owned: dict[bytes, _Owned] = {}
-        self._numbered: dict[str, tuple[bytes, ...]] = {}
-        self._alike: dict[str, tuple[bytes, ...]] = {}
-        self._files = VaultFolder(disk, folder, self._file_keys, random)
-        self.database = open_database(folder, key, url)
-        self._load()
 
     # Keys.
 
     def category_key(self, name: CategoryName) -> CategoryKey | None:
         """The key of that name, if it is stored."""
-        owned = self._owned.get(name.owner)
-        kept = None if owned is None else owned.keys.get(name)
-        return None if kept is None else kept.key
+        found = self._category_keys("tag = ?", self._key_tag(name))
+        return next((key for key in found if key.name == name), None)
 
-    def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
-        """The newest stored key under which our organisation writes for `owner`.
-
-        In `category`; if that is None, in the general category: the first one that was stored to
-        write under, except the emergency summary.
-        """
-        owned = self._owned.get(owner)
-        ours = [
-            kept
-            for kept in (() if owned is None else tuple(owned.keys.values()))
-            if kept.key.name.author == self._author
-        ]
-        if category is None:
-            summary = emergency_summary(owner)
-            written = [
-                each
-                for each in ours
-                if not (each.found or each.key.name.category == summary)
-                and not each.key.name.category.startswith(EVENT_CATEGORY)
-            ]
-            category = written[0].key.name.category if written else None
-        same = [each.key for each in ours if each.key.name.category == category]
-        return max(same, key=lambda key: key.name.epoch, default=None)
-
-    def keys_of(self, owner: bytes) -> tuple[CategoryKey, ...]:
-        """All stored keys of `owner`, in the order in which they were added."""
-        owned = self._owned.get(owner)
-        return () if owned is None else tuple(kept.key for kept in tuple(owned.keys.values()))
-
-    def keep_found(self, key: CategoryKey) -> None:
-        """Stores a key that was searched for in order to read, durable at return."""
-        self._keep(key.name.owner, [KeyKept(key, found=True)])
+    def current_key(self, owner: bytes) -> CategoryKey | None:
+        """Our newest stored key of the general category of `owner`: the first category that was
+        stored to write under. A rebuilt vault does not know that, and takes the category of our
+        Patient records."""
+        with self.database.reading():
+            first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
+            categories = {key.name.category for key in first} or {
+                each.category for each in self._ours(owner) if _is_usual(owner, each.category)
+            }
+            if len(categories) != 1:
+                return None
+            tags = self._tag(owner), self._tag(owner, *categories)
+            keys = self._category_keys("owner = ? AND category = ?", *tags)
+        ours = [key for key in keys if (key.name.owner, key.name.author) == (owner, self._author)]
+        return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def keep_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys to write under, durable at return; an owner's first one determines the
-        category that `current_key` uses."""
-        by_owner: dict[bytes, list[CategoryKey]] = {}
-        for key in keys:
-            by_owner.setdefault(key.name.owner, []).append(key)
-        for owner, theirs in by_owner.items():
-            self.keep(owner, keys=theirs)
+        """Stores keys to write under; see `current_key`."""
+        with self.database.writing() as rows:
+            for key in keys:
+                name = key.name
+                general = name.author == self._author and _is_usual(name.owner, name.category)
+                self._keep_key(rows, key, general=general)
+
+    def keep_found(self, *keys: CategoryKey) -> None:
+        """Stores keys that do not tell which category is the general one."""
+        with self.database.writing() as rows:
+            for key in keys:
+                self._keep_key(rows, key, general=False)
+
+    def _keep_key(self, rows: Rows, key: CategoryKey, *, general: bool) -> None:
+        name, tag = key.name, self._key_tag(key.name)
+        sealed = self._keys.seal(_KEY.encode(key), "key", tag)
+        rows.run(
+            "INSERT INTO category_key "
+            "VALUES ((SELECT coalesce(max(number), 0) + 1 FROM category_key), ?, ?, ?, ?, ?) "
+            "ON CONFLICT (tag) DO UPDATE "
+            "SET sealed = excluded.sealed, general = category_key.general | excluded.general",
+            (
+                tag,
+                self._tag(name.owner),
+                self._tag(name.owner, name.category),
+                int(general),
+                sealed,
+            ),
+        )
+
+    def _category_keys(self, condition: str, *tags: bytes) -> list[CategoryKey]:
+        asked = f"SELECT tag, sealed FROM category_key WHERE {condition} ORDER BY number"  # noqa: S608 - our own text
+        with self.database.reading() as rows:
+            found = rows.all(asked, tags)
+            return [_KEY.decode(self._keys.open(sealed, "key", tag)) for tag, sealed in found]
+
+    def _key_tag(self, name: CategoryName) -> bytes:
+        return self._tag(name.owner, name.category, name.author, str(name.epoch))
 
     # Patients.
+
+    def keep_person(
+        self,
+        record: bytes,
+        version: int,
+        category: bytes,
+        author: bytes,
+        person: Demographics | None,
+    ) -> None:
+        """Stores whom this version of `record` is about, unless a later one is known. `person` is
+        None if it is no Patient."""
+        if person is None and version == 1:
+            return
+        owner, tag = owner_of(record), self._tag(record)
+        with self.database.writing() as rows:
+            if (known := self.entry(record)) is not None:
+                if known.version > version:
+                    return
+                self.forget(owner, record=record)
+            if person is None:
+                return
+            entry = PatientEntry(record, version, category, author == self._author, person)
+            sealed = self._keys.seal(_ENTRY.encode(entry), "person", tag)
+            row = (tag, self._tag(owner), self._tag(owner, category), sealed)
+            rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
+            if entry.is_ours:
+                terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
+                terms |= {(_LIKENESS, self._term(each), tag) for each in person.likeness()}
+                rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
+
+    def entry(self, record: bytes) -> PatientEntry | None:
+        """What is known of a Patient record, whoever wrote it."""
+        found = self._entries("SELECT tag, sealed FROM person WHERE tag = ?", self._tag(record))
+        return next((each for each in found if each.record == record), None)
+
+    def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
+        """The Patient records of our organisation for `owner`, and whom each is about."""
+        return tuple((each.record, each.person) for each in self._ours(owner))
 
     def patients_numbered(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """The Patient records of our organisation that have `number` now, and whom each is
         about."""
-        found = []
-        for record in self._numbered.get(number, ()):
-            entry = self.entry(record)
-            if entry is not None and entry.person is not None:
-                found.append((record, entry.person))
-        return tuple(found)
+        found = self._entries(
+            "SELECT tag, sealed FROM person_term JOIN person USING (tag) "
+            "WHERE kind = ? AND term = ?",
+            _NUMBER,
+            self._term(number),
+        )
+        # Only what is sealed is believed: the other columns can be changed on a server.
+        return tuple(
+            (each.record, each.person)
+            for each in found
+            if each.is_ours and number in each.person.numbers
+        )
 
     def shared_numbers(self) -> tuple[str, ...]:
         """The numbers that several Patient records of ours have."""
-        return tuple(number for number, records in tuple(self._numbered.items()) if records[1:])
+        return tuple(
+            number
+            for term, entries in self._sharing(_NUMBER)
+            for number in entries[0].person.numbers
+            if self._term(number) == term
+        )
 
     def alike(self) -> tuple[tuple[bytes, ...], ...]:
         """Groups of Patient records of ours with the same family name, birth date and sex."""
-        return tuple(records for records in tuple(self._alike.values()) if records[1:])
+        return tuple(tuple(each.record for each in group) for _, group in self._sharing(_LIKENESS))
 
-    def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
-        """The Patient records of our organisation for `owner`, and whom each is about."""
-        return tuple(
-            (entry.record, entry.person)
-            for entry in self.entries(owner)
-            if entry.person is not None and entry.author == self._author
-        )
+    def _sharing(self, kind: int) -> Iterator[tuple[bytes, list[PatientEntry]]]:
+        with self.database.reading() as rows:
+            found = rows.all(
+                "SELECT t.term, p.tag, p.sealed FROM "
+                "(SELECT term FROM person_term WHERE kind = ? GROUP BY term HAVING count(*) > 1) s "
+                "CROSS JOIN person_term t CROSS JOIN person p "
+                "WHERE t.kind = ? AND t.term = s.term AND p.tag = t.tag ORDER BY t.term",
+                (kind, kind),
+            )
+        for term, group in groupby(found, key=lambda row: row[0]):
+            yield term, [self._opened(tag, sealed) for _, tag, sealed in group]
 
-    # The index.
+    def _ours(self, owner: bytes) -> list[PatientEntry]:
+        found = self._entries("SELECT tag, sealed FROM person WHERE owner = ?", self._tag(owner))
+        return [each for each in found if each.is_ours and owner_of(each.record) == owner]
 
-    def owners(self) -> tuple[bytes, ...]:
-        """Everyone of whom something is stored: patients, and organisations by their owner ids."""
-        return tuple(self._owned)
+    def _entries(self, sql: str, *arguments: bytes | int) -> list[PatientEntry]:
+        with self.database.reading() as rows:
+            found = [self._opened(*row) for row in rows.all(sql, arguments)]
+        return sorted(found, key=lambda each: each.record)
 
-    def entries(self, owner: bytes) -> tuple[IndexEntry, ...]:
-        """The index entries for the records of `owner`, each in its highest version."""
-        owned = self._owned.get(owner)
-        return () if owned is None else tuple(owned.entries.values())
+    def _opened(self, tag: bytes, sealed: bytes) -> PatientEntry:
+        return _ENTRY.decode(self._keys.open(sealed, "person", tag))
 
-    def entry(self, record: bytes) -> IndexEntry | None:
-        """The index entry for `record`, if there is one."""
-        owned = self._owned.get(owner_of(record))
-        return None if owned is None else owned.entries.get(record)
+    def _term(self, text: str) -> bytes:
+        return self._keys.tag("person", text)
 
-    def keep_entries(self, owner: bytes, entries: Iterable[IndexEntry]) -> None:
-        """Stores index entries of `owner`, durable at return, except those of a lower version than
-        the stored one."""
-        self.keep(owner, entries=entries)
-
-    # Writing.
-
-    def keep(
-        self,
-        owner: bytes,
-        *,
-        keys: Iterable[CategoryKey] = (),
-        entries: Iterable[IndexEntry] = (),
-    ) -> None:
-        """Stores all of this for `owner` in one write, durable at return.
-
-        Raises `InvalidMessage` (an entry is too large), `Busy` if the vault is full, `OSError` if
-        the disk is.
-        """
-        wanted: list[Kept] = [KeyKept(key, found=False) for key in keys]
-        wanted += map(IndexKept, entries)
-        self._keep(owner, wanted)
-
-    def _keep(self, owner: bytes, wanted: Sequence[Kept]) -> None:
-        with self._changing:
-            self._check(owner, wanted)
-            known = self._owned.get(owner, _Owned())
-            fresh = [each for each in wanted if known.adds(each)]
-            self._check_capacity(owner, known, fresh)
-            for part in _parts(fresh):
-                self._write(owner, part)
-            if (known := self._owned.get(owner, known)).is_stale():
-                self._rewrite(owner, known)
-
-    def keep_wallet(self, wallet: Wallet) -> None:
-        """Imports the category keys from a wallet file of the organisation."""
-        self.keep_keys(*wallet.category_keys)
+    # Both.
 
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Erases what is stored of `record`, of `category`, or, with neither, of `owner` as a
-        whole: the old bytes are overwritten on disk at return. May be repeated."""
+        """Deletes what is stored of `record`, of `category`, or, with neither, of `owner` as a
+        whole. May be repeated. `Database.purge` removes the last traces."""
         assert category is None or record is None, "one scope"
-        with self._changing:
-            known = self._owned.get(owner)
-            if known is None:
-                return
-            left = _without(known, category, record)
-            if left.live() == known.live():
-                return
-            self._rewrite(owner, left)
-
-    # Cursors.
-
-    def cursor(self, name: str) -> int:
-        """The height up to which the consumer `name` is done; 0 for a new one."""
-        with self.database.reading() as rows:
-            return cursors.height(rows, name)
-
-    def advance(self, name: str, height: int) -> None:
-        """`name` is done up to `height`, durable at return; a cursor never goes back."""
+        scope, tags = "owner = ?", [self._tag(owner)]
+        if record is not None:
+            scope, tags = "tag = ?", [self._tag(record)]
+        elif category is not None:
+            scope, tags = "owner = ? AND category = ?", [*tags, self._tag(owner, category)]
         with self.database.writing() as rows:
-            cursors.advance(rows, name, height)
-
-    def rewind(self, name: str) -> None:
-        """`name` starts again at the first block, durable at return."""
-        with self.database.writing() as rows:
-            cursors.rewind(rows, name)
+            for statement in (
+                "DELETE FROM person_term WHERE tag IN (SELECT tag FROM person WHERE {})",
+                "DELETE FROM person WHERE {}",
+                "DELETE FROM category_key WHERE {}",
+            ):
+                rows.run(statement.format(scope), tags)
 
     def derive(self, purpose: bytes) -> bytes:
-        """A key of 32 bytes for another part of the gateway; `purpose` has at most 16 bytes."""
-        return self._file_keys.derive(b"for " + purpose)
+        """A key of 32 bytes for another part of the gateway; `purpose` has at most 12 bytes. Does
+        not block."""
+        return self._keys.derive(b"for " + purpose)
 
     def close(self) -> None:
-        """Closes the files. Everything is on disk already."""
+        """Closes the database."""
         self.database.close()
 
-    def _load(self) -> None:
-        for path, sealed, plains in self._files.read():
-            batches = [_decoded(path, plain) for plain in plains]
-            owner = batches[0].owner if batches else b""
-            is_own = self._files.adopt(owner, sealed)
-            if not is_own or any(each.owner != owner for each in batches):
-                raise _not_fitting(path)
-            self._load_owner(owner, batches)
-
-    def _load_owner(self, owner: bytes, batches: Sequence[Batch]) -> None:
-        owned = self._owned.setdefault(owner, _Owned())
-        for batch in batches:
-            for kept in batch.kept:
-                self._index_bytes += owned.take(kept)
-            owned.written += len(batch.kept)
-        for entry in owned.entries.values():
-            self._list(entry)
-        if owned.is_stale():
-            self._rewrite(owner, owned)
-
-    def _check(self, owner: bytes, wanted: Iterable[Kept]) -> None:
-        for each in wanted:
-            match each:
-                case KeyKept(key):
-                    assert key.name.owner == owner, "a key is kept with its owner"
-                case IndexKept(entry):
-                    assert owner_of(entry.record) == owner, "a record begins with its owner"
-                    if len(entry.content) > INDEX_ENTRY_BYTES_MAX:
-                        raise InvalidMessage("vault.entry_too_large", "entry")
-
-    def _check_capacity(self, owner: bytes, known: _Owned, fresh: Sequence[Kept]) -> None:
-        if owner not in self._owned and len(self._owned) >= OWNERS_MAX:
-            raise _full(f"{OWNERS_MAX} owners")
-        more = Counter(type(each) for each in fresh)
-        for kind, there, most in (
-            (KeyKept, len(known.keys), KEYS_OF_OWNER_MAX),
-            (IndexKept, len(known.entries), INDEX_ENTRIES_OF_OWNER_MAX),
-        ):
-            if more[kind] and there + more[kind] > most:
-                raise _full(f"{most} entries of a kind for one owner")
-        if self._index_bytes + sum(map(_bytes_of, fresh)) > INDEX_BYTES_MAX and more[IndexKept]:
-            raise _full(f"{INDEX_BYTES_MAX} bytes of index entries")
-
-    def _write(self, owner: bytes, part: Sequence[Kept]) -> None:
-        """Writes to disk first, then to memory."""
-        plain = BATCH.encode(Batch(owner, tuple(part)))
-        with self._guarded():
-            self._files.append(owner, plain)
-        owned = self._owned.setdefault(owner, _Owned())
-        owned.written += len(part)
-        for each in part:
-            if isinstance(each, IndexKept):
-                self._unlist(owned.entries.get(each.entry.record))
-            self._index_bytes += owned.take(each)
-            if isinstance(each, IndexKept):
-                self._list(owned.entries[each.entry.record])
-
-    def _list(self, entry: IndexEntry) -> None:
-        """Makes a patient of ours known by their numbers, and by whom they are like."""
-        if entry.person is not None and entry.author == self._author:
-            for index, names in self._indexes(entry.person):
-                for name in names:
-                    index[name] = (*index.get(name, ()), entry.record)
-
-    def _unlist(self, entry: IndexEntry | None) -> None:
-        if entry is None or entry.person is None:
-            return
-        for index, names in self._indexes(entry.person):
-            for name in names:
-                left = tuple(each for each in index.get(name, ()) if each != entry.record)
-                if left:
-                    index[name] = left
-                else:
-                    index.pop(name, None)
-
-    def _indexes(
-        self, person: Demographics
-    ) -> tuple[tuple[dict[str, tuple[bytes, ...]], tuple[str, ...]], ...]:
-        return (self._numbered, person.numbers), (self._alike, person.likeness())
-
-    def _rewrite(self, owner: bytes, left: _Owned) -> None:
-        """Replaces everything that is known of `owner` with `left`, on disk and in memory."""
-        batches = [Batch(owner, tuple(part)) for part in _parts(list(left.kept()))]
-        with self._guarded():
-            self._files.replace(owner, [BATCH.encode(each) for each in batches])
-        left.written = left.live()
-        before = self._owned.pop(owner, _Owned())
-        self._index_bytes += left.index_bytes() - before.index_bytes()
-        for record in before.entries.keys() - left.entries.keys():
-            self._unlist(before.entries[record])
-        if left.live():
-            self._owned[owner] = left
-
-    @contextmanager
-    def _guarded(self) -> Iterator[None]:
-        """After a failed write, the content of the disk is unknown until the vault is opened
-        again."""
-        if self._failed:
-            raise OSError("an earlier write of the vault failed: restart the node")
-        self._failed = True
-        try:
-            yield
-        except NothingWritten:
-            self._failed = False
-            raise
-        self._failed = False
+    def _tag(self, *parts: bytes | str) -> bytes:
+        return self._keys.tag("vault", *parts)
 
 
-def open_vault(directory: Path, passphrase: bytes, author: bytes, random: Random) -> Vault:
-    """Opens the vault of the node in `directory`, or creates it.
+def _is_usual(owner: bytes, category: bytes) -> bool:
+    return category != emergency_summary(owner) and not category.startswith(EVENT_CATEGORY)
 
-    `passphrase` opens DIR/keys, `author` is the organisation's owner id. Raises `OperatorError`
-    (E009, E010) for the key, `StoreDamaged` and `StoreTooNew` for the files.
+
+def open_vault(
+    directory: Path, passphrase: bytes, author: bytes, random: Random, url: str | None = None
+) -> Vault:
+    """The vault of the node in `directory`, or in the PostgreSQL database at `url`.
+
+    `passphrase` opens DIR/keys, `author` is the organisation's owner id. Raises `OperatorError`:
+    E009 and E010 for the key, E029 for files of an earlier version. Does not connect yet.
     """
     folder = directory / GATEWAY_FOLDER
-    is_new = not RealDisk().names(folder)
-    key = open_vault_key(directory / "keys", passphrase, random, may_make=is_new)
-    return Vault(folder, key, author, random)
-
-
-def _without(known: _Owned, category: bytes | None, record: bytes | None) -> _Owned:
-    if record is not None:
-        entries = {name: each for name, each in known.entries.items() if name != record}
-        return _Owned(dict(known.keys), entries)
-    if category is not None:
-        return _Owned(
-            {name: key for name, key in known.keys.items() if name.category != category},
-            {name: each for name, each in known.entries.items() if each.category != category},
+    if any(folder.glob("*.vault")):
+        # No erasure would reach them any more.
+        raise OperatorError(
+            "E029",
+            f"{folder} holds the files of a version without a database",
+            fix=f"delete {folder}: the gateway is rebuilt from the chain",
         )
-    return _Owned()
-
-
-def _parts(kept: Sequence[Kept]) -> Iterator[list[Kept]]:
-    """Splits the entries, in their order, into parts of up to `BATCH_BYTES_MAX`."""
-    part: list[Kept] = []
-    room = BATCH_BYTES_MAX
-    for each in kept:
-        size = _OVERHEAD_BYTES + _bytes_of(each)
-        if part and size > room:
-            yield part
-            part, room = [], BATCH_BYTES_MAX
-        part.append(each)
-        room -= size
-    if part:
-        yield part
-
-
-def _bytes_of(kept: Kept) -> int:
-    match kept:
-        case IndexKept(entry):
-            return entry.size()
-        case KeyKept():
-            return 0
-
-
-def _decoded(path: Path, plain: bytes) -> Batch:
-    try:
-        return BATCH.decode(plain)
-    except InvalidMessage:
-        raise _not_fitting(path) from None
-
-
-def _not_fitting(path: Path) -> StoreDamaged:
-    return StoreDamaged(
-        "vault.damaged",
-        f"{path} can be decrypted, but does not belong to this vault",
-    )
-
-
-def _full(what: str) -> Busy:
-    return Busy("vault.full", f"the gateway's vault is full: at most {what}")
+    key = open_vault_key(directory / "keys", passphrase, random, may_make=not any(folder.glob("*")))
+    folder.mkdir(mode=0o700, exist_ok=True)
+    return Vault(open_database(folder, key, url), author)

@@ -201,21 +201,8 @@ class Catalogue:
         """Held by a conditional create from its search until the new resource can be found."""
 
     def load(self) -> int:
-        """Loads the entries from the vault; returns how many were unreadable (written by another
-        edition)."""
-        unreadable = 0
-        with self._backend.store.snapshot() as state, self._lock:
-            view = decoded(state)
-            for owner in self._vault.owners():
-                for kept in self._vault.entries(owner):
-                    entry = view.read(record_key(kept.record), RECORD)
-                    if entry is None or entry.content is None or entry.version != kept.version:
-                        continue
-                    try:
-                        self._index.add(_listing(kept, entry.timestamp_ms))
-                    except InvalidMessage:
-                        unreadable += 1
-        return unreadable
+        """The index is in memory only, so it has to be built again."""
+        return 1
 
     def __len__(self) -> int:
         return len(self._index)
@@ -270,11 +257,11 @@ class Catalogue:
             with self._lock:
                 for entry, updated_ms in entries:
                     self._add_entry(entry, updated_ms)
-            by_owner: dict[bytes, list[IndexEntry]] = {}
-            for entry, _ in entries:
-                by_owner.setdefault(owner_of(entry.record), []).append(entry)
-            for owner, kept in by_owner.items():
-                self._vault.keep_entries(owner, kept)
+            with self._vault.database.writing():
+                for each, _ in entries:
+                    self._vault.keep_person(
+                        each.record, each.version, each.category, each.author, each.person
+                    )
 
     def _unerased(self, entries: list[tuple[IndexEntry, int]]) -> list[tuple[IndexEntry, int]]:
         """Leaves out what was erased after it was opened: no later erasure would remove it."""

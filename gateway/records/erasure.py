@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from chain.errors import Rejected
+from gateway.database import Database
 from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
 from ledger import patient_queries
@@ -48,9 +49,14 @@ class Eraser:
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
 
     def __init__(
-        self, backend: Backend, submitter: Submitter | None = None, forget: Sequence[Forget] = ()
+        self,
+        backend: Backend,
+        submitter: Submitter | None = None,
+        forget: Sequence[Forget] = (),
+        database: Database | None = None,
     ) -> None:
-        """Without a `submitter` nothing is attested."""
+        """Without a `submitter` nothing is attested. `database` is purged after `forget`."""
+        self._database = database
         self._backend = backend
         self._submitter = submitter
         self._forget = list(forget)
@@ -69,9 +75,15 @@ class Eraser:
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":
                 await self._erase(erasure, entry)
-        for each in block.actions:
-            if isinstance(each.action, RecordMove):
-                await self._clear(each.action.record)
+        moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
+        for move in moved:
+            await self._clear(move.record)
+        if moved:
+            await self._purge()
+
+    async def _purge(self) -> None:
+        if self._database is not None:
+            await self._backend.in_thread(self._database.purge)
 
     async def _clear(self, record: bytes) -> None:
         """Deletes a record that stands under another id now."""
@@ -92,6 +104,7 @@ class Eraser:
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
         deleted = await self._delete(erasure)
         await self._backend.in_thread(lambda: self._forget_all(erasure, entry))
+        await self._purge()
         _LOG.info("erased %d attachments", deleted)
         if self._submitter is not None:
             await self._attest(self._submitter, erasure)

@@ -124,7 +124,7 @@ class KnownPatients:
         `correcting`: the writer has read the resource, and changes it.
         """
         entry = self._vault.entry(record)
-        if entry is None or entry.person is None:
+        if entry is None:
             raise AnotherPerson(())
         elements = other_person(entry.person, person, self._systems, correcting=correcting)
         if elements:
@@ -133,7 +133,7 @@ class KnownPatients:
     def has_number(self, record: bytes, system: str, value: str) -> bool:
         """True if the Patient in `record` is identified by this number."""
         entry = self._vault.entry(record)
-        if entry is None or entry.person is None:
+        if entry is None:
             return False
         return f"{system}|{value}" in self.numbers(entry.person)
 

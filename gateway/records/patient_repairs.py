@@ -222,12 +222,16 @@ class PatientRepairs:
         keys: Mapping[CategoryName, CategoryKey],
     ) -> None:
         """Puts `records` again, all versions of each, and erases them where they were."""
-        places = {
-            entry.content.category: self._place(ids[record.id], record.id, entry.content.category)
-            for record in records
-            for entry in record.sealed()
-            if entry.content is not None
-        }
+        places = await self._submitter.backend.in_thread(
+            lambda: {
+                entry.content.category: self._place(
+                    ids[record.id], record.id, entry.content.category
+                )
+                for record in records
+                for entry in record.sealed()
+                if entry.content is not None
+            }
+        )
 
         def compose(draft: Draft) -> None:
             for record in records:

@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from chain.errors import Rejected
 from client.category import Recipient
 from client.files import read_bounded
+from gateway.database.encrypted_map import EncryptedMap
 from gateway.follower import FollowedBlock
-from gateway.keys.encrypted_map import EncryptedMap
 from gateway.keys.resealing import KEY_CHANGES, with_new_keys
 from gateway.submitter import Submitter
 from ledger import patient_queries, queries
@@ -32,6 +32,7 @@ from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STAFF_FILE: Final = "staff.toml"
+STAFF_SHELF: Final = "staff names"
 STAFF_BYTES_MAX: Final = 4 << 20
 NAME_LENGTH_MAX: Final = 200
 PROXIES_MAX: Final = 16
@@ -55,6 +56,13 @@ class StaffNames:
         """The names by principal. Blocks."""
         names = {principal: name.decode() for principal, name in self._signed_in.items()}
         return names | dict(self._in_file())
+
+    def name_of(self, principal: bytes) -> str | None:
+        """One of `current`, without reading the others. Blocks."""
+        if (name := self._in_file().get(principal)) is not None:
+            return name
+        raw = self._signed_in.get(principal)
+        return None if raw is None else raw.decode()
 
     def keep(self, principal: bytes, name: str) -> None:
         """Stores the name that the identity provider gave. Blocks."""
@@ -131,19 +139,12 @@ class ReaderIntroducer:
                 await asyncio.gather(*(self._introduce([each]) for each in part))
 
     def _look(self, block: FollowedBlock) -> list[_Introduction]:
-        names = self._staff.current()
-        if not names:
-            return []
         with self._submitter.backend.store.snapshot() as snapshot:
-            return list(self._due(decoded(snapshot), block, names))
+            return list(self._due(decoded(snapshot), block))
 
-    def _due(
-        self, state: DecodedState, block: FollowedBlock, names: Mapping[bytes, str]
-    ) -> Iterator[_Introduction]:
+    def _due(self, state: DecodedState, block: FollowedBlock) -> Iterator[_Introduction]:
         seen: set[tuple[bytes, bytes]] = set()
         for access, actor in _accesses(state, block):
-            if actor not in names:
-                continue
             patient = owner_of(access)
             entry = patient_queries.access(state, access)
             assert entry is not None, "a committed access stands in the state"
@@ -153,9 +154,11 @@ class ReaderIntroducer:
             known = patient_queries.reader(state, patient, actor)
             if known is not None and known.introduced_ms > changed_ms(state, patient):
                 continue
+            if (name := self._staff.name_of(actor)) is None:
+                continue
             readers = self._readers(state, patient)
             if any(each.key for each in readers) and not is_erased(scope_of(state, patient), None):
-                yield _Introduction(access, names[actor], readers)
+                yield _Introduction(access, name, readers)
 
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
         """The patient, and those who act for them now."""

@@ -149,7 +149,7 @@ class RecordWriter:
                 lambda: builder.open_next_epoch(*outdated)
             )
             await self._submitter.commit(builder)
-            await self._submitter.backend.in_thread(lambda: self._vault.keep_found(key))
+            await self._submitter.backend.in_thread(lambda: self._keyring.keep(key))
         self._renewed[destination] = members
 
     def _outdated_epoch(
@@ -272,7 +272,7 @@ class RecordWriter:
         built = await backend.in_thread(lambda: submitter.sign(draft.builder))
         committed = await submitter.send(built, timeout_s)
         if draft.fresh:
-            await backend.in_thread(lambda: self._vault.keep_keys(*draft.fresh))
+            await backend.in_thread(lambda: self._keyring.keep(*draft.fresh, general=True))
         return Written(committed, built.id, outcome)
 
     async def _keys(self, destinations: Sequence[Destination]) -> dict[Destination, CategoryKey]:
@@ -322,10 +322,9 @@ class RecordWriter:
         await self._submitter.commit(builder)
 
         def keep() -> None:
-            self._vault.keep_keys(*(key for each, key in keys.items() if each.category is None))
-            for each, key in keys.items():
-                if each.category is not None:
-                    self._vault.keep_found(key)
+            for general in (True, False):
+                chosen = [key for each, key in keys.items() if (each.category is None) == general]
+                self._keyring.keep(*chosen, general=general)
 
         await in_thread(keep)
         return {each: key.name for each, key in keys.items()}

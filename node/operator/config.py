@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from chain.errors import InvalidMessage
 from chain.transport import check_address
+from node.operator.database_url import DatabaseUrl, database_url
 from node.operator.errors import OperatorError
 
 CONFIG_BYTES_MAX: Final = 1 << 20
@@ -343,6 +344,10 @@ class NodeConfig:
             "gateway.enabled", _boolean, "acts with the organisation's keys, where keys/ holds them"
         ),
     ] = True
+    gateway_database: Annotated[
+        DatabaseUrl | None,
+        Setting("gateway.database", database_url, "PostgreSQL, instead of SQLite in DIR/gateway"),
+    ] = None
     gateway_patient_wallets: Annotated[
         Path | None,
         Setting(

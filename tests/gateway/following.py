@@ -45,7 +45,7 @@ class Consumers:
         self.failures = failures_of(self.hospital)
         self.key_releaser = KeyReleaser(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
-        self.eraser = Eraser(self.world.solo, submitter, [vault.forget])
+        self.eraser = Eraser(self.world.solo, submitter, [vault.forget], vault.database)
         wallets = DemoWallets(
             self.hospital.directory.parent / "patients", b"secret", submitter.random
         )
@@ -76,10 +76,7 @@ class Consumers:
 
 def failures_of(hospital: Hospital) -> Failures:
     """The failures that the hospital's gateway has stored."""
-    submitter, vault = hospital.submitter, hospital.vault
-    return Failures(
-        hospital.directory, vault.derive(b"failures"), submitter.random, submitter.backend
-    )
+    return Failures(hospital.vault.database, hospital.submitter.backend)
 
 
 async def soon(condition: Callable[[], bool], within_s: float = SOON_S) -> None:

@@ -31,7 +31,7 @@ from ledger.actions import Action
 from ledger.ids import emergency_summary
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from ledger.schema.fields import Period, Purpose
-from tests.databases import KEY, url_of
+from tests.databases import new_database
 from tests.node.api.solo import Clock, Solo
 
 VALIDATOR = "hospital-a"
@@ -128,6 +128,7 @@ class World:
         self.solo = Solo(self.hospitals, self.path, self.clock)  # type: ignore[arg-type]
         self.solo.autocommit = True
         self.anna = new_wallet("patient", None, self.hospitals.random, suite=Suite.X25519)
+        self.vaults: list[Vault] = []
         self.a = self.hospital("hospital-a")
         self.b = self.hospital("hospital-b")
         self.general: CategoryKey | None = None
@@ -141,17 +142,18 @@ class World:
             self.solo, staff["service"], self.hospitals.random, WallClock(self.clock)
         )
         folder = self.path / member / "gateway"
-        vault = Vault(
-            folder, KEY, submitter.owner, submitter.random, url=url_of(self.engine, folder)
-        )
+        folder.mkdir(parents=True, exist_ok=True)
+        vault = Vault(new_database(self.engine, folder), submitter.owner)
+        self.vaults.append(vault)
         keyring = Keyring(submitter, vault)
         log = LocalLog(folder, vault.derive(b"local log"))
         reader = AuditedReader(submitter, keyring, log, release_s=release_s, commit_s=commit_s)
         return Hospital(folder, submitter, vault, keyring, log, reader, staff["clinician"])
 
     def close(self) -> None:
+        for vault in self.vaults:
+            vault.close()
         for hospital in (self.a, self.b):
-            hospital.vault.close()
             hospital.local_log.close()
         self.solo.close()
 

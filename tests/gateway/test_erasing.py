@@ -9,7 +9,6 @@ from client.wallet import recipient
 from gateway.fhir.demographics import Demographics
 from gateway.follower import Follower
 from gateway.gateway import ErasingOnly
-from gateway.keys.vault_entries import IndexEntry
 from gateway.records import erasure as module
 from ledger import patient_queries, queries
 from ledger.ids import new_case_id
@@ -93,8 +92,7 @@ async def test_a_patient_is_gone_from_disk_and_vault_and_that_is_attested(
     consent = await world.grant()
     person = Demographics(("urn:mrn|1",), (), (), "", "")
     name = world.general.name
-    known = IndexEntry(record, 1, name.category, name.author, b"words", person)
-    world.a.vault.keep_entries(world.anna.principal, [known])
+    world.a.vault.keep_person(record, 1, name.category, name.author, person)
     async with consumers.following():
         await log(world, world.b, consent, records=[record])
         await soon(
@@ -116,8 +114,8 @@ async def test_a_patient_is_gone_from_disk_and_vault_and_that_is_attested(
             world.solo.attachments.read(digest)
         assert is_gone(world, raw)
     assert world.a.vault.patients_numbered("urn:mrn|1") == ()
-    assert world.a.vault.keys_of(world.anna.principal) == ()
-    assert world.anna.principal not in world.a.vault.owners()
+    assert world.a.vault.category_key(name) is None
+    assert world.a.vault.entry(record) is None
 
 
 async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None:
@@ -126,8 +124,8 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     assert world.general is not None
     name = world.general.name
     for each in (record, other):
-        entry = IndexEntry(each, 1, name.category, name.author, b"words")
-        world.a.vault.keep_entries(world.anna.principal, [entry])
+        person = Demographics((), (), (), "", "")
+        world.a.vault.keep_person(each, 1, name.category, name.author, person)
     (gone,) = ciphertexts(world, record).values()
     cleaned: list[tuple[bytes, bytes | None, bytes | None]] = []
     consumers.eraser.also(lambda *scope: cleaned.append(scope))
@@ -137,7 +135,7 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
         await soon(lambda: attested(world, erasure))
     assert is_gone(world, gone)
     assert ciphertexts(world, other)
-    assert [each.record for each in world.a.vault.entries(world.anna.principal)] == [other]
+    assert [each for each, _ in world.a.vault.patients_of(world.anna.principal)] == [other]
     assert cleaned == [(world.anna.principal, None, record)]
     (opened,) = await world.a.reader.open(world.a.requester(), [other])
     assert opened.content == b"stays"

@@ -16,6 +16,12 @@ from tests.gateway.gateway_world import World
 from tests.gateway.test_follow import Listener, following
 
 
+async def loaded(world: World) -> Failures:
+    failures = failures_of(world.a)
+    await failures.load()
+    return failures
+
+
 async def test_it_outlives_the_process_and_is_due_at_once_then(world: World) -> None:
     place, timeless = Place("rotation", 7, 0, 3), Place("expiry", 8, None, None)
     failures = failures_of(world.a)
@@ -25,10 +31,11 @@ async def test_it_outlives_the_process_and_is_due_at_once_then(world: World) -> 
     due = failures.next("rotation")
     assert due is not None
     assert due[0] > asyncio.get_running_loop().time() + module.RETRY_S_MIN, "longer each time"
+    world.solo.registry.register(failures)
     assert b'medlock_gateway_failures_total{consumer="rotation"} 2.0' in generate_latest(
         world.solo.registry
     )
-    again = failures_of(world.a)
+    again = await loaded(world)
     assert again.document() == {
         "count": 2,
         "first": [
@@ -53,7 +60,7 @@ async def test_it_outlives_the_process_and_is_due_at_once_then(world: World) -> 
     assert again.next("rotation") == (0.0, place, b"sender")
     await again.remove(place, b"sender")
     assert again.next("rotation") is None
-    assert len(failures_of(world.a)) == 1
+    assert len(await loaded(world)) == 1
 
 
 async def test_whoever_fills_it_loses_their_own(
@@ -69,7 +76,7 @@ async def test_whoever_fills_it_loses_their_own(
         return [each["height"] for each in table.document()["first"]]
 
     assert heights(failures) == [1, *range(23, 30)]
-    assert heights(failures_of(world.a)) == heights(failures), "on disk as well"
+    assert heights(await loaded(world)) == heights(failures), "on disk as well"
 
 
 async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(

@@ -5,7 +5,6 @@ import pytest
 from client.builder import Provision
 from client.category import CategoryName, seal_category_key
 from client.errors import Tampered
-from gateway.keys import vault
 from ledger import patient_queries, queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
@@ -95,13 +94,10 @@ async def test_seals_that_do_not_open_are_tampered_with(world: World) -> None:
         assert world.a.keyring.kept(name) is None
 
 
-async def test_where_the_vault_has_no_room_a_key_is_found_all_the_same(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (record,) = await world.register(TEXT, keep=False)
-    monkeypatch.setattr(vault, "KEYS_OF_OWNER_MAX", 0)
+async def test_without_the_database_a_key_is_found_all_the_same(world: World) -> None:
+    (record,) = await world.register(TEXT)
+    world.a.vault.close()
     assert await world.a.keyring.find(world.name(record)) == world.general
-    assert world.a.keyring.kept(world.name(record)) is None
 
 
 async def test_a_key_that_is_found_while_its_scope_is_being_erased_is_not_kept(
@@ -114,9 +110,9 @@ async def test_a_key_that_is_found_while_its_scope_is_being_erased_is_not_kept(
     steward = world.hospitals.staff["hospital-a"]["administrator"]
     assert (await world.submit(steward, ErasureApprove(case))).ok
     assert await world.a.keyring.find(name) == world.general
-    assert world.a.vault.owners() == ()
+    assert world.a.vault.category_key(name) is None
     again = world.hospital("hospital-a")
-    assert again.vault.owners() == ()
+    assert again.vault.category_key(name) is None
     again.local_log.close()
 
 

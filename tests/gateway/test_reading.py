@@ -10,7 +10,6 @@ from client.content import content_id_of, seal_content
 from client.wallet import recipient
 from gateway.fhir.demographics import Demographics
 from gateway.http.fhir.resources import resource_of
-from gateway.keys.vault_entries import IndexEntry
 from gateway.records import reading
 from gateway.records.permissions import Requester
 from gateway.refusals import (
@@ -528,16 +527,11 @@ async def test_a_busy_node_is_unavailable_for_a_while(world: World) -> None:
     assert (busy.value.code, busy.value.retry_after_s) == ("mempool.full", 7)
 
 
-async def test_a_key_that_cannot_be_kept_makes_the_record_unavailable(world: World) -> None:
-    (record,) = await world.register(TEXT, keep=False)
-
-    def full(*arguments: object) -> None:
-        raise OSError(28, "no space left on device")
-
-    world.a.vault.keep_found = full  # type: ignore[method-assign]
-    with pytest.raises(Unavailable) as refused:
-        await world.a.reader.open(world.a.requester(), [record])
-    assert refused.value.code == "vault.unwritable"
+async def test_a_record_is_read_without_the_database(world: World) -> None:
+    (record,) = await world.register(TEXT)
+    world.a.vault.close()
+    (opened,) = await world.a.reader.open(world.a.requester(), [record])
+    assert opened.content == TEXT
 
 
 # What must not leak.
@@ -549,8 +543,9 @@ async def test_no_clinical_text_in_the_vault_in_logs_or_in_what_is_shown(
     canary = b"canary diagnosis"
     (record,) = await world.register(canary)
     person = Demographics(("canary number",), (), ("canary name",), "", "")
-    known = IndexEntry(record, 1, world.name(record).category, world.a.submitter.owner, b"", person)
-    world.a.vault.keep_entries(world.anna.principal, [known])
+    name = world.name(record)
+    world.a.vault.keep_person(record, 1, name.category, name.author, person)
+    known = world.a.vault.entry(record)
     (opened,) = await world.a.reader.open(world.a.requester(), [record])
     world.solo.is_ready = False
     await world.a.reader.open(world.a.requester(), [record])

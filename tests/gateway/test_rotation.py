@@ -191,7 +191,6 @@ async def test_after_a_restart_the_ends_of_consents_are_known_again(consumers: C
         await open_to_b(consumers, record)
         await consumers.settled()
     again = Consumers(world, world.a)
-    await again.key_rotator.begin()
     async with again.following():
         world.clock.now_s += DAY_MS / 1_000
         await world.put(TEXT)

@@ -9,11 +9,10 @@ from client.builder import ProxyScope
 from client.errors import NotForUs
 from client.note import open_note
 from client.wallet import Wallet, card, new_wallet
-from gateway.keys.encrypted_map import EncryptedMap
-from gateway.keys.sealed_file import FileKeys
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.sqlite import in_memory
 from gateway.records.staff_names import ReaderIntroducer, StaffNames, read_names
 from ledger import patient_queries
-from storage.disk import RealDisk
 from tests.gateway.following import Consumers, log, soon
 from tests.gateway.gateway_world import World
 
@@ -30,8 +29,7 @@ def staff(world: World, tmp_path: Path) -> Path:
 
 def names_in(path: Path) -> StaffNames:
     """Those of a file; nobody has signed in with an identity provider."""
-    beside = path.with_suffix(".signed-in")
-    return StaffNames(path, EncryptedMap(RealDisk(), beside, FileKeys(bytes(32)), os.urandom))
+    return StaffNames(path, EncryptedMap(in_memory(), "names"))
 
 
 def name_for(world: World, reader: Wallet, reading: Wallet) -> str:

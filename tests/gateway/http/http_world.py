@@ -29,7 +29,7 @@ from ledger import patient_queries
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from node.api.app import Runner, make_app
-from tests.databases import KEY, url_of
+from tests.databases import new_database
 from tests.gateway.gateway_world import HOUR_MS, Hospitals, WallClock
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
@@ -304,7 +304,8 @@ def open_gateway(
     wallet = hospitals.staff[member]["service"]
     submitter = Submitter(backend, wallet, hospitals.random, WallClock(backend.clock))
     folder = path / member / "gateway"
-    vault = Vault(folder, KEY, submitter.owner, submitter.random, url=url_of(engine, folder))
+    folder.mkdir(parents=True, exist_ok=True)
+    vault = Vault(new_database(engine, folder), submitter.owner)
     log = LocalLog(folder, vault.derive(b"local log"))
     wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
     settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)

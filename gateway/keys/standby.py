@@ -1,0 +1,53 @@
+"""Releases keys while the gateway's database is out of order or being rebuilt.
+
+Other hospitals wait for our keys, in emergencies too. The chain has all that a release needs, so a
+second follower, which stores nothing, serves the newest blocks until the regular one is there
+again. Where both release a key, the ledger refuses the second.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from typing import Final
+
+from gateway.database import Database, cursors
+from gateway.database.sqlite import in_memory
+from gateway.failures import Failures
+from gateway.follower import CHECKPOINT_BLOCKS, Follower
+from gateway.keys.key_release import KeyReleaser
+from node.backend import Backend
+
+LOOK_S: Final = 0.5
+BEHIND_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
+"""More than a restart explains."""
+
+
+async def stand_by(
+    backend: Backend, database: Database, releaser: KeyReleaser, regular: Callable[[], int]
+) -> None:
+    """Runs until cancelled. `regular` tells up to which height the regular follower has released
+    keys."""
+
+    def tip_height() -> int:
+        tip = backend.store.tip()
+        assert tip is not None, "a running node has a genesis block"
+        return tip.header.height
+
+    async def until(*, needed: bool) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            if needed == (database.problem is not None or tip_height() - regular() > BEHIND_BLOCKS):
+                return
+
+    while True:
+        await until(needed=True)
+        with closing(in_memory()) as scratch:
+            heights = cursors.Cursors(scratch)
+            start = max(regular(), tip_height() - CHECKPOINT_BLOCKS)
+            await backend.in_thread(partial(heights.advance, releaser.name, start))
+            follower = Follower(backend, heights, [releaser], Failures(scratch, backend))
+            async with asyncio.TaskGroup() as tasks:
+                following = tasks.create_task(follower.run())
+                await until(needed=False)
+                following.cancel()
