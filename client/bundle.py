@@ -5,9 +5,10 @@ content, and never repeats any: errors contain pointers ("entry[3].resource.id")
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from hashlib import sha256
+from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
@@ -23,7 +24,17 @@ _METHODS: Final = ("POST", "PUT")
 _TYPE_NAME: Final = re.compile(r"[A-Z][A-Za-z]{1,63}\Z")
 _ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 """FHIR R4 §2.24.0.1, id."""
-_SUBJECT_FIELDS: Final = ("subject", "patient", "beneficiary")
+SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
+"""The elements by which FHIR R4 says whom a resource is about."""
+PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
+    {
+        "Appointment": ("participant.actor",),
+        "Binary": ("securityContext",),
+        "Group": ("member.entity",),
+        "List": ("entry.item",),
+    }
+)
+"""Elements that can refer to many things. If to a patient, the resource is about them."""
 _RELATIVE: Final = re.compile(
     r"(Patient/[A-Za-z0-9\-.]{1,64})(?:/_history/[A-Za-z0-9\-.]{1,64})?\Z"
 )
@@ -53,8 +64,8 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
         "ValueSet",
     }
 )
-"""Resources that are never about a patient. Only these may belong to an organisation, whose records
-every member can open; all other types need a patient."""
+"""Resources that are never about a patient. In a file, only these may belong to an organisation,
+whose records every member can open; all other types need a patient."""
 _RECORD_NUMBER: Final[Value] = {
     "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
 }
@@ -76,7 +87,7 @@ class Resource:
         pseudonym."""
         reference = f"Patient/{patient.hex()}"
         members = {
-            name: _referring(value, reference) if name in _SUBJECT_FIELDS else value
+            name: _referring(value, reference) if name in SUBJECT_ELEMENTS else value
             for name, value in self.value.items()
         }
         return self.content if members == self.value else canonical(members)
@@ -254,13 +265,30 @@ def _referring(value: Value, reference: str) -> Value:
 
 def _subjects(resource: Resource) -> Iterator[tuple[str, str]]:
     """The patients whom a resource is about: (pointer, name)."""
-    for name in _SUBJECT_FIELDS:
-        value = resource.value.get(name)
-        for reference in value if isinstance(value, list) else [value]:
-            target = reference.get("reference") if isinstance(reference, dict) else None
+    for element in (*SUBJECT_ELEMENTS, *PARTY_ELEMENTS.get(resource.type, ())):
+        for _, reference in objects_at(resource.value, (element,)):
+            target = reference.get("reference")
             subject = _patient_name(target) if isinstance(target, str) else None
-            if subject is not None:
-                yield below(resource.pointer, name), subject
+            # Among parties, a URN is any other entry of the file.
+            if subject and (element in SUBJECT_ELEMENTS or not str(target).startswith("urn:")):
+                yield below(resource.pointer, element.partition(".")[0]), subject
+
+
+def objects_at(
+    value: dict[str, Value], paths: Iterable[str]
+) -> Iterator[tuple[str, dict[str, Value]]]:
+    """The objects at `paths` such as "entry.item", each with its place: "entry[2].item"."""
+    for path in paths:
+        name, _, rest = path.partition(".")
+        member = value.get(name)
+        for index, each in enumerate(member if isinstance(member, list) else [member]):
+            if not isinstance(each, dict):
+                continue
+            place = f"{name}[{index}]" if isinstance(member, list) else name
+            if rest:
+                yield from ((f"{place}.{at}", inner) for at, inner in objects_at(each, (rest,)))
+            else:
+                yield place, each
 
 
 def _patient_name(reference: str) -> str | None:

@@ -115,13 +115,18 @@ def other_person(
     return () if correcting and len(found) <= 1 else found
 
 
+def number_of(issuer: str, value: str) -> str:
+    """A number as `Demographics` spells it."""
+    # A value cannot spell another issuer: only the last bar separates the two.
+    return f"{issuer}|{value.strip().replace('|', '%7C')}"
+
+
 def _number(identifier: dict[str, Value]) -> str | None:
     value = _text(identifier.get("value")).strip()
     issuer = _text(identifier.get("system")) or _assigner(identifier.get("assigner"))
     if not value or not issuer or not _is_number_of_patient(identifier.get("type")):
         return None
-    # A value cannot spell another issuer: only the last bar separates the two.
-    number = f"{issuer}|{value.replace('|', '%7C')}"
+    number = number_of(issuer, value)
     return number if len(number) <= NUMBER_CHARACTERS_MAX else None
 
 

@@ -17,7 +17,7 @@ from gateway.fhir.bundles import Entry, Resource
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.meta import without_server_elements
 from gateway.fhir.outcome import FhirProblem, Issue, problem
-from gateway.fhir.ownership import is_administrative, subjects
+from gateway.fhir.ownership import Owner, Ownership, People, Referent
 from gateway.fhir.references import Form, conditional, form_of, references, relative, type_of
 from gateway.fhir.rewriting import Target, Use, by_table, rewrite, split_suffix
 from ledger.ids import owner_of
@@ -37,28 +37,6 @@ class Lookup:
 
     type: str
     query: str
-
-
-@dataclass(frozen=True, slots=True)
-class NewPatient:
-    """The owner is the patient whom entry `index` of this bundle creates."""
-
-    index: int
-
-
-@dataclass(frozen=True, slots=True)
-class KnownPatient:
-    """The owner is the patient whose pseudonym is `patient`."""
-
-    patient: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class OwnOrganization:
-    """The organisation of the gateway owns it, and every member can open it."""
-
-
-Owner = NewPatient | KnownPatient | OwnOrganization
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +95,7 @@ def plan(
     entries: Sequence[Entry],
     found: Mapping[Lookup, Sequence[str]],
     assign: Assign,
+    people: People,
     base: str = "",
 ) -> Plan:
     """The steps for `entries`, as one transaction.
@@ -125,7 +104,7 @@ def plan(
     Raises `FhirProblem`: 412 if a condition finds several matches or a conditional reference none,
     400 for references that cannot be resolved and for resources without an owner.
     """
-    work = _Planning(tuple(entries), found, assign, base)
+    work = _Planning(tuple(entries), found, assign, people, base)
     return work.run()
 
 
@@ -134,6 +113,7 @@ class _Planning:
     entries: tuple[Entry, ...]
     found: Mapping[Lookup, Sequence[str]]
     assign: Assign
+    people: People
     base: str
     issues: list[Issue] = field(default_factory=list)
     conflicts: list[Issue] = field(default_factory=list)
@@ -145,7 +125,6 @@ class _Planning:
     id, and one entry has it."""
     shared: set[str] = field(default_factory=set)
     """The "Type/id" of several entries, which names none of them."""
-    new_patients: list[Entry] = field(default_factory=list)
     by_index: dict[int, Entry] = field(default_factory=dict)
     external: dict[ExternalReference, None] = field(default_factory=dict)
 
@@ -155,9 +134,10 @@ class _Planning:
             self.by_index[entry.index] = entry
             self.name(entry)
         self.check_overlaps()
-        self.new_patients = [each for each in self.created() if _is_patient(each)]
-        owners = {each.index: self.owner(each) for each in self.created()}
         self.refuse()
+        arriving = [each for each in self.created() if _is_patient(each)]
+        self.recognise(arriving)
+        owners = self.owners(arriving)
         ids = self.assigned(owners)
         self.publish(ids)
         steps = [self.step(each, ids, owners) for each in self.entries]
@@ -274,80 +254,42 @@ class _Planning:
             if self.actions[entry.index][0] == "create":
                 yield entry
 
-    def owner(self, entry: Entry) -> Owner:
-        resource = entry.resource
-        assert resource is not None
-        if resource["resourceType"] == "Patient":
-            return NewPatient(entry.index)
-        named: dict[Owner, str] = {}
-        for each in subjects(resource):
-            where = f"{entry.resource_expression}.{each.expression.partition('.')[2]}"
-            patient = self.patient(each.reference, entry)
-            if patient is not None:
-                named.setdefault(patient, where)
-            elif type_of(each.reference) == "Patient":
-                self.issues.append(
-                    Issue(
-                        "not-found",
-                        "reference.unknown",
-                        "the Patient does not exist on this server",
-                        (where,),
-                    )
-                )
-                return OwnOrganization()
-        if len(named) > 1:
-            self.issues.append(
-                Issue(
-                    "business-rule",
-                    "bundle.several_patients",
-                    "a resource is about one patient",
-                    (list(named.values())[1],),
-                )
-            )
-        if named:
-            return next(iter(named))
-        return self.owner_unsaid(entry, resource)
+    def recognise(self, arriving: Sequence[Entry]) -> None:
+        """Turns the create of a Patient who is here already into an update of that resource."""
+        planned = set(self.actions.values())
+        for entry in arriving:
+            assert entry.request is not None
+            again = self.people.sent_again(entry)
+            if again is None or ("delete", again[0]) in planned:
+                continue
+            there, may_update = again
+            first = ("update", there) not in planned
+            updates = may_update and first and entry.request.if_none_exist is None
+            self.actions[entry.index] = ("update" if updates else "keep", there)
+            planned.add(self.actions[entry.index])
 
-    def owner_unsaid(self, entry: Entry, resource: Resource) -> Owner:
-        """The owner of a resource that names no patient: the only patient of the bundle, if there
-        is one, so that one key opens all that belongs together. Shared resources (a conditional
-        create of, say, an Organization) and those without a patient belong to the organisation."""
-        request = entry.request
-        assert request is not None
-        patients = self.new_patients
-        if is_administrative(resource):
-            shared = request.if_none_exist is not None or request.method == "PUT"
-            if shared or len(patients) != 1:
-                return OwnOrganization()
-        elif len(patients) != 1:
-            self.issues.append(
-                Issue(
-                    "business-rule",
-                    "bundle.no_patient",
-                    "a resource of this type needs a patient: a subject that is one",
-                    (entry.resource_expression,),
-                )
-            )
-            return OwnOrganization()
-        return NewPatient(patients[0].index)
+    def owners(self, arriving: Sequence[Entry]) -> dict[int, Owner]:
+        written, stored = {}, {}
+        for index, (action, there) in self.actions.items():
+            owner = None if there is None else _owner_of(there)
+            if owner is not None and action in {"update", "keep"}:
+                stored[index] = owner
+            if action == "create" or (action == "update" and owner is not None):
+                written[index] = self.by_index[index]
+        ownership = Ownership(written, stored, self.locate, self.people)
+        return ownership.owners([each.index for each in arriving])
 
-    def patient(self, reference: str, source: Entry) -> Owner | None:
-        """The patient whom `reference` denotes; None if it denotes none that is known here."""
+    def locate(self, reference: str, source: Entry) -> Referent:
+        """What `reference`, in `source`, leads to."""
         index = self.entry_of(reference, source)
         if index is not None:
-            return self.patient_entry(index)
+            return Referent(str((self.by_index[index].resource or {})["resourceType"]), index)
         if (asked := conditional(reference)) is not None:
-            answers = self.found[Lookup(*asked)]
-            return _patient_of(answers[0]) if answers else None
-        local = relative(reference, self.base)
-        return None if local is None else _patient_of(local[1])
-
-    def patient_entry(self, index: int) -> Owner | None:
-        action, there = self.actions[index]
-        if not _is_patient(self.by_index[index]):
-            return None
-        known = None if there is None else _patient_of(there)
-        return NewPatient(index) if action == "create" or known is None else known
+            ids = self.found.get(Lookup(*asked), ())
+        else:
+            local = relative(reference, self.base)
+            ids = () if local is None else (local[1],)
+        return Referent(type_of(reference), None, _owner_of(ids[0]) if ids else None)
 
     # Ids, and what is written.
 
@@ -445,12 +387,10 @@ def _is_patient(entry: Entry) -> bool:
     return entry.resource is not None and entry.resource["resourceType"] == "Patient"
 
 
-def _patient_of(fhir_id: str) -> KnownPatient | None:
-    """The patient for Patient/`fhir_id`: the id of one of the patient's records, or the
-    pseudonym."""
+def _owner_of(fhir_id: str) -> bytes | None:
+    """The owner that the id of a record, or a pseudonym, stands for."""
     record = to_record(fhir_id)
-    patient = to_pseudonym(fhir_id) if record is None else owner_of(record)
-    return None if patient is None else KnownPatient(patient)
+    return to_pseudonym(fhir_id) if record is None else owner_of(record)
 
 
 def _method(entry: Entry) -> str:

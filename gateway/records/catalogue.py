@@ -17,11 +17,11 @@ from threading import Lock
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.bundle import ADMINISTRATIVE_TYPES
 from client.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.fhir.demographics import demographics_of
+from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.search.documents import Listing
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.evaluation import Visible
@@ -390,7 +390,7 @@ class Catalogue:
         """False for a resource about a patient among organisations' own records, which are never
         about patients."""
         personal = owner_of(record) != item.author
-        return personal or item.resource["resourceType"] in ADMINISTRATIVE_TYPES
+        return personal or item.resource["resourceType"] in SHAREABLE_TYPES
 
     def _wanted(
         self, records: Sequence[bytes]

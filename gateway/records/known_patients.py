@@ -101,6 +101,24 @@ class KnownPatients:
         # Several are duplicates, which staff may merge: each will do, but always the same one.
         return same[0]
 
+    def records_of(self, person: Demographics) -> list[bytes]:
+        """The Patient records of `person` under the pseudonym that `recognise` gives, sorted."""
+        patient = self.recognise(person)
+        return sorted(
+            {
+                record
+                for number in self.numbers(person)
+                for record, other in self._vault.patients_numbered(number)
+                if owner_of(record) == patient and not contradictions(person, other)
+            }
+        )
+
+    def holders(self, number: str) -> set[bytes] | None:
+        """The pseudonyms of those who have `number`; None if its system identifies nobody."""
+        if not identifying((number,), self._systems):
+            return None
+        return {patient for patient, _ in self._numbered(self._state(), number)}
+
     def check_is(self, patient: bytes, person: Demographics) -> None:
         """Raises `AnotherPerson` if `person` is not whom we know as `patient`."""
         known = self._vault.patients_of(patient)

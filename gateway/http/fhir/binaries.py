@@ -17,12 +17,13 @@ from client.category import CategoryKey
 from client.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.fhir_json import canonical
 from client.label import encode_label
-from gateway.fhir.bundles import location
-from gateway.fhir.identity import record_id, to_pseudonym, to_record
+from gateway.fhir.bundles import Request, SingleWrite, location
+from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements, without_server_elements
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.references import relative
 from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
+from gateway.http.fhir.composing import Composer
 from gateway.http.fhir.exchange import Exchange, Resource, answer, version_headers
 from gateway.http.fhir.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.http.fhir.negotiation import (
@@ -35,7 +36,7 @@ from gateway.http.fhir.reads import record_named, version_named
 from gateway.http.fhir.writes import check_query, check_valid
 from gateway.records.catalogue import CatalogueItem
 from gateway.records.writing import Destination, Draft
-from ledger.ids import new_record_id, owner_of
+from ledger.ids import new_record_id
 from node.api.bodies import too_slow
 from node.api.body_memory import HELD
 from node.api.limits import STREAM_BYTES
@@ -82,17 +83,16 @@ async def create(exchange: Exchange) -> web.Response:
 async def _create_resource(exchange: Exchange) -> web.Response:
     resource = await exchange.resource("Binary")
     await check_valid(exchange, resource)
-    context = resource.get("securityContext")
-    reference = context.get("reference") if isinstance(context, dict) else None
-    owner = _owner(exchange, reference, "Binary.securityContext")
+    destination = await _destination(exchange, resource)
+    owner = destination.owner
     bare = without_server_elements(resource)
     record = new_record_id(owner, exchange.gateway.submitter.random(16))
-    destination, content = Destination(owner), canonical(bare)
+    content = canonical(bare)
     async with exchange.gateway.catalogue.being_written([record]):
         written = await exchange.gateway.writer.write(
             [destination], lambda draft: draft.put(destination, content, record)
         )
-        key = await exchange.gateway.writer.key_for(owner)
+        key = await exchange.gateway.writer.key_for(owner, destination.category)
         return await _created(exchange, record, written.committed.height, key, bare)
 
 
@@ -110,28 +110,32 @@ async def _create_raw(exchange: Exchange, media_type: str) -> web.Response:
         )
     exchange.request[HELD].hold(STREAM_BYTES)
     exchange.call.api.refuse_writes()
-    owner = _owner(
-        exchange, exchange.request.headers.get(SECURITY_CONTEXT), "http.x-security-context"
-    )
-    size = await _announced(exchange)
+    context = exchange.request.headers.get(SECURITY_CONTEXT, "")
+    local = relative(context, exchange.base)
+    if local is None:
+        raise _no_owner(422 if context else 400)
     rest: Resource = {
         "resourceType": "Binary",
-        "securityContext": {"reference": f"Patient/{owner.hex()}"},
+        "securityContext": {"reference": f"{local[0]}/{local[1]}"},
     }
+    try:
+        destination = await _destination(exchange, rest)
+    except FhirProblem:
+        raise _no_owner(422) from None
+    owner = destination.owner
+    size = await _announced(exchange)
     head, tail = head_and_tail(media_type, rest)
     record = new_record_id(owner, exchange.gateway.submitter.random(16))
-    key = await exchange.gateway.writer.key_for(owner)
+    key = await exchange.gateway.writer.key_for(owner, destination.category)
     uploaded = await _upload(exchange, record, key, (head, size, tail))
 
     def compose(draft: Draft) -> None:
-        if draft.key(Destination(owner)).name != key.name:
+        if draft.key(destination).name != key.name:
             raise Busy("category.rotated", "the key was rotated meanwhile: send it again")
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
     async with exchange.gateway.catalogue.being_written([record]):
-        written = await exchange.gateway.writer.write(
-            [Destination(owner)], compose, timeout_s=COMMIT_S
-        )
+        written = await exchange.gateway.writer.write([destination], compose, timeout_s=COMMIT_S)
         described: Resource = {"contentType": media_type, **rest}
         return await _created(exchange, record, written.committed.height, key, described)
 
@@ -155,22 +159,20 @@ async def _announced(exchange: Exchange) -> int:
     return size
 
 
-def _owner(exchange: Exchange, reference: object, expression: str) -> bytes:
-    """The patient to whom a Binary belongs."""
-    local = relative(reference, exchange.base) if isinstance(reference, str) else None
-    named = None if local is None else to_record(local[1])
-    owner = (
-        None if local is None else (to_pseudonym(local[1]) if named is None else owner_of(named))
+async def _destination(exchange: Exchange, resource: Resource) -> Destination:
+    """The patient and category of a Binary, by the same rules as in a transaction."""
+    entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
+    return await Composer(exchange, [entry]).destination()
+
+
+def _no_owner(status: int) -> FhirProblem:
+    return problem(
+        status,
+        "binary.no_owner",
+        "a reference to a Patient on this server, or to a resource about one, expected",
+        "http.x-security-context",
+        code="required",
     )
-    if owner is None:
-        raise problem(
-            422 if reference else 400,
-            "binary.no_owner",
-            "a reference to a Patient on this server expected, to whom it belongs",
-            expression,
-            code="required",
-        )
-    return owner
 
 
 # Upload

@@ -14,24 +14,19 @@ from chain.errors import Rejected
 from client.fhir_json import canonical
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
+from gateway.fhir.categories import categories
 from gateway.fhir.identity import record_id, to_pseudonym, to_record
-from gateway.fhir.names import CATEGORY
 from gateway.fhir.outcome import Issue, problem, refuse
-from gateway.fhir.ownership import subjects
+from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.patient_links import without_links
 from gateway.fhir.planning import (
     ExternalReference,
-    KnownPatient,
     Lookup,
-    NewPatient,
-    Owner,
-    OwnOrganization,
     Plan,
     Step,
     lookups,
     plan,
 )
-from gateway.fhir.references import relative
 from gateway.http.fhir import ledger_resources
 from gateway.http.fhir.conditions import matching
 from gateway.http.fhir.exchange import Exchange, Resource
@@ -42,7 +37,7 @@ from gateway.records.catalogue import CatalogueItem
 from gateway.records.writing import Destination, Draft
 from ledger import queries
 from ledger.decision import target_of
-from ledger.ids import emergency_summary, new_record_id, owner_of
+from ledger.ids import new_record_id, owner_of
 from ledger.schema.consent import AccessRequest
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState
@@ -51,9 +46,6 @@ from node.backend import Busy
 _LOG: Final = logging.getLogger("medlock.gateway")
 OVERTAKEN: Final = "record.version_out_of_order"
 """The rejection of a write that another one has preceded."""
-EMERGENCY_SUMMARY: Final = "emergency-summary"
-"""The code of a tag (meta.tag, system `names.CATEGORY`) for the category that an emergency opens;
-other codes are categories of the patient, 32 hex digits."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -86,9 +78,15 @@ class Composer:
         self._exchange = exchange
         self._gateway = exchange.gateway
         self._entries = tuple(map(_without_ours, entries))
-        self._patients = PatientEntries(
-            self._gateway, self._entries, demo_wallets=exchange.prefer.demo_wallet
-        )
+        self._patients = PatientEntries(exchange, self._entries)
+
+    async def destination(self) -> Destination:
+        """Where the resource belongs that the only entry creates, for a caller that writes it
+        itself. Raises `FhirProblem` as `carry_out` does."""
+        found = await matching(self._exchange, lookups(self._entries))
+        _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
+        assert change.destination is not None, "the entry creates a resource"
+        return change.destination
 
     async def carry_out(self) -> list[StepResult]:
         """Commits what the entries ask for; returns the results in the order of the bundle.
@@ -132,7 +130,7 @@ class Composer:
     ) -> tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]:
         for each in self._entries:
             self._patients.check_references(each, found)
-        planned = plan(self._entries, found, self._assign, self._exchange.base)
+        planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
         with self._exchange.call.backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             self._check_external_references(state, planned)
@@ -190,11 +188,17 @@ class Composer:
     ) -> tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]:
         changes: list[_Change] = []
         drafts: list[tuple[Step, AccessRequest]] = []
+        written = {
+            record: step
+            for step in steps
+            if step.resource is not None and (record := to_record(step.id or "")) is not None
+        }
+        chosen = categories(written, lambda record: _stored_category(state, record))
         for step in steps:
             if step.type in LEDGER_TYPES and step.action != "read":
                 drafts.append((step, ledger_resources.draft(self._exchange, step)))
             elif step.action == "create":
-                changes.append(self._creation(step))
+                changes.append(self._creation(step, chosen))
             elif step.action == "keep":
                 self._patients.check_found(step)
             elif step.action in {"update", "delete"} and step.id is not None:
@@ -203,11 +207,11 @@ class Composer:
                     changes.append(change)
         return steps, changes, drafts
 
-    def _creation(self, step: Step) -> _Change:
+    def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
         assert step.id is not None, "what is created got its id"
         assert step.resource is not None, "and has a content"
         record = bytes.fromhex(step.id)
-        destination = Destination(owner_of(record), _category(owner_of(record), step.resource))
+        destination = Destination(owner_of(record), chosen[record])
         return _Change(step, record, 1, destination, canonical(step.resource))
 
     def _revision(self, state: DecodedState, step: Step) -> _Change | None:
@@ -234,7 +238,6 @@ class Composer:
         if step.action == "delete":
             return _Change(step, record, entry.version + 1, None, b"")
         assert step.resource is not None, "an update has a content"
-        self._check_owner(step, record)
         self._patients.check_update(step, record, entry.version)
         target = target_of(state, record)
         assert target is not None, "it stands in the state"
@@ -285,22 +288,6 @@ class Composer:
         with self._gateway.catalogue.view(self._exchange.requester) as view:
             found = view.everything(owner, None, ("Patient",))
         return found[0] if found else None
-
-    def _check_owner(self, step: Step, record: bytes) -> None:
-        """Raises `FhirProblem` if an update would change the record's patient."""
-        assert step.resource is not None
-        for each in subjects(step.resource):
-            local = relative(each.reference, self._exchange.base)
-            owner = None if local is None else _owner_named(local[1])
-            if owner is not None and owner != owner_of(record):
-                element = each.expression.partition(".")[2]
-                raise problem(
-                    422,
-                    "record.owner_changed",
-                    "it belongs to another patient, which an update cannot change",
-                    f"{step.entry.resource_expression}.{element}",
-                    code="business-rule",
-                )
 
     # The transaction.
 
@@ -417,22 +404,6 @@ def _unchanged(step: Step) -> StepResult:
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
 
 
-def _category(owner: bytes, resource: Resource) -> bytes | None:
-    """The category that the author chose with a tag; None for the general category."""
-    meta = resource.get("meta")
-    tags = meta.get("tag") if isinstance(meta, dict) else None
-    for tag in tags if isinstance(tags, list) else ():
-        if not isinstance(tag, dict) or tag.get("system") != CATEGORY:
-            continue
-        code = tag.get("code")
-        if code == EMERGENCY_SUMMARY:
-            return emergency_summary(owner)
-        if isinstance(code, str) and (found := to_pseudonym(code)) is not None:
-            return found
-    return None
-
-
-def _owner_named(fhir_id: str) -> bytes | None:
-    """The patient that Patient/`fhir_id` denotes."""
-    record = to_record(fhir_id)
-    return to_pseudonym(fhir_id) if record is None else owner_of(record)
+def _stored_category(state: DecodedState, record: bytes) -> bytes | None:
+    target = target_of(state, record)
+    return None if target is None else target.category

@@ -5,21 +5,28 @@ Refused with 409 is what would mix two people's records: a number that is known,
 somebody else; an update or a conditional create that finds somebody else's Patient.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Mapping, Sequence
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
 from gateway.fhir.bundles import Entry
-from gateway.fhir.demographics import Demographics, demographics_of
-from gateway.fhir.identity import to_record
+from gateway.fhir.categories import tagged_category
+from gateway.fhir.demographics import Demographics, contradictions, demographics_of, number_of
+from gateway.fhir.identity import record_id, to_record
 from gateway.fhir.outcome import FhirProblem, Issue, problem
 from gateway.fhir.ownership import subjects
 from gateway.fhir.planning import Lookup, Step
 from gateway.fhir.references import conditional
 from gateway.fhir.search.query import decode_pairs
-from gateway.gateway import Gateway
+from gateway.http.fhir.exchange import Exchange
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.writing import NewPatient
+from ledger import queries
+from ledger.decision import target_of
+from ledger.ids import emergency_summary, owner_of
+from ledger.persons import survivor
+from ledger.scopes import is_record_erased
+from ledger.state import decoded
 from node.backend import Busy
 
 _KNOWN_NUMBER: Final = (
@@ -37,12 +44,14 @@ _FOUND_ANOTHER: Final = (
 
 
 class PatientEntries:
-    """For one transaction. `new` are the patients who are new to the hospital."""
+    """The `ownership.People` of one transaction. `new` are those who are new to the hospital."""
 
-    def __init__(self, gateway: Gateway, entries: Sequence[Entry], *, demo_wallets: bool) -> None:
+    def __init__(self, exchange: Exchange, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
-        self._demo_wallets = demo_wallets
-        self._gateway = gateway
+        self._demo_wallets = exchange.prefer.demo_wallet
+        self._may_update = exchange.may("u", "Patient")
+        self._gateway = gateway = exchange.gateway
+        self._state = decoded(gateway.submitter.backend.store.state)
         self._at_ms = gateway.submitter.next_block_ms()
         self._people = {
             each.index: found
@@ -50,6 +59,11 @@ class PatientEntries:
             if each.resource is not None
             and (found := demographics_of(each.resource, self._at_ms)) is not None
         }
+        self._bringing: dict[str, list[int]] = {}
+        for index, person in self._people.items():
+            for number in person.numbers:
+                self._bringing.setdefault(number, []).append(index)
+        self._sent_again: dict[bytes, Demographics] = {}
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
@@ -59,6 +73,40 @@ class PatientEntries:
     def people(self) -> Sequence[Demographics]:
         """Whom the Patients are about."""
         return tuple(self._people.values())
+
+    def person(self, owner: bytes) -> bytes | None:
+        """See `ownership.People`."""
+        if queries.organization_of_owner(self._state, owner) is not None:
+            return None
+        return survivor(self._state, owner)
+
+    def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
+        """See `ownership.People`."""
+        number = number_of(system, value)
+        known = self._gateway.known_patients.holders(number)
+        if known is None:
+            return None
+        return (*known, *self._bringing.get(number, ()))
+
+    def sent_again(self, entry: Entry) -> tuple[str, bool] | None:
+        """See `ownership.People`. A Patient for another category is a resource of its own."""
+        person = self._people[entry.index]
+        try:
+            records = self._gateway.known_patients.records_of(person)
+        except AnotherPerson as other:
+            raise _conflict(entry, other, *_KNOWN_NUMBER) from None
+        for record in records:
+            patient, target = owner_of(record), target_of(self._state, record)
+            if target is None or is_record_erased(self._state, record):
+                continue
+            wanted = tagged_category(patient, entry.resource or {})
+            usual = wanted is None and target.category != emergency_summary(patient)
+            if usual or wanted == target.category:
+                # A stored Patient with few details can fit two people of one bundle.
+                if differing := contradictions(self._sent_again.setdefault(record, person), person):
+                    raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
+                return record_id(record), self._may_update
+        return None
 
     def assign(self, entry: Entry) -> bytes:
         """The pseudonym of the Patient that `entry` creates: the existing one if the hospital knows

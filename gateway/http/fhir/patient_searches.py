@@ -17,6 +17,7 @@ from typing import Final
 from client.bundle import ADMINISTRATIVE_TYPES
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.outcome import problem
+from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.search.criteria import (
     Chain,
     Criterion,
@@ -104,7 +105,7 @@ def _log(exchange: Exchange, query: Query, outcome: str) -> None:
 
 
 def _check_administrative(query: Query) -> None:
-    if query.type in ADMINISTRATIVE_TYPES:
+    if query.type in SHAREABLE_TYPES:
         return
     raise problem(
         403,

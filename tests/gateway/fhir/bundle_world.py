@@ -9,12 +9,9 @@ import pytest
 from client.fhir_json import Value, parse
 from gateway.fhir.bundles import BundleRequest, Entry, read_bundle
 from gateway.fhir.outcome import FhirProblem
+from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.planning import (
-    KnownPatient,
     Lookup,
-    NewPatient,
-    Owner,
-    OwnOrganization,
     Plan,
     plan,
 )
@@ -23,6 +20,19 @@ BASE = "https://hospital-a.example/fhir/R4"
 PATIENT = "urn:uuid:00000000-0000-4000-8000-000000000001"
 OBSERVATION = "urn:uuid:00000000-0000-4000-8000-000000000002"
 KNOWN = "ab" * 32
+
+
+class Strangers:
+    """The `People` of a hospital that recognises nobody."""
+
+    def person(self, owner: bytes) -> bytes | None:
+        return owner if any(owner) else None
+
+    def numbered(self, system: str, value: str) -> None:
+        return None
+
+    def sent_again(self, entry: Entry) -> None:
+        return None
 
 
 def ids() -> Callable[[Entry, Owner], str]:
@@ -83,7 +93,7 @@ def weight(subject: str | None = PATIENT, **members: Any) -> dict[str, Any]:
 
 
 def planned(request: BundleRequest, found: dict[Lookup, list[str]] | None = None) -> Plan:
-    return plan(request.entries, found or {}, ids(), BASE)
+    return plan(request.entries, found or {}, ids(), Strangers(), BASE)
 
 
 def refusal(call: Callable[[], object]) -> FhirProblem:

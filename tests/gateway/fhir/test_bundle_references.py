@@ -8,10 +8,8 @@ import pytest
 from client.fhir_json import Value, canonical
 from gateway.fhir.bundles import read_bundle
 from gateway.fhir.meta import without_server_elements
+from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization
 from gateway.fhir.planning import (
-    KnownPatient,
-    NewPatient,
-    OwnOrganization,
     lookups,
 )
 from gateway.fhir.references import references

@@ -17,11 +17,9 @@ from gateway.fhir.bundles import (
     response_bundle,
 )
 from gateway.fhir.outcome import FhirProblem, problem
+from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization
 from gateway.fhir.planning import (
-    KnownPatient,
     Lookup,
-    NewPatient,
-    OwnOrganization,
     lookups,
     plan,
 )
@@ -30,6 +28,7 @@ from tests.gateway.fhir.bundle_world import (
     KNOWN,
     OBSERVATION,
     PATIENT,
+    Strangers,
     ask,
     bundle,
     document,
@@ -282,10 +281,12 @@ def test_in_a_batch_every_entry_stands_alone() -> None:
     assert [each.problem.status if each.problem else None for each in request.entries] == [
         None, 422, 400,
     ]  # fmt: skip
-    made = plan(request.entries[:1], {}, ids(), BASE)
+    made = plan(request.entries[:1], {}, ids(), Strangers(), BASE)
     assert made.steps[0].owner == NewPatient(0)
     alone = bundle(post(patient(), PATIENT), post(weight()), kind="batch").entries[1:]
-    assert faults(refusal(lambda: plan(alone, {}, ids(), BASE)))[0][1].startswith("Bundle.entry[1]")
+    assert faults(refusal(lambda: plan(alone, {}, ids(), Strangers(), BASE)))[0][1].startswith(
+        "Bundle.entry[1]"
+    )
 
 
 def test_an_empty_transaction_is_nothing_to_do() -> None:
@@ -391,7 +392,7 @@ def _refused(whole: dict[str, Value], choice: Random) -> FhirProblem | None:
         request = read_bundle(whole)
         sound = [each for each in request.entries if each.problem is None]
         found = {each: [KNOWN][: choice.randrange(2)] for each in lookups(sound)}
-        plan(sound, found, ids(), BASE)
+        plan(sound, found, ids(), Strangers(), BASE)
     except FhirProblem as error:
         return error
     return None

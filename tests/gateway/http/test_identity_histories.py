@@ -110,10 +110,12 @@ class History:
     records: dict[str, Person] = field(default_factory=dict)
     """By the id of the Patient resource."""
     observations: dict[int, set[str]] = field(default_factory=lambda: defaultdict(set))
+    accepted: int = 0
     files: Iterator[int] = field(default_factory=count)
 
     def admitted(self, person: Person, record: str) -> None:
         assert self.records.setdefault(record, person) is person, "it was somebody else's"
+        self.accepted += 1
         person.pseudonyms.add(record[:32])
         shared = {each.name for id_, each in self.records.items() if id_[:32] == record[:32]}
         assert shared == {person.name}, "two people share a pseudonym"
@@ -176,7 +178,7 @@ class History:
         assert reply.status == 200, reply.body
         for each, entry in zip(whose, reply.document["entry"], strict=True):
             answer = entry["response"]
-            assert int(answer["status"][:3]) in {201, *REFUSED}, answer
+            assert int(answer["status"][:3]) in {200, 201, *REFUSED}, answer
             if "location" in answer:
                 self.admitted(each, answer["location"].split("/")[1])
 
@@ -230,7 +232,8 @@ class History:
 
     async def delete(self, person: Person) -> None:
         own = [record for record, whose in self.records.items() if whose is person]
-        if own:
+        # `separate` needs two people at the end.
+        if own and len({each.name for each in self.records.values()}) > 2:
             person.steady = False
             record = self.chance.choice(own)
             assert (await self.world.a.delete(f"/Patient/{record}")).status == 204
@@ -303,7 +306,7 @@ async def test_records_of_two_people_never_mix_and_repairs_leave_each_their_own(
     chance = random.Random(seed)
     history = History(world, chance, tmp_path, people(chance))
     await history.run()
-    assert len(history.records) > PEOPLE, "most writes are honest"
+    assert history.accepted > PEOPLE, "most writes are honest"
     await history.merge_all()
     for record, person in history.records.items():
         # Where the Patient was deleted, nothing is left that could be offered as a match.

@@ -75,10 +75,10 @@ async def test_whoever_comes_several_times_at_once_is_one_person(world: World) -
     same = [post(world, person("Ames", "7")) for _ in range(4)]
     other = [post(world, person("Brook", "7")) for _ in range(4)]
     replies = await asyncio.gather(*same, *other)
-    made = [each for each in replies if each.status == 201]
-    assert len(made) == 4, "who is first has the number, and the others are refused"
+    made = [each for each in replies if each.status < 400]
+    assert sorted(each.status for each in made) == [200, 200, 200, 201], "the first has the number"
     assert len({pseudonym(each) for each in made}) == 1
-    assert {each.reason for each in replies if each.status != 201} == {"patient.another_person"}
+    assert {each.reason for each in replies if each.status >= 400} == {"patient.another_person"}
 
 
 async def test_an_update_does_not_make_somebody_else_of_a_patient(world: World) -> None:
