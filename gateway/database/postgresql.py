@@ -23,7 +23,8 @@ _DEFAULTS: Final = {
 _SESSION: Final = """
     SET client_encoding = UTF8; SET lock_timeout = '10s'; SET tcp_keepalives_idle = 10;
     SET tcp_keepalives_interval = 5; SET jit = off; SET join_collapse_limit = 1;
-    SET enable_hashjoin = off; SET enable_mergejoin = off;
+    SET enable_hashjoin = off; SET enable_mergejoin = off; SET enable_seqscan = off;
+    SET enable_bitmapscan = off;
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') = 'off'
 """

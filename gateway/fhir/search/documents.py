@@ -46,8 +46,14 @@ class Listing:
     category: bytes
     author: bytes
     updated_ms: int
-    entry: bytes
+    entry: bytes | None
     id: str | None = None
+    public: bool = False
+
+    @property
+    def group(self) -> Group:
+        """Owner, category and author."""
+        return Group(self.record[:OWNER_BYTES], self.category, self.author)
 
 
 class Document(Value, frozen=True, gc=False):

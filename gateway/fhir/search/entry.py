@@ -43,6 +43,11 @@ class Entry(Record, frozen=True, gc=False):
     bare: tuple[str, ...]
     cut: tuple[str, ...]
 
+    def present(self) -> set[str]:
+        """The parameters whose element the resource has (`:missing=false`)."""
+        values = (self.tokens, self.dates, self.strings, self.references, self.quantities)
+        return set(self.bare).union(self.identifiers, *values)
+
     def has(self, parameter: Parameter) -> bool:
         """Whether the resource has the element (`:missing=false`)."""
         name = parameter.name

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from gateway.fhir.search.criteria import Include
-from gateway.fhir.search.documents import Documents, Listing
+from gateway.fhir.search.documents import Documents, Group, Listing
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.evaluation import Evaluation, Visible
 from gateway.fhir.search.ordering import ordered_by
@@ -32,6 +32,23 @@ class Position(NamedTuple):
     bound_ms: int
     offset: int
     after: bytes
+    after_ms: int = 0
+
+
+class Version(NamedTuple):
+    """One version of a record, which may be its deletion."""
+
+    record: bytes
+    version: int
+    type: str
+    deleted: bool
+
+
+class History(NamedTuple):
+    """One page of versions, the newest first."""
+
+    versions: tuple[Version, ...]
+    next: Position | None
 
 
 @dataclass(frozen=True, slots=True)

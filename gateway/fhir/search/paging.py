@@ -29,6 +29,7 @@ class _Page(Record, frozen=True):
     bound_ms: _Unsigned
     offset: _Unsigned
     after: Annotated[bytes, Meta(max_length=64)]
+    after_ms: _Unsigned
 
 
 _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
@@ -59,7 +60,7 @@ def open_position(
         raise _wrong()
     if not 0 <= now_ms - page.issued_ms <= AGE_MS_MAX:
         raise SearchProblem("search.page_expired", PAGE, "search again", "expired")
-    return Position(page.bound_ms, page.offset, page.after)
+    return Position(page.bound_ms, page.offset, page.after, page.after_ms)
 
 
 def _wrong() -> SearchProblem:

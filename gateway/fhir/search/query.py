@@ -87,11 +87,13 @@ class Query:
     revincludes: tuple[Include, ...] = ()
     summary: Summary = "false"
     elements: tuple[str, ...] = ()
-    total: Total = "accurate"
+    total: Total = "estimate"
     page: str | None = None
     used: Pairs = ()
     ignored: tuple[str, ...] = ()
     digest: bytes = b""
+    types: tuple[str, ...] = ()
+    """The types to search instead of `type`; each has all parameters of the query."""
 
 
 def decode_pairs(*texts: str) -> Pairs:
@@ -245,7 +247,7 @@ class _Parser:
         single = dict(self._once(results))
         count = _count(single.get("_count"))
         summary = _choice("_summary", single.get("_summary", "false"), _SUMMARIES)
-        total = _choice("_total", single.get("_total", "accurate"), _TOTALS)
+        total = _choice("_total", single.get("_total", "estimate"), _TOTALS)
         sort, elements = self._sort(single.get("_sort")), _elements(single.get("_elements"))
         includes = tuple(self._includes("_include", results))
         revincludes = tuple(self._includes("_revinclude", results))

@@ -47,10 +47,10 @@ class DateRange(NamedTuple):
 
 
 class NumberRange(NamedTuple):
-    """[low, high]; None is open."""
+    """The numbers from `low` to `high`."""
 
-    low: Decimal | None
-    high: Decimal | None
+    low: Decimal
+    high: Decimal
 
 
 def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
@@ -173,6 +173,12 @@ def implied(number: Decimal) -> NumberRange:
     """What a number that is searched for covers: half of its last digit on both sides."""
     half = Decimal(5).scaleb(cast("int", number.as_tuple().exponent) - 1, _EXACT)
     return NumberRange(_EXACT.subtract(number, half), _EXACT.add(number, half))
+
+
+def nearby(number: Decimal) -> NumberRange:
+    """What "ap" covers: a tenth of `number` on both sides (§3.1.1.4.6)."""
+    margin = _EXACT.multiply(abs(number), _TENTH)
+    return NumberRange(_EXACT.subtract(number, margin), _EXACT.add(number, margin))
 
 
 def number_holds(  # noqa: PLR0911
