@@ -48,6 +48,7 @@ from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.supply.supply import FOLDER as EPCIS_FOLDER
+from gateway.turns import Turns
 from limits.occupancy import Occupancy
 from node.backend import Backend, Busy
 from node.clock import Clock
@@ -109,6 +110,7 @@ class Gateway:
         self.deferred = DeferredAccesses(submitter, local_log, LocalLogBroken)
         self.time_zone = settings.time_zone
         self.catalogue = Catalogue(submitter, vault, self.keyring, self.time_zone)
+        self.search_turns = Turns()
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.keyring, self.writer, self.catalogue)
         self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget], self.database)
@@ -187,8 +189,6 @@ class Gateway:
                 ),
             )
             gateway.eraser.also(partial(_forget_in_wallet, directory / "keys", passphrase))
-            if gateway.catalogue.load():
-                vault.rewind(CatalogueUpdater.name)
             opened.pop_all()
         return gateway
 
@@ -203,7 +203,7 @@ class Gateway:
             Follower(backend, self.vault, self.consumers, self.failures),
             Follower(
                 backend,
-                self.vault,
+                self.catalogue,
                 [self.catalogue_updater, self.supply.indexer],
                 self.failures,
                 LAG_S,
@@ -270,6 +270,7 @@ class Gateway:
 
     def close(self) -> None:
         """Closes the files; call it after `run` has ended."""
+        self.search_turns.close()
         self.local_log.close()
         self.vault.close()
 

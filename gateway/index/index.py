@@ -17,6 +17,7 @@ from gateway.index.tables import (
     DETAILS,
     LISTS,
     SCHEMA,
+    SUFFIX,
     TIME_SHIFT,
     Hash,
     Indexed,
@@ -55,11 +56,12 @@ class Earlier(NamedTuple):
 
 
 class Index:
-    """The index in `database`. `keyed` replaces the database's keyed hash."""
+    """The index of `organization` (an owner's id). `keyed` replaces the database's hash."""
 
-    def __init__(self, database: Database, keyed: Hash | None = None) -> None:
+    def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
         self.database = database
+        self._organization = organization
         self._keyed = keyed or database.keys.number
         self.keys = Keys(self._keyed)
 
@@ -79,6 +81,12 @@ class Index:
             ):
                 found[record] = Known(number, version, resource_type, category, digits is not None)
         return found
+
+    def ending_in(self, rows: Rows, suffix: bytes) -> list[bytes]:
+        """The records that our organisation wrote whose id has `suffix` after its owner, also
+        deleted ones."""
+        select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
+        return [record for (record,) in rows.all(select, (suffix, self._organization))]
 
     def entry(self, rows: Rows, number: int) -> Entry:
         """The entry of the searchable resource with the `id` `number`."""
@@ -124,7 +132,9 @@ class Index:
                 entry = decode_entry(listing.entry)
                 resource_type, digits = entry.type, has(entry)
                 new["entries"].append((number, self._pack(listing.entry)))
-                resource = Indexed(listing.record, listing.author, listing.id, entry)
+                resource = Indexed(
+                    listing.record, listing.author, listing.id, entry, self._organization
+                )
                 for table, found in rows_of(keys, resource).items():
                     last = (group,) if table in LISTS else ()
                     new[table] += [(number, *each, *last) for each in found]
@@ -135,7 +145,7 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[Listing]) -> dict[int, Listing]:
-        """Gives each listing its `id`, or the next free one of the same time, in ascending order."""
+        """Gives each listing its `id`, or the next free one of the same time; by `id`."""
         numbered: dict[int, Listing] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:

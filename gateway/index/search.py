@@ -148,7 +148,7 @@ def find_among(listings: Sequence[Listing], query: Query, position: Position | N
     """The page of `query` among resources that were made for one request, by an index in memory.
     Raises `SearchProblem` and `TooCostly`."""
     with closing(in_memory()) as database:
-        index = Index(database, _unkeyed)
+        index = Index(database, b"", _unkeyed)
         with database.writing() as rows:
             index.add(rows, listings, {each.group: 0 for each in listings})
         with database.reading(SEARCH_S_MAX) as rows:

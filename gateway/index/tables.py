@@ -18,38 +18,59 @@ from gateway.fhir.search.references import URN_UUID
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold
 from ledger.ids import OWNER_BYTES
 
+SUFFIX: Final = f"substr(record, {OWNER_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
     1,
     (
         # `has` is a digit for each parameter of the type; NULL if there is nothing to find: the
         # record is deleted, amended since, or not a FHIR resource.
-        "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
-        " category {bytes}, author {bytes}, public bigint, version bigint, has {text}, grp bigint)",
+        (
+            "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
+            " category {bytes}, author {bytes}, public bigint, version bigint, has {text},"
+            " grp bigint)"
+        ),
         "CREATE UNIQUE INDEX resource_record ON resource (record)",
+        f"CREATE INDEX resource_suffix ON resource ({SUFFIX})",
         "CREATE TABLE entries (id {id}, entry {bytes})",
-        "CREATE TABLE terms (id bigint, key bigint, system bigint, grp bigint,"
-        " PRIMARY KEY (key, id, system) {include:grp}) {clustered}",
-        "CREATE TABLE refers (id bigint, param bigint, key bigint, grp bigint,"
-        " PRIMARY KEY (param, key, id) {include:grp}) {clustered}",
+        (
+            "CREATE TABLE terms (id bigint, key bigint, system bigint, grp bigint,"
+            " PRIMARY KEY (key, id, system) {include:grp}) {clustered}"
+        ),
+        (
+            "CREATE TABLE refers (id bigint, param bigint, key bigint, grp bigint,"
+            " PRIMARY KEY (param, key, id) {include:grp}) {clustered}"
+        ),
         "CREATE INDEX refers_id ON refers (id, param, key)",
-        "CREATE TABLE names (id bigint, key bigint, type {text}, grp bigint,"
-        " PRIMARY KEY (key, id) {include:grp}) {clustered}",
+        (
+            "CREATE TABLE names (id bigint, key bigint, type {text}, grp bigint,"
+            " PRIMARY KEY (key, id) {include:grp}) {clustered}"
+        ),
         "CREATE INDEX names_id ON names (id, key)",
-        "CREATE TABLE texts (id bigint, param bigint, value {text}, grp bigint,"
-        " PRIMARY KEY (id, param, value)) {clustered}",
+        (
+            "CREATE TABLE texts (id bigint, param bigint, value {text}, grp bigint,"
+            " PRIMARY KEY (id, param, value)) {clustered}"
+        ),
         "CREATE INDEX texts_value ON texts (param, value, id, grp)",
-        "CREATE TABLE dates (id bigint, param bigint, low bigint, high bigint, grp bigint,"
-        " PRIMARY KEY (id, param, low, high)) {clustered}",
+        (
+            "CREATE TABLE dates (id bigint, param bigint, low bigint, high bigint, grp bigint,"
+            " PRIMARY KEY (id, param, low, high)) {clustered}"
+        ),
         "CREATE INDEX dates_low ON dates (param, low, high, id, grp)",
         "CREATE INDEX dates_high ON dates (param, high, low, id, grp)",
-        "CREATE TABLE displays (id bigint, param bigint, value {text},"
-        " PRIMARY KEY (id, param)) {clustered}",
-        "CREATE TABLE numbers (id bigint, param bigint, place bigint, low {text}, high {text},"
-        " system bigint, code bigint, unit bigint, PRIMARY KEY (id, param, place)) {clustered}",
+        (
+            "CREATE TABLE displays (id bigint, param bigint, value {text},"
+            " PRIMARY KEY (id, param)) {clustered}"
+        ),
+        (
+            "CREATE TABLE numbers (id bigint, param bigint, place bigint, low {text}, high {text},"
+            " system bigint, code bigint, unit bigint, PRIMARY KEY (id, param, place)) {clustered}"
+        ),
         # Earlier versions and deletions; the current versions are in `resource`.
-        "CREATE TABLE history (record {bytes}, version bigint, type {text}, id bigint,"
-        " deleted bigint, PRIMARY KEY (record, version)) {clustered}",
+        (
+            "CREATE TABLE history (record {bytes}, version bigint, type {text}, id bigint,"
+            " deleted bigint, PRIMARY KEY (record, version)) {clustered}"
+        ),
         "CREATE INDEX history_type ON history (type, id, deleted)",
         "CREATE TABLE index_edition (edition {text})",
     ),
@@ -131,7 +152,7 @@ class Keys:
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
         """An id that an author chose; `resource_type` is "" for a UUID."""
-        return self._hash("chosen", resource_type, own_id, owner, author if resource_type else b"")
+        return self._hash("chosen", resource_type, own_id, owner, author)
 
 
 class Indexed(NamedTuple):
@@ -141,6 +162,8 @@ class Indexed(NamedTuple):
     author: bytes
     fhir_id: str | None
     entry: Entry
+    organization: bytes
+    """Whose index this is."""
 
 
 def first_id(at_ms: int) -> int:
@@ -237,7 +260,7 @@ def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
 
 def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
     """Every name by which others may refer to `resource`."""
-    record, author, fhir_id, entry = resource
+    record, author, fhir_id, entry, _ = resource
     owner = record[:OWNER_BYTES]
     yield keys.literal(entry.type, fhir_id or record.hex())
     if fhir_id:
@@ -251,8 +274,12 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 
 
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
-    """(param, key) for every name that a reference in `resource` may mean."""
-    record, author, _, entry = resource
+    """(param, key) for every name that a reference in `resource` may mean.
+
+    An id that an author chose means that author's resources, of the same patient or of their own; a
+    UUID may also mean ours. So no other member captures a reference by choosing the same id.
+    """
+    record, author, _, entry, organization = resource
     owner = record[:OWNER_BYTES]
     for parameter, references in entry.references.items():
         param = keys.parameter(entry.type, parameter)
@@ -262,6 +289,8 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
                 own_id = name.removeprefix(URN_UUID)
                 yield param, keys.chosen(resource_type, own_id, owner, author)
                 yield param, keys.chosen(resource_type, own_id, author, author)
+                if not resource_type:
+                    yield param, keys.chosen("", own_id, owner, organization)
     if owner != author:
         for parameter in _compartment_parameters(entry.type):
             yield keys.parameter(entry.type, parameter), keys.compartment(owner)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias
 
 from gateway.follower import FollowedBlock
-from gateway.records.catalogue import Catalogue
+from gateway.records.catalogue import CURSOR, Catalogue
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of
@@ -32,7 +32,7 @@ Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 class CatalogueUpdater:
     """A `gateway.follower.BlockConsumer`."""
 
-    name = "catalogue"
+    name = CURSOR
     kinds: frozenset[type[Action]] = frozenset({RecordPut, RecordAmend, RecordRetract})
 
     def __init__(self, catalogue: Catalogue, backend: Backend, member: str) -> None:
@@ -58,7 +58,7 @@ class CatalogueUpdater:
         for start in range(0, len(records), AT_ONCE_RECORDS):
             part = records[start : start + AT_ONCE_RECORDS]
             started_s = loop.time()
-            await self._catalogue.index(part)
+            await self._catalogue.index(part, block.height - 1)
             if len(records) > AT_ONCE_RECORDS:
                 await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
 

@@ -40,6 +40,7 @@ from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.fields import Purpose
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.scopes import is_record_erased
 from ledger.state import DecodedState
 from node.backend import Busy
@@ -118,6 +119,8 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
 """Gives all rows of the index that have this owner, category and author another group."""
+Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
+"""Takes the versions of these records that were replaced out of the index."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,13 +189,18 @@ class Visibility:
 
     name = "permissions"
 
-    def __init__(self, database: Database, submitter: Submitter, regroup: Regroup) -> None:
+    def __init__(
+        self, database: Database, submitter: Submitter, regroup: Regroup, outdate: Outdate
+    ) -> None:
         database.declare(SCHEMA)
         self._database = database
         self._submitter = submitter
         self._backend = submitter.backend
         self._regroup = regroup
-        self._blocks = BlockReader(self._backend, frozenset(CONCERNED))
+        self._outdate = outdate
+        self._blocks = BlockReader(
+            self._backend, frozenset({*CONCERNED, RecordAmend, RecordRetract})
+        )
         self.height = 0
         """The patients whom the blocks up to here concern are updated, or listed in `due`. Threads
         that race may set it back, which only repeats work."""
@@ -355,6 +363,11 @@ class Visibility:
             # Even to see that a patient is not here: a writer may be adding their first group,
             # decided on an earlier state. A transaction that changes nothing is not synced.
             with self._database.writing() as rows, self._state() as state:
+                changes = (
+                    each for each in actions if isinstance(each, RecordAmend | RecordRetract)
+                )
+                self._outdate(rows, [each.record for each in changes])
+                actions = [each for each in actions if type(each) in CONCERNED]
                 if _note(rows, state, actions) or checkpoint:
                     cursors.advance(rows, self.name, last)
                     self._stored = last

@@ -17,7 +17,7 @@ class RecordingCatalogue:
     def __init__(self) -> None:
         self.records: list[bytes] = []
 
-    async def index(self, records: Sequence[bytes]) -> None:
+    async def index(self, records: Sequence[bytes], height: int) -> None:
         self.records += records
 
 

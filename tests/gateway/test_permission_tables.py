@@ -84,7 +84,7 @@ class Hospital(World):
             owner=HOSPITAL_A,
             next_block_ms=lambda: self.next_block.timestamp_ms,
         )
-        self.visibility = Visibility(self.database, submitter, regroup)
+        self.visibility = Visibility(self.database, submitter, regroup, lambda *_: None)
         vars(self.visibility)["_blocks"] = SimpleNamespace(read=self.blocks.get)
 
     def commit(self, *transactions: Prepared) -> Execution:

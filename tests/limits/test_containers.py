@@ -223,11 +223,8 @@ GROWING = {
         "AccessLogger._waiting": "accesses to log",
         "AccessLogger._places": "accesses to log",
     },
-    "gateway/records/catalogue.py": {
-        "View._groups": CALL,
-        "Catalogue._skipped": CHAIN,
-        "Catalogue._being_written": CHAIN,
-    },
+    "gateway/records/catalogue.py": {"Catalogue._being_written": CHAIN},
+    "gateway/records/catalogue_view.py": {"View._known": CALL},
     "gateway/records/catalogue_follower.py": {"CatalogueUpdater._organizations": CHAIN},
     "gateway/records/erasure.py": {"Eraser._forget": OWN},
     "gateway/records/local_log.py": {

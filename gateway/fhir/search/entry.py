@@ -1,6 +1,6 @@
 """What the index keeps of a resource: a compact record, canonical MessagePack.
 
-It contains clinical content and names, so on disk it is stored in the vault only. Each map goes
+It contains clinical content and names, so on disk it is stored encrypted only. Each map goes
 from a parameter's name to the values that the resource has for it.
 """
 
@@ -10,7 +10,7 @@ import msgspec
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
-from gateway.fhir.search.parameters import TABLE_EDITION, Parameter
+from gateway.fhir.search.parameters import TABLE_EDITION
 
 ENTRY_BYTES_MAX: Final = 65_536
 
@@ -47,19 +47,6 @@ class Entry(Record, frozen=True, gc=False):
         """The parameters whose element the resource has (`:missing=false`)."""
         values = (self.tokens, self.dates, self.strings, self.references, self.quantities)
         return set(self.bare).union(self.identifiers, *values)
-
-    def has(self, parameter: Parameter) -> bool:
-        """Whether the resource has the element (`:missing=false`)."""
-        name = parameter.name
-        return (
-            name in self.tokens
-            or name in self.dates
-            or name in self.strings
-            or name in self.references
-            or name in self.identifiers
-            or name in self.quantities
-            or name in self.bare
-        )
 
 
 ENTRY: Final = Codec[Entry](Entry, name="index_entry", bytes_max=ENTRY_BYTES_MAX)

@@ -131,33 +131,6 @@ def approximate(wanted: DateRange, now_ms: int) -> DateRange:
     return DateRange(wanted.low - margin, wanted.high + margin)
 
 
-def date_holds(prefix: Prefix, wanted: DateRange, low: int, high: int) -> bool:  # noqa: PLR0911
-    """Whether what a resource says, [low, high), fits (FHIR R4 §3.1.1.4.5, the table of prefixes).
-
-    For "ap", `wanted` is already `approximate`.
-    """
-    contained = wanted.low <= low and high <= wanted.high
-    match prefix:
-        case "eq":
-            return contained
-        case "ne":
-            return not contained
-        case "gt":
-            return high > wanted.high
-        case "ge":
-            return high > wanted.high or contained
-        case "lt":
-            return low < wanted.low
-        case "le":
-            return low < wanted.low or contained
-        case "sa":
-            return low >= wanted.high
-        case "eb":
-            return high <= wanted.low
-        case "ap":
-            return low < wanted.high and high > wanted.low
-
-
 def parse_number(text: str) -> Decimal | None:
     """The number in `text`; None where it is none, or beyond what is indexed."""
     if not _NUMBER.match(text):
@@ -179,39 +152,3 @@ def nearby(number: Decimal) -> NumberRange:
     """What "ap" covers: a tenth of `number` on both sides (§3.1.1.4.6)."""
     margin = _EXACT.multiply(abs(number), _TENTH)
     return NumberRange(_EXACT.subtract(number, margin), _EXACT.add(number, margin))
-
-
-def number_holds(  # noqa: PLR0911
-    prefix: Prefix, wanted: Decimal, low: Decimal | None, high: Decimal | None
-) -> bool:
-    """Whether what a resource says, [low, high], fits: exact for the order, by its precision for
-    eq and ne, within a tenth for ap (§3.1.1.4.6)."""
-    match prefix:
-        case "eq":
-            return _within(implied(wanted), low, high)
-        case "ne":
-            return not _within(implied(wanted), low, high)
-        case "gt":
-            return high is None or high > wanted
-        case "ge":
-            return high is None or high >= wanted
-        case "lt":
-            return low is None or low < wanted
-        case "le":
-            return low is None or low <= wanted
-        case "sa":
-            return low is not None and low > wanted
-        case "eb":
-            return high is not None and high < wanted
-        case "ap":
-            margin = _EXACT.multiply(abs(wanted), _TENTH)
-            return (low is None or low <= _EXACT.add(wanted, margin)) and (
-                high is None or high >= _EXACT.subtract(wanted, margin)
-            )
-
-
-def _within(wanted: NumberRange, low: Decimal | None, high: Decimal | None) -> bool:
-    """[low, high] inside of [wanted.low, wanted.high): the next number begins there."""
-    assert wanted.low is not None
-    assert wanted.high is not None
-    return low is not None and high is not None and wanted.low <= low and high < wanted.high

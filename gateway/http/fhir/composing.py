@@ -330,10 +330,8 @@ class Composer:
         logged: the data can be recovered from the chain."""
         gateway = self._gateway
         try:
-            gateway.catalogue.add(self._learnt(changes, updated_ms))
-            for each in changes:
-                if each.step.action == "delete":
-                    gateway.catalogue.forget(owner_of(each.record), record=each.record)
+            deleted = [each.record for each in changes if each.step.action == "delete"]
+            gateway.catalogue.add(self._learnt(changes, updated_ms), deleted)
         except (Busy, OSError) as failure:
             _LOG.error(
                 "a write was committed, but not added to the vault and the index: run a reindex",

@@ -10,7 +10,7 @@ from gateway.fhir.search.query import Query, decode_pairs, parse_query
 from gateway.http.fhir import patient_searches
 from gateway.http.fhir.exchange import Exchange
 from gateway.http.fhir.finding import check_scopes
-from gateway.records.catalogue import View
+from gateway.records.catalogue_view import View
 from ledger.ids import owner_of
 from ledger.persons import survivor
 from ledger.schema.person import LINKS_MAX
@@ -27,7 +27,7 @@ async def matching(
         with exchange.gateway.catalogue.view(exchange.requester) as view:
             return {each: _matches(exchange, view, query) for each, query in queries.items()}
 
-    return await exchange.in_thread(look) if conditions else {}
+    return await exchange.in_turn(look) if conditions else {}
 
 
 def _query(exchange: Exchange, lookup: Lookup) -> Query:
@@ -44,7 +44,7 @@ def _query(exchange: Exchange, lookup: Lookup) -> Query:
             412, "condition.empty", "the condition matches every resource", "http.condition"
         )
     check_scopes(exchange, query)
-    return replace(query, count=1 + LINKS_MAX, page=None, summary="false")
+    return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")
 
 
 def _matches(exchange: Exchange, view: View, query: Query) -> tuple[str, ...]:

@@ -127,7 +127,7 @@ def _wrong(name: str, text: str) -> FhirProblem:
 async def _page(exchange: Exchange, asked: _Parameters, position: Position | None) -> _Page:
     for _ in range(TRIES_MAX):
         opened = await _opened(exchange, asked.owner) if position is None else {}
-        records = await exchange.in_thread(lambda: _records(exchange, asked))
+        records = await exchange.in_turn(lambda: _records(exchange, asked))
         page, following = _cut(records, asked.count, position)
         read = await read_page(exchange, page, opened)
         if read is not None:
@@ -154,11 +154,7 @@ async def _opened(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
             denied.append(refusal)
     if len(denied) == len(persons):
         raise denied[0]
-    catalogue = exchange.gateway.catalogue
-    await index_opened(
-        exchange,
-        [each for each in opened if catalogue.version_of(each.record) != each.entry.version],
-    )
+    await index_opened(exchange, opened)
     return {each.record: each for each in opened}
 
 

@@ -82,6 +82,10 @@ class Exchange:
         """Runs `work` outside of the event loop."""
         return await self.call.backend.in_thread(work)
 
+    async def in_turn(self, work: Callable[[], T]) -> T:
+        """Runs `work`, which searches, in a thread when it is the caller's turn."""
+        return await self.gateway.search_turns.run(self.requester.principal, work)
+
     def may(self, permissions: str, resource_type: str) -> bool:
         """True if the token's scopes permit it."""
         return self.call.authenticated.may_fhir(permissions, resource_type)

@@ -21,7 +21,7 @@ from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.http.fhir import patient_searches
 from gateway.http.fhir.exchange import Exchange
-from gateway.records.catalogue import CatalogueItem, catalogue_item
+from gateway.records.catalogue import catalogue_item
 from gateway.records.reading import Opened
 from gateway.refusals import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
 from ledger.decision import Decision
@@ -104,7 +104,7 @@ async def open_missing(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
         with catalogue.view(exchange.requester) as view:
             return view.missing(owner)
 
-    return await open_and_index(exchange, await exchange.in_thread(lacking))
+    return await open_and_index(exchange, await exchange.in_turn(lacking))
 
 
 async def open_and_index(exchange: Exchange, records: Sequence[bytes]) -> dict[bytes, Opened]:
@@ -124,21 +124,21 @@ async def open_and_index(exchange: Exchange, records: Sequence[bytes]) -> dict[b
     return found
 
 
-async def index_opened(exchange: Exchange, opened: Sequence[Opened]) -> None:
-    """Adds opened records to the catalogue."""
+async def index_opened(exchange: Exchange, opened: Sequence[Opened]) -> bool:
+    """Adds opened records to the catalogue; False if it has all of these versions already."""
     catalogue = exchange.gateway.catalogue
 
-    def work() -> None:
-        found: list[CatalogueItem] = []
-        for each in opened:
-            learnt = catalogue_item(each.record, each.entry, each.content)
-            if learnt is None:
-                catalogue.skip(each.record, each.entry.version)
-            else:
-                found.append(learnt)
-        catalogue.add(found)
+    def work() -> bool:
+        known = catalogue.known([each.record for each in opened])
+        items = [
+            catalogue_item(each.record, each.entry, each.content)
+            for each in opened
+            if each.record not in known or known[each.record].version != each.entry.version
+        ]
+        catalogue.add(items)
+        return bool(items)
 
-    await exchange.in_thread(work)
+    return bool(opened) and await exchange.in_thread(work)
 
 
 async def find(exchange: Exchange, query: Query, position: Position | None) -> Page:
@@ -146,13 +146,12 @@ async def find(exchange: Exchange, query: Query, position: Position | None) -> P
     scope = scope_of(query)
     for _ in range(TRIES_MAX):
         opened, denials = await _opened_for(exchange, scope)
-        found = await exchange.in_thread(lambda: _found(exchange, query, position))
-        kept = tuple(each for each in found.included if _may_read(exchange, each))
-        found = Found(found.matches, found.total, kept, found.truncated, found.next)
+        found = await exchange.in_turn(lambda: _found(exchange, query, position))
         page = await read_page(exchange, (*found.matches, *found.included), opened)
         if page is not None:
             matches, included = (
-                tuple(each for each in records if each in page) for records in (found.matches, kept)
+                tuple(each for each in records if each in page)
+                for records in (found.matches, found.included)
             )
             if not matches and (found.matches or not found.total):
                 exchange.left_out.refuse_if_unavailable()
@@ -172,24 +171,21 @@ async def _opened_for(
             denials.append(denied.decision)
         except (Unknown, Erased):
             continue
-    lacking = [
-        record
-        for record in scope.records
-        if record not in opened and exchange.gateway.catalogue.type_of(record) is None
-    ]
+    lacking = [record for record in scope.records if record not in opened]
+    if lacking:
+        known = await exchange.in_thread(lambda: exchange.gateway.catalogue.known(scope.records))
+        lacking = [each for each in lacking if each not in known or not known[each].searchable]
     opened |= await open_and_index(exchange, lacking)
     return opened, tuple(denials)
 
 
 def _found(exchange: Exchange, query: Query, position: Position | None) -> Found:
     with exchange.gateway.catalogue.view(exchange.requester) as view:
-        return patient_searches.find(exchange, view, query, position)
-
-
-def _may_read(exchange: Exchange, record: bytes) -> bool:
-    """Included resources have to be of types that the token permits to read."""
-    resource_type = exchange.gateway.catalogue.type_of(record)
-    return resource_type is not None and exchange.may("r", resource_type)
+        found = patient_searches.find(exchange, view, query, position)
+        known = exchange.gateway.catalogue.known(found.included)
+    # Included resources have to be of types that the token permits to read.
+    kept = tuple(each for each in found.included if exchange.may("r", known[each].type))
+    return replace(found, included=kept)
 
 
 async def read_page(
@@ -199,7 +195,7 @@ async def read_page(
 
     The records in `opened` are logged already. Those in `exchange.left_out` are not returned.
     """
-    catalogue, left_out = exchange.gateway.catalogue, exchange.left_out
+    left_out = exchange.left_out
     wanted = [each for each in records if each not in opened and each not in left_out]
     outcomes = await exchange.gateway.reader.outcomes(exchange.requester, wanted) if wanted else ()
     if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
@@ -207,10 +203,6 @@ async def read_page(
     if any(isinstance(each, TooLarge) for each in outcomes):
         raise TooLarge  # a smaller page helps
     fresh = left_out.sift(zip(wanted, outcomes, strict=True))
-    moved = [
-        each for each in fresh.values() if catalogue.version_of(each.record) != each.entry.version
-    ]
-    if moved:
-        await index_opened(exchange, moved)
+    if await index_opened(exchange, tuple(fresh.values())):
         return None
     return {**opened, **fresh}

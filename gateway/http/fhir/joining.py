@@ -13,7 +13,7 @@ from gateway.fhir.search.extract import extract
 from gateway.fhir.search.index import INCLUDED_MAX
 from gateway.fhir.search.query import Query
 from gateway.http.fhir.exchange import Exchange, Resource
-from gateway.records.catalogue import View
+from gateway.records.catalogue_view import View
 from gateway.records.reading import Opened
 
 _PATIENT: Final = "Patient"
@@ -43,7 +43,7 @@ async def joined(exchange: Exchange, query: Query, resources: Sequence[Resource]
             )
         return list(named)
 
-    records = await exchange.in_thread(look)
+    records = await exchange.in_turn(look)
     outcomes = await exchange.gateway.reader.outcomes(exchange.requester, records[:INCLUDED_MAX])
     opened = tuple(exchange.left_out.sift(zip(records, outcomes, strict=False)).values())
     return Joined(opened, truncated=len(records) > INCLUDED_MAX)

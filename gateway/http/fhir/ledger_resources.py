@@ -33,10 +33,8 @@ from gateway.fhir.search.criteria import (
     Has,
     ReferenceOperand,
 )
-from gateway.fhir.search.documents import Listing
-from gateway.fhir.search.evaluation import Visible
 from gateway.fhir.search.extract import extract_bytes
-from gateway.fhir.search.index import Found, Index, Position
+from gateway.fhir.search.index import Found, Listing, Position
 from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.fhir.search.ranges import OPEN_HIGH_MS
@@ -47,7 +45,8 @@ from gateway.http.fhir.parties import Parties
 from gateway.http.fhir.patient_searches import check_names_patient
 from gateway.http.fhir.refusals import unknown
 from gateway.http.fhir.resources import resource_of
-from gateway.records.catalogue import View
+from gateway.index.search import find_among
+from gateway.records.catalogue_view import View
 from gateway.records.reading import Opened
 from gateway.refusals import Denied, Erased, ReadRefused
 from ledger import duty_queries, patient_queries, queries
@@ -184,7 +183,7 @@ async def read(exchange: Exchange, resource_type: str, fhir_id: str) -> LedgerRe
                 return each.resource
         return None
 
-    found = await exchange.in_thread(look)
+    found = await exchange.in_turn(look)
     if found is None:
         raise unknown()
     return _ledger_resource(found)
@@ -304,7 +303,7 @@ async def find(exchange: Exchange, query: Query, position: Position | None) -> L
         _check_bounded(candidates)
         return _page(candidates, query, position)
 
-    return await exchange.in_thread(look)
+    return await exchange.in_turn(look)
 
 
 def _check_simple(query: Query) -> None:
@@ -431,12 +430,12 @@ def _page(candidates: Sequence[_Candidate], query: Query, position: Position | N
     # Ids are case-sensitive, unlike tokens, and were matched before.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)
-    index = Index(short_lived=True)
+    listings = []
     by_key: dict[bytes, Resource] = {}
     for each in candidates:
         by_key[each.key] = each.resource
         kept = _ledger_resource(each.resource)
-        index.add(
+        listings.append(
             Listing(
                 each.key,
                 kept.version,
@@ -447,7 +446,7 @@ def _page(candidates: Sequence[_Candidate], query: Query, position: Position | N
                 str(each.resource["id"]),
             )
         )
-    found = index.find(query, Visible(lambda *_: True), position)
+    found = find_among(listings, query, position)
     return LedgerFound(found, tuple(by_key[each] for each in found.matches))
 
 
@@ -512,11 +511,11 @@ async def _find_provenance(
     exchange: Exchange, query: Query, position: Position | None
 ) -> LedgerFound:
     records = await _targets(exchange, query)
-    candidates = await exchange.in_thread(lambda: _provenances(exchange, records))
+    candidates = await exchange.in_turn(lambda: _provenances(exchange, records))
     ids = {each for name, value in query.used if name == "_id" for each in value.split(",")}
     candidates = [each for each in candidates if not ids or each.resource["id"] in ids]
     _check_bounded(candidates)
-    page = await exchange.in_thread(lambda: _page(candidates, query, position))
+    page = await exchange.in_turn(lambda: _page(candidates, query, position))
     whole = [
         (await _read_provenance(exchange, str(each["id"]))).resource for each in page.resources
     ]
@@ -556,7 +555,7 @@ async def _targets(exchange: Exchange, query: Query) -> list[bytes]:
             await open_missing(exchange, owner)
         except ReadRefused:
             continue
-        named += await exchange.in_thread(lambda owner=owner: _seen_of(exchange, owner))  # type: ignore[misc]
+        named += await exchange.in_turn(lambda owner=owner: _seen_of(exchange, owner))  # type: ignore[misc]
     return list(dict.fromkeys(named))
 
 

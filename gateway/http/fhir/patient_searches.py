@@ -29,12 +29,11 @@ from gateway.fhir.search.criteria import (
     TextOperand,
     TokenOperand,
 )
-from gateway.fhir.search.documents import DOCUMENTS_MAX
 from gateway.fhir.search.index import Found, Position
 from gateway.fhir.search.parameters import ID, Parameter
 from gateway.fhir.search.query import Query
 from gateway.http.fhir.exchange import Exchange
-from gateway.records.catalogue import View
+from gateway.records.catalogue_view import View
 from ledger import queries
 from ledger.ids import owner_of
 from ledger.persons import same_person
@@ -139,11 +138,9 @@ def _names_few(view: View, query: Query) -> bool:
             by_types[types].append(filters)
     for types, rows in by_types.items():
         owners = {
-            owner_of(record)
+            owner
             for resource_type, *wanted in zip(types, *rows, strict=True)
-            for record in view.find(
-                Query(resource_type, tuple(wanted), count=DOCUMENTS_MAX)
-            ).matches
+            for owner in view.owners(Query(resource_type, tuple(wanted)), NAMED_PATIENTS_MAX + 1)
         }
         if len(owners) <= NAMED_PATIENTS_MAX:
             return True

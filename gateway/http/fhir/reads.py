@@ -138,15 +138,14 @@ async def found(
             raise unknown("http.version")
         return FoundVersion(kept.resource, kept.version, kept.updated_ms)
     record = await record_named(exchange, resource_type, fhir_id)
-    reader, catalogue = exchange.gateway.reader, exchange.gateway.catalogue
+    reader = exchange.gateway.reader
     if number is not None:
         opened = await reader.open_version(exchange.requester, record, number)
         resource = await opened_resource(exchange, resource_type, opened)
     else:
         (opened,) = await reader.open(exchange.requester, [record])
         resource = await opened_resource(exchange, resource_type, opened)
-        if catalogue.version_of(record) != opened.entry.version:
-            await index_opened(exchange, [opened])
+        await index_opened(exchange, [opened])
     return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
 
 
@@ -179,7 +178,7 @@ async def patient_record(exchange: Exchange, owner: bytes) -> bytes:
         with catalogue.view(exchange.requester) as view:
             return view.everything(owner, None, ("Patient",))
 
-    found = await exchange.in_thread(look)
+    found = await exchange.in_turn(look)
     if not found:
         exchange.left_out.refuse_if_unavailable()
         raise unknown()

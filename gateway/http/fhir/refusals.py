@@ -13,6 +13,7 @@ from aiohttp import web
 
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import canonical
+from gateway.database import TooCostly
 from gateway.fhir.identity import consent_id
 from gateway.fhir.outcome import (
     FhirProblem,
@@ -63,6 +64,15 @@ def of(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
             return _with_expression(error)
         case SearchProblem():
             return problem(400, error.code, error.cause, error.field, code=error.issue)
+        case TooCostly():
+            return problem(
+                400,
+                "search.too_costly",
+                "the search was stopped at its time limit",
+                "http.query",
+                code="too-costly",
+                fix="narrow it by patient, code or _lastUpdated, or add _total=none",
+            )
         case InvalidMessage():
             return _with_expression(of_invalid(error))
         case Rejected():

@@ -54,7 +54,7 @@ async def search(
     if resource_type in LEDGER_TYPES:
         return await _of_ledger(exchange, query, position, now_ms)
     page = await find(exchange, query, position)
-    log_search(exchange, query, page.found.total)
+    log_search(exchange, query, page.found.at_least)
     provenance = await ledger_resources.provenance_of(exchange, query, page)
     return await exchange.in_thread(
         lambda: _bundle(exchange, query, now_ms, page, _entries(exchange, query, page), provenance)
@@ -105,7 +105,7 @@ async def _of_ledger(
     exchange: Exchange, query: Query, position: Position | None, now_ms: int
 ) -> Resource:
     found = await ledger_resources.find(exchange, query, position)
-    log_search(exchange, query, found.found.total)
+    log_search(exchange, query, found.found.at_least)
     along = await joined(exchange, query, found.resources)
     page = Page(replace(found.found, truncated=along.truncated), {}, ())
 
@@ -130,7 +130,7 @@ def _bundle(
     provenance: list[Resource],
 ) -> Resource:
     bundle: Resource = {"resourceType": "Bundle", "type": "searchset"}
-    if query.total != "none" or query.summary == "count":
+    if page.found.total is not None and (query.total != "none" or query.summary == "count"):
         bundle["total"] = Number(str(page.found.total))
     bundle["link"] = list(_links(exchange, query, page.found.next, now_ms))
     beside = [searched(exchange, each, "include") for each in provenance]

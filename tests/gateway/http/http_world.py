@@ -309,7 +309,7 @@ def open_gateway(
     log = LocalLog(folder, vault.derive(b"local log"))
     wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
     settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)
-    gateway = Gateway(
+    return Gateway(
         submitter,
         vault,
         log,
@@ -318,8 +318,6 @@ def open_gateway(
         settings,
         update_service_wallet=lambda change: change(submitter.wallet),
     )
-    gateway.catalogue.load()
-    return gateway
 
 
 # What is written.

@@ -139,5 +139,4 @@ async def test_the_catalogue_outlives_a_restart_and_can_be_made_again(world: Wor
     fresh = type(catalogue)(
         world.a.gateway.submitter, world.a.gateway.vault, world.a.gateway.keyring
     )
-    assert fresh.load() == 0
     assert len(fresh) == count

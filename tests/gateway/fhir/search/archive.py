@@ -6,11 +6,11 @@ from hashlib import sha256
 from typing import Any
 
 from client.fhir_json import Value, parse
-from gateway.fhir.search.documents import Listing
-from gateway.fhir.search.evaluation import Visible
+from gateway.database import Database
 from gateway.fhir.search.extract import extract_bytes
-from gateway.fhir.search.index import Found, Index, Position
+from gateway.fhir.search.index import Found, Listing, Position
 from gateway.fhir.search.query import Query, decode_pairs, parse_query
+from tests.gateway.fhir.search.stored import Sees, Stored
 
 NOW_MS = 1_700_000_000_000
 """14 November 2023."""
@@ -24,7 +24,7 @@ def named(name: str) -> bytes:
 LIZ, BOB = named("liz"), named("bob")
 HOSPITAL_A, HOSPITAL_B = named("hospital-a"), named("hospital-b")
 GENERAL, SENSITIVE = named("general"), named("sensitive")
-EVERYTHING = Visible(lambda owner, category, author: True)
+EVERYTHING = Sees(lambda owner, category, author: True)
 
 
 def value(resource: dict[str, Any]) -> dict[str, Value]:
@@ -41,8 +41,8 @@ def query_of(resource_type: str, text: str = "", **options: Any) -> Query:
 class Archive:
     """Resources have short names; results are given as these names."""
 
-    def __init__(self, *, short_lived: bool = False) -> None:
-        self.index = Index(short_lived=short_lived)
+    def __init__(self, database: Database) -> None:
+        self.index = Stored(database, HOSPITAL_A)
         self.records: dict[str, bytes] = {}
         self.listings: dict[str, Listing] = {}
         self._names: dict[bytes, str] = {}
@@ -73,7 +73,7 @@ class Archive:
         self,
         resource_type: str,
         text: str = "",
-        visible: Visible = EVERYTHING,
+        visible: Sees = EVERYTHING,
         position: Position | None = None,
     ) -> Found:
         return self.index.find(query_of(resource_type, text), visible, position)
@@ -81,14 +81,12 @@ class Archive:
     def names(self, records: Iterable[bytes]) -> list[str]:
         return [self._names[each] for each in records]
 
-    def search(
-        self, resource_type: str, text: str = "", visible: Visible = EVERYTHING
-    ) -> list[str]:
+    def search(self, resource_type: str, text: str = "", visible: Sees = EVERYTHING) -> list[str]:
         """The names of the matches on the first page, in order."""
         return self.names(self.ask(resource_type, text, visible).matches)
 
     def found(self, resource_type: str, text: str = "") -> set[str]:
         return set(self.search(resource_type, text))
 
-    def included(self, resource_type: str, text: str, visible: Visible = EVERYTHING) -> set[str]:
+    def included(self, resource_type: str, text: str, visible: Sees = EVERYTHING) -> set[str]:
         return set(self.names(self.ask(resource_type, text, visible).included))

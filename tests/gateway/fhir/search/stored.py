@@ -22,9 +22,9 @@ class Sees(NamedTuple):
 class Stored:
     """Starts empty, whatever `database` has."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, organization: bytes = b"") -> None:
         self.database = database
-        self.index = Index(database)
+        self.index = Index(database, organization)
         self.groups: dict[Group, int] = {}
         with database.writing() as rows:
             self.index.clear(rows, "")

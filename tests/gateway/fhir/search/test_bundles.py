@@ -10,11 +10,10 @@ from urllib.parse import quote
 import pytest
 
 from client.bundle import read_bundle
-from gateway.fhir.search import evaluation
-from gateway.fhir.search.documents import Listing
+from gateway.database import Database
 from gateway.fhir.search.entry import ENTRY, Entry
 from gateway.fhir.search.extract import extract, extract_bytes
-from gateway.fhir.search.index import Index
+from gateway.fhir.search.index import Listing
 from gateway.fhir.search.parameters import Parameter, parameters_of
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS
 from gateway.fhir.search.references import reference_key
@@ -26,6 +25,7 @@ from tests.gateway.fhir.search.archive import (
     named,
     query_of,
 )
+from tests.gateway.fhir.search.stored import Stored
 
 PATIENTS = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
 ORGANIZATIONS = ("hospitalInformation", "practitionerInformation")
@@ -33,16 +33,16 @@ ORGANIZATIONS = ("hospitalInformation", "practitionerInformation")
 
 @dataclass
 class Loaded:
-    index: Index
+    index: Stored
     entries: dict[bytes, Entry]
     records: dict[str, bytes]
     """By their ids in the file."""
 
 
 @pytest.fixture(scope="module")
-def loaded(fhir: Path) -> Loaded:
+def loaded(fhir: Path, database: Database) -> Loaded:
     """All bundles, written by hospital A."""
-    made = Loaded(Index(), {}, {})
+    made = Loaded(Stored(database), {}, {})
     for name in (*PATIENTS, *ORGANIZATIONS):
         owner = named(name) if name in PATIENTS else HOSPITAL_A
         _load(made, fhir / f"{name}.json", owner)
@@ -79,7 +79,7 @@ def _queries(entry: Entry, parameter: Parameter) -> Iterator[str]:
     yield from _range_queries(entry, parameter.name)
     for reference in entry.references.get(parameter.name, ()):
         yield f"{parameter.name}={_escaped(reference_key(reference))}"
-    yield f"{parameter.name}:missing={'false' if entry.has(parameter) else 'true'}"
+    yield f"{parameter.name}:missing={'false' if parameter.name in entry.present() else 'true'}"
 
 
 def _token_queries(entry: Entry, name: str) -> Iterator[str]:
@@ -116,11 +116,7 @@ def _range_queries(entry: Entry, name: str) -> Iterator[str]:
         yield f"{name}={low_text or high_text}%7C{_escaped(system)}%7C{_escaped(code)}"
 
 
-@pytest.mark.parametrize("scan", [0, 1_000_000], ids=["by lists", "one by one"])
-def test_every_resource_is_found_by_each_of_its_values(
-    loaded: Loaded, scan: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(evaluation, "SCAN_DOCUMENTS_MAX", scan)
+def test_every_resource_is_found_by_each_of_its_values(loaded: Loaded, way: str) -> None:
     wanted: dict[tuple[str, str], set[bytes]] = {}
     for record, entry in loaded.entries.items():
         for parameter in parameters_of(entry.type).values():
@@ -128,13 +124,13 @@ def test_every_resource_is_found_by_each_of_its_values(
                 wanted.setdefault((entry.type, text), set()).add(record)
     assert len(wanted) > 2_000
     for (resource_type, text), records in wanted.items():
-        if scan and sha256(text.encode()).digest()[0] % 8:
+        if way == "one by one" and sha256(text.encode()).digest()[0] % 8:
             continue  # what is found one by one takes long: an eighth of it
         found = set(_all(loaded.index, resource_type, text))
         assert records <= found, (resource_type, text)
 
 
-def _all(index: Index, resource_type: str, text: str) -> Iterator[bytes]:
+def _all(index: Stored, resource_type: str, text: str) -> Iterator[bytes]:
     query = query_of(resource_type, f"{text}&_count=500")
     position = None
     while True:

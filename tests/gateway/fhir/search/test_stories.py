@@ -2,8 +2,8 @@
 
 import pytest
 
-from gateway.fhir.search import index as index_module
-from gateway.fhir.search.evaluation import Visible
+from gateway.database import Database
+from gateway.index import search as search_module
 from tests.gateway.fhir.search.archive import (
     BOB,
     GENERAL,
@@ -14,6 +14,7 @@ from tests.gateway.fhir.search.archive import (
     SENSITIVE,
     Archive,
 )
+from tests.gateway.fhir.search.stored import Sees
 
 LOINC = "http://loinc.org"
 
@@ -22,11 +23,11 @@ def coded(code: str, system: str = LOINC, display: str = "") -> dict[str, object
     return {"coding": [{"system": system, "code": code, "display": display}], "text": display}
 
 
-@pytest.fixture(params=[False, True], ids=["kept", "short-lived"])
-def archive(request: pytest.FixtureRequest) -> Archive:
+@pytest.fixture
+def archive(database: Database, way: str) -> Archive:
     """Liz has an encounter with two findings and a condition; Bob has one finding. Doctor Who and
-    the hospital are hospital A's own records. In both kinds of index."""
-    made = Archive(short_lived=request.param)
+    the hospital are hospital A's own records."""
+    made = Archive(database)
     made.put(
         "liz",
         "Patient",
@@ -212,7 +213,7 @@ def test_a_record_is_its_owners_whatever_it_says(archive: Archive) -> None:
 
 
 def test_other_hospitals_ids_mean_nothing_here(archive: Archive) -> None:
-    """ "Encounter/visit-1" is an id of hospital A only; a UUID is valid everywhere."""
+    """ "Encounter/visit-1" is an id of hospital A only; others may name its UUIDs."""
     archive.put("b1", "Condition", author=HOSPITAL_B, encounter={"reference": "Encounter/visit-1"})
     archive.put("b2", "Condition", author=HOSPITAL_B, encounter={"reference": "urn:uuid:visit-1"})
     archive.put("b3", "Condition", BOB, encounter={"reference": "urn:uuid:visit-1"})
@@ -240,7 +241,7 @@ def test_includes(archive: Archive) -> None:
 
 
 def test_a_page_takes_only_so_much_along(archive: Archive, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(index_module, "INCLUDED_MAX", 2)
+    monkeypatch.setattr(search_module, "INCLUDED_MAX", 2)
     page = archive.ask("Patient", "name=conn&_revinclude=Observation:patient")
     assert len(page.included) == 2
     assert not page.truncated
@@ -267,8 +268,8 @@ def test_order(archive: Archive) -> None:
     assert search("Observation", "_sort=_lastUpdated")[-1] == "height"
 
 
-def test_pages_fit_together_while_others_write() -> None:
-    archive = Archive()
+def test_pages_fit_together_while_others_write(database: Database) -> None:
+    archive = Archive(database)
     for number in range(7):
         archive.put(f"n{number}", "Condition", at_ms=NOW_MS + number, code=coded(f"c{number}"))
     first = archive.ask("Condition", "_count=3")
@@ -281,7 +282,7 @@ def test_pages_fit_together_while_others_write() -> None:
     assert second.next is not None
     archive.index.remove(archive.records["n1"])
     third = archive.ask("Condition", "_count=3", position=second.next)
-    assert third.matches == () or archive.names(third.matches) == ["n0"]
+    assert archive.names(third.matches) == ["n0"]
     assert third.next is None
     whole = archive.ask("Condition", "_count=0")
     assert whole.matches == ()
@@ -300,7 +301,7 @@ def test_only_the_current_version_is_found(archive: Archive) -> None:
 
 
 def test_everything_of_a_patient(archive: Archive) -> None:
-    everyone = Visible(lambda owner, category, author: True)
+    everyone = Sees(lambda owner, category, author: True)
     own = archive.names(archive.index.compartment(LIZ, everyone))
     assert own[0] == "liz"
     assert set(own) == {"liz", "visit", "height", "weight", "asthma"}
@@ -310,12 +311,12 @@ def test_everything_of_a_patient(archive: Archive) -> None:
     assert archive.index.compartment(LIZ, everyone, since_ms=NOW_MS + 1) == ()
     records = archive.index.compartment(LIZ, everyone)
     assert set(archive.names(archive.index.referenced(records, everyone))) == {"who", "clinic"}
-    general = Visible(lambda owner, category, author: category == GENERAL)
+    general = Sees(lambda owner, category, author: category == GENERAL)
     assert "weight" not in archive.names(archive.index.compartment(LIZ, general))
 
 
 def test_what_is_hidden_is_in_no_chain(archive: Archive) -> None:
-    nobody = Visible(
+    nobody = Sees(
         lambda owner, category, author: True, lambda record: record != archive.records["liz"]
     )
     assert archive.search("Observation", "patient.name=conn", nobody) == []
@@ -328,13 +329,13 @@ def test_what_is_hidden_is_in_no_chain(archive: Archive) -> None:
 
 
 def test_what_is_hidden_leads_nowhere_and_is_led_to_from_nowhere(archive: Archive) -> None:
-    general = Visible(lambda owner, category, author: category == GENERAL)
+    general = Sees(lambda owner, category, author: category == GENERAL)
     assert archive.search("Patient", "_has:Observation:patient:code=29463-7", general) == []
     assert archive.included("Patient", "name=conn&_revinclude=Observation:patient", general) == {
         "height"
     }
     hidden = archive.records["visit"]
-    others = Visible(lambda owner, category, author: True, lambda record: record != hidden)
+    others = Sees(lambda owner, category, author: True, lambda record: record != hidden)
     assert archive.search("Patient", "_has:Encounter:patient:status=finished", others) == []
     assert archive.search("Observation", "encounter.practitioner.name=who", others) == []
     assert archive.search("Observation", f"encounter=Encounter/{hidden.hex()}", others) == []
@@ -344,8 +345,8 @@ def test_what_is_hidden_leads_nowhere_and_is_led_to_from_nowhere(archive: Archiv
     }, "what cannot be seen cannot be told from a Patient that is not there"
 
 
-def test_what_the_ledger_keeps_is_found_for_one_request() -> None:
-    archive = Archive(short_lived=True)
+def test_what_the_ledger_keeps_is_found_for_one_request(database: Database) -> None:
+    archive = Archive(database)
     consent = archive.put(
         "consent",
         "Consent",

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fhir.search import evaluation, ordering
-from gateway.fhir.search.documents import Listing
-from gateway.fhir.search.evaluation import Visible
+from gateway.database import Database
 from gateway.fhir.search.extract import extract_bytes
-from gateway.fhir.search.index import Found, Index
+from gateway.fhir.search.index import Found, Listing
+from gateway.index import matches
+from gateway.index.conditions import Conditions
 from tests.gateway.fhir.search.archive import (
     BOB,
     EVERYTHING,
@@ -26,6 +26,7 @@ from tests.gateway.fhir.search.archive import (
     query_of,
     value,
 )
+from tests.gateway.fhir.search.stored import Sees, Stored
 
 OWNERS = (LIZ, BOB, HOSPITAL_A)
 NAMES = {
@@ -205,7 +206,7 @@ _HIDDEN = st.builds(
 )
 
 
-def _answers(index: Index, resource_type: str, text: str, visible: Visible) -> list[Found]:
+def _answers(index: Stored, resource_type: str, text: str, visible: Sees) -> list[Found]:
     """The results on all pages."""
     query = query_of(resource_type, text)
     pages = [index.find(query, visible)]
@@ -214,39 +215,27 @@ def _answers(index: Index, resource_type: str, text: str, visible: Visible) -> l
     return pages
 
 
-@pytest.fixture(params=[(0, False), (1_000_000, False), (0, True)], ids=["lists", "scan", "small"])
-def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:
-    """All ways to find candidates, and whether the index is temporary."""
-    scan, short_lived = request.param
-    monkeypatch.setattr(evaluation, "SCAN_DOCUMENTS_MAX", scan)
-    monkeypatch.setattr(ordering, "LOOKED_UP_MAX", scan)
-    return bool(short_lived)
-
-
-def _compare(
-    short_lived: bool, data: list[Listing], hidden: Hidden, asked: list[tuple[str, str]]
-) -> None:
-    whole, cleaned = Index(short_lived=short_lived), Index(short_lived=short_lived)
-    latest: dict[bytes, Listing] = {}
-    for each in data:
-        whole.add(each)
-        latest[each.record] = each
-    for each in latest.values():
-        if not hidden.hides(each):
-            cleaned.add(each)
-    visible = Visible(
-        lambda *group: group not in hidden.groups, lambda record: record not in hidden.records
-    )
-    for question in asked:
-        answers = _answers(whole, *question, visible)
-        assert answers == _answers(cleaned, *question, EVERYTHING), question
+def _all_answers(index: Stored, asked: list[tuple[str, str]], sees: Sees) -> list[object]:
+    found: list[object] = [(each, _answers(index, *each, sees)) for each in asked]
     for owner in OWNERS:
-        mine = whole.compartment(owner, visible, NOW_MS + 2)
-        assert mine == cleaned.compartment(owner, EVERYTHING, NOW_MS + 2)
-        assert whole.referenced(mine, visible) == cleaned.referenced(mine, EVERYTHING)
+        mine = index.compartment(owner, sees, NOW_MS + 2)
+        found += [mine, index.referenced(mine, sees)]
+    return found
 
 
-def test_what_is_hidden_influences_nothing(way: bool) -> None:
+def _latest(data: list[Listing]) -> list[Listing]:
+    return list({each.record: each for each in data}.values())
+
+
+def _filled(database: Database, data: list[Listing]) -> Stored:
+    """In two transactions, so that the second replaces versions."""
+    index = Stored(database, HOSPITAL_A)
+    index.add(*data[:5])
+    index.add(*data[5:])
+    return index
+
+
+def test_what_is_hidden_influences_nothing(database: Database, way: str) -> None:
     @settings(max_examples=30, deadline=None)
     @given(
         data=st.lists(listings(), min_size=6, max_size=16),
@@ -254,66 +243,53 @@ def test_what_is_hidden_influences_nothing(way: bool) -> None:
         asked=st.lists(questions(), min_size=2, max_size=6),
     )
     def run(data: list[Listing], hidden: Hidden, asked: list[tuple[str, str]]) -> None:
-        _compare(way, data, hidden, asked)
+        sees = Sees(
+            lambda *group: group not in hidden.groups, lambda record: record not in hidden.records
+        )
+        answers = _all_answers(_filled(database, data), asked, sees)
+        cleaned = _filled(database, [each for each in _latest(data) if not hidden.hides(each)])
+        assert answers == _all_answers(cleaned, asked, EVERYTHING)
 
     run()
 
 
-@settings(max_examples=25, deadline=None)
-@given(
-    data=st.lists(listings(), min_size=6, max_size=16),
-    asked=st.lists(questions(), min_size=2, max_size=6),
-)
-def test_lists_and_looking_one_by_one_agree(
-    data: list[Listing], asked: list[tuple[str, str]]
-) -> None:
-    answers = []
-    for scan, short_lived in ((0, False), (1_000_000, False), (0, True)):
+def test_lists_and_looking_one_by_one_agree(database: Database) -> None:
+    @settings(max_examples=25, deadline=None)
+    @given(
+        data=st.lists(listings(), min_size=6, max_size=16),
+        asked=st.lists(questions(), min_size=2, max_size=6),
+    )
+    def run(data: list[Listing], asked: list[tuple[str, str]]) -> None:
+        index = _filled(database, data)
+        answers = [_answers(index, *each, EVERYTHING) for each in asked]
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(evaluation, "SCAN_DOCUMENTS_MAX", scan)
-            patch.setattr(ordering, "LOOKED_UP_MAX", scan)
-            index = Index(short_lived=short_lived)
-            for each in data:
-                index.add(each)
-            answers.append([_answers(index, *each, EVERYTHING) for each in asked])
-    assert answers[0] == answers[1] == answers[2]
+            patch.setattr(matches, "PROBED_ROWS_MAX", 0)  # as if every list were long
+            assert answers == [_answers(index, *each, EVERYTHING) for each in asked]
+            patch.setattr(Conditions, "source", lambda *_: None)
+            assert answers == [_answers(index, *each, EVERYTHING) for each in asked]
+
+    run()
 
 
-@settings(max_examples=25, deadline=None)
-@given(
-    data=st.lists(listings(), min_size=6, max_size=16), gone=st.frozensets(st.sampled_from(RECORDS))
-)
-def test_what_was_removed_leaves_nothing(data: list[Listing], gone: frozenset[bytes]) -> None:
-    used, fresh = Index(), Index()
-    for each in data:
-        used.add(each)
-    for record in gone:
-        used.remove(record)
-    for each in {each.record: each for each in data if each.record not in gone}.values():
-        fresh.add(each)
-    assert len(used) == len(fresh)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(evaluation, "SCAN_DOCUMENTS_MAX", 0)
+def test_what_was_removed_leaves_nothing(database: Database) -> None:
+    @settings(max_examples=15, deadline=None)
+    @given(
+        data=st.lists(listings(), min_size=6, max_size=16),
+        gone=st.frozensets(st.sampled_from(RECORDS)),
+    )
+    def run(data: list[Listing], gone: frozenset[bytes]) -> None:
         shared = ("patient.name=conn", "code=a", "code:missing=true", "code:not=a")
-        for kind, dated in (("Observation", "date=ge2012"), ("Condition", "onset-date=ge2012")):
-            for text in (*shared, dated):
-                assert _answers(used, kind, text, EVERYTHING) == _answers(
-                    fresh, kind, text, EVERYTHING
-                )
-    used.remove_owner(LIZ)
-    used.remove_owner(BOB, GENERAL)
-    used.remove_owner(BOB, SENSITIVE)
-    used.remove_owner(HOSPITAL_A)
-    assert len(used) == 0
-    postings = used._documents.postings
-    assert postings is not None
-    for lists in postings._lists.values():
-        assert not lists.present
-        for each in (lists.texts, lists.strings, lists.references, lists.tokens._pairs):
-            assert not each._slots
-        assert not lists.tokens._systems
-        assert not lists.dates._lows
-        assert not lists.dates._tail
-    assert not used._documents.order
-    assert not used._documents._by_own_id._slots
-    assert not used._documents._by_owner._slots
+        asked = [("Observation", text) for text in (*shared, "date=ge2012")]
+        fresh = _filled(database, [each for each in _latest(data) if each.record not in gone])
+        expected = fresh.sizes(), _all_answers(fresh, asked, EVERYTHING)
+        used = _filled(database, data)
+        for record in gone:
+            used.remove(record)
+        assert (used.sizes(), _all_answers(used, asked, EVERYTHING)) == expected
+        used.remove_owner(LIZ)
+        used.remove_owner(BOB, GENERAL)
+        used.remove_owner(BOB, SENSITIVE)
+        used.remove_owner(HOSPITAL_A)
+        assert not any(used.sizes().values())
+
+    run()

@@ -1,0 +1,24 @@
+"""One database of each engine for a module: `Stored` empties it."""
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from gateway.database import Database
+from gateway.index.conditions import Conditions
+from tests.databases import ENGINES, new_database
+
+
+@pytest.fixture(scope="module", params=ENGINES)
+def database(request: pytest.FixtureRequest) -> Iterator[Database]:
+    with closing(new_database(request.param)) as opened:
+        yield opened
+
+
+@pytest.fixture(params=["by lists", "one by one"])
+def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Each criterion in both of its forms: as the list that is read, and as a condition."""
+    if request.param == "one by one":
+        monkeypatch.setattr(Conditions, "source", lambda *_: None)
+    return str(request.param)
