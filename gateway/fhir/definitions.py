@@ -7,7 +7,6 @@ subject of an Observation or a DiagnosticReport has more targets in R4B. Types t
 (Evidence, MedicinalProduct…, SubscriptionStatus and others) are not taken at all.
 """
 
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -16,6 +15,7 @@ from types import MappingProxyType, NoneType
 from typing import Any, Final, get_args, get_origin
 
 from gateway.fhir.primitives import is_primitive
+from gateway.fhir.supported import KNOWN_TYPES
 
 _R4B_ONLY: Final = frozenset({"CodeableReference", "RatioRange"})
 _R4_ONLY: Final[Mapping[str, tuple[tuple[str, str], ...]]] = MappingProxyType(
@@ -28,65 +28,6 @@ _R4_TARGETS: Final[Mapping[tuple[str, str], tuple[str, ...]]] = MappingProxyType
         ("Observation", "subject"): _R4_SUBJECTS,
     }
 )
-_TYPE_NAME: Final = re.compile(r"[A-Z][A-Za-z]{1,63}\Z")
-
-KNOWN_TYPES: Final = frozenset(
-    {
-        "AllergyIntolerance",
-        "Appointment",
-        "AuditEvent",
-        "Basic",
-        "Binary",
-        "CarePlan",
-        "CareTeam",
-        "Claim",
-        "ClinicalImpression",
-        "Communication",
-        "Composition",
-        "Condition",
-        "Consent",
-        "Coverage",
-        "Device",
-        "DiagnosticReport",
-        "DocumentReference",
-        "Encounter",
-        "Endpoint",
-        "EpisodeOfCare",
-        "ExplanationOfBenefit",
-        "FamilyMemberHistory",
-        "Goal",
-        "Group",
-        "HealthcareService",
-        "ImagingStudy",
-        "Immunization",
-        "List",
-        "Location",
-        "Media",
-        "Medication",
-        "MedicationAdministration",
-        "MedicationDispense",
-        "MedicationRequest",
-        "MedicationStatement",
-        "Observation",
-        "OperationOutcome",
-        "Organization",
-        "Parameters",
-        "Patient",
-        "Practitioner",
-        "PractitionerRole",
-        "Procedure",
-        "Provenance",
-        "QuestionnaireResponse",
-        "RelatedPerson",
-        "ServiceRequest",
-        "Specimen",
-        "Substance",
-        "SupplyDelivery",
-        "Task",
-    }
-)
-"""The resource types that the gateway accepts, also contained in others: R4B defines them as R4
-does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +68,7 @@ def resource_definition(name: str) -> Definition | None:
 
     The first call for a type imports its model: some 20 ms and half a megabyte.
     """
-    if name not in KNOWN_TYPES or not _TYPE_NAME.match(name):
+    if name not in KNOWN_TYPES:
         return None
     definition = type_definition(name)
     assert definition.is_resource

@@ -1,120 +1,105 @@
-"""Invariants of FHIR R4 that the definitions do not express, for the types of the gateway.
+"""The invariants of FHIR R4: the constraints of severity "error" of each type, under R4's keys.
 
-Those of the standard that protect readers: contradicting values, units without a code system,
-periods that end before they begin. Keys are the standard's own (FHIR R4 §2.4, the Constraints of
-each type). Each rule checks one object.
+Most are generated. Those that look beyond their own element are written here: evaluated as HL7
+spells them, they would take quadratic time.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping
-from types import MappingProxyType
+from functools import cache
 from typing import Final
 
-from client.fhir_json import Value
+from client.fhir_json import Value, canonical
 from gateway.fhir import narrative
-from gateway.fhir.identity import to_milliseconds
+from gateway.fhir.fhirpath import Evaluate, compiled
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue
+from gateway.fhir.r4 import R4, Invariant
+from gateway.fhir.references import type_of
 
-_Rule = Callable[[dict[str, Value]], bool]
-
-
-def broken(kind: str, value: dict[str, Value], path: str) -> Iterator[Issue]:
-    """An issue for each invariant of type `kind` that `value` breaks."""
-    if kind == "Narrative" and isinstance(div := value.get("div"), str):
-        wrong = narrative.fault(div)
-        if wrong is not None:
-            yield Issue("invariant", f"fhir.{wrong[0]}", wrong[1], (f"{path}.div",))
-    for key, text, holds, element in RULES.get(kind, ()):
-        if not holds(value):
-            where = f"{path}.{element}" if element else path
-            yield Issue("invariant", f"fhir.{key}", text, (where,))
+_LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
-def _ordered(value: dict[str, Value]) -> bool:
-    start, end = value.get("start"), value.get("end")
-    if not isinstance(start, str) or not isinstance(end, str):
-        return True
-    started_ms, ended_ms = to_milliseconds(start), to_milliseconds(end)
-    if started_ms is not None and ended_ms is not None:
-        return started_ms <= ended_ms
-    # Of different precision they are compared as far as both go.
-    width = min(len(start), len(end), len("YYYY-MM-DD"))
-    return start[:width] <= end[:width]
+def broken(kind: str, value: Resource, path: str) -> Iterator[Issue]:
+    """An issue for each invariant of type `kind` that `value` breaks. One that cannot be decided,
+    as for a range from grams to ounces, is not broken."""
+    for invariant, evaluate in _generated(kind):
+        if evaluate(value) == [False]:
+            where = f"{path}.{invariant.element}" if invariant.element else path
+            yield _issue(invariant.key, invariant.text, where)
+    if kind in _WRITTEN:
+        yield from _WRITTEN[kind](value, path)
 
 
-def _either(*names: str) -> _Rule:
-    return lambda value: any(name in value for name in names)
+def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
+    """dom-3: a contained resource is referred to, or refers to its container."""
+    contained = _objects(resource.get("contained"))
+    used = set(_local_references(resource)) if contained else set()
+    for index, each in enumerate(contained):
+        if f"#{each.get('id')}" not in used and "#" not in _local_references(each):
+            text = "nothing refers to this contained resource; refer to it by #id, or leave it out"
+            yield _issue("dom-3", text, f"{path}.contained[{index}]")
 
 
-def _together(name: str, *others: str) -> _Rule:
-    return lambda value: name not in value or any(other in value for other in others)
+@cache
+def _generated(kind: str) -> tuple[tuple[Invariant, Evaluate], ...]:
+    return tuple((each, compiled(each.expression)) for each in R4.invariants.get(kind, ()))
 
 
-def _never_both(prefix: str, name: str) -> _Rule:
-    return lambda value: (
-        name not in value or not any(each.startswith(prefix) and each != name for each in value)
-    )
+def _issue(key: str, text: str, path: str) -> Issue:
+    return Issue("invariant", f"fhir.{key}", text, (path,))
 
 
-def _extension(value: dict[str, Value]) -> bool:
-    valued = any(name.removeprefix("_").startswith("value") for name in value)
-    return valued != ("extension" in value)
+def _objects(value: Value) -> list[Resource]:
+    items = value if isinstance(value, list) else [value]
+    return [each for each in items if isinstance(each, dict)]
 
 
-def _has_code(value: Value, code: str) -> bool:
-    codings = value.get("coding") if isinstance(value, dict) else None
-    return isinstance(codings, list) and any(
-        isinstance(each, dict) and each.get("code") == code for each in codings
-    )
+def _local_references(resource: Resource) -> Iterator[str]:
+    waiting: list[Value] = [resource]
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, dict):
+            waiting += value.values()
+            if isinstance(div := value.get("div"), str):
+                yield from _LOCAL_LINK.findall(div)
+        elif isinstance(value, list):
+            waiting += value
+        elif isinstance(value, str) and value.startswith("#"):
+            yield value
 
 
-def _abated(value: dict[str, Value]) -> bool:
-    if not any(name.startswith("abatement") for name in value):
-        return True
-    status = value.get("clinicalStatus")
-    return any(_has_code(status, code) for code in ("inactive", "resolved", "remission"))
+def _narrative(value: Resource, path: str) -> Iterator[Issue]:
+    div = value.get("div")
+    if isinstance(div, str) and (wrong := narrative.fault(div)) is not None:
+        yield _issue(wrong[0], wrong[1], f"{path}.div")
 
 
-def _error_without_status(value: dict[str, Value]) -> bool:
-    return "clinicalStatus" not in value or not _has_code(
-        value.get("verificationStatus"), "entered-in-error"
-    )
+def _observation(value: Resource, path: str) -> Iterator[Issue]:
+    components = _objects(value.get("component"))
+    if components and any(name.startswith(("value", "_value")) for name in value):
+        own = _codings(value)
+        if any(own & _codings(each) for each in components):
+            text = "a component has the Observation's own code; give the value only there"
+            yield _issue("obs-7", text, path)
 
 
-_QUANTITY: Final = (("qty-3", "a unit's code needs its system", _together("code", "system"), ""),)
-RULES: Final[Mapping[str, tuple[tuple[str, str, _Rule, str], ...]]] = MappingProxyType(
-    {
-        "Age": _QUANTITY,
-        "Attachment": (
-            ("att-1", "content needs its contentType", _together("data", "contentType"), ""),
-        ),
-        "Condition": (
-            ("con-4", "an abated condition is inactive, resolved or in remission", _abated, ""),
-            ("con-5", "what was entered in error has no clinicalStatus", _error_without_status, ""),
-        ),
-        "ContactPoint": (("cpt-2", "a value needs its system", _together("value", "system"), ""),),
-        "Duration": _QUANTITY,
-        "Extension": (("ext-1", "a value or extensions, and not both", _extension, ""),),
-        "Observation": (
-            (
-                "obs-6",
-                "dataAbsentReason only where there is no value",
-                _never_both("value", "dataAbsentReason"),
-                "dataAbsentReason",
-            ),
-        ),
-        "ObservationReferenceRange": (
-            ("obs-3", "low, high or text expected", _either("low", "high", "text"), ""),
-        ),
-        "PatientContact": (
-            (
-                "pat-1",
-                "a contact needs a name, a telecom, an address or an organization",
-                _either("name", "telecom", "address", "organization"),
-                "",
-            ),
-        ),
-        "Period": (("per-1", "the end before the start", _ordered, ""),),
-        "Quantity": _QUANTITY,
-    }
-)
-"""Type to (key, what is expected, the rule, the element that an issue names)."""
+def _codings(value: Resource) -> set[bytes]:
+    concepts = _objects(value.get("code"))
+    return {canonical(one) for each in concepts for one in _objects(each.get("coding"))}
+
+
+def _care_team_participant(value: Resource, path: str) -> Iterator[Issue]:
+    match value:
+        case {"onBehalfOf": _, "member": {"reference": str(member)}}:
+            if type_of(member) not in {None, "Practitioner"}:
+                yield _issue("ctm-1", "only a Practitioner can have onBehalfOf", path)
+        case _:
+            pass
+
+
+_WRITTEN: Final[Mapping[str, Callable[[Resource, str], Iterator[Issue]]]] = {
+    "CareTeamParticipant": _care_team_participant,
+    "Narrative": _narrative,
+    "Observation": _observation,
+}

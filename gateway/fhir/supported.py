@@ -1,6 +1,7 @@
 """The types that the gateway supports, with their interactions.
 
-The CapabilityStatement and the REST interface use this table.
+The CapabilityStatement and the REST interface use this table. To add a type, add its row and run
+`scripts/definitions`.
 """
 
 from collections.abc import Mapping
@@ -52,34 +53,44 @@ _LEDGER: Final[tuple[Interaction, ...]] = ("read", "search-type")
 
 _RECORDS: Final = (
     "AllergyIntolerance",
+    "Appointment",
     "CarePlan",
     "CareTeam",
     "Claim",
+    "Composition",
     "Condition",
     "Coverage",
     "Device",
     "DiagnosticReport",
     "DocumentReference",
     "Encounter",
+    "Endpoint",
     "ExplanationOfBenefit",
+    "FamilyMemberHistory",
     "Goal",
+    "Group",
     "ImagingStudy",
     "Immunization",
+    "List",
     "Location",
+    "Media",
     "Medication",
     "MedicationAdministration",
     "MedicationDispense",
     "MedicationRequest",
+    "MedicationStatement",
     "Observation",
     "Organization",
     "Patient",
     "Practitioner",
     "PractitionerRole",
     "Procedure",
+    "QuestionnaireResponse",
     "RelatedPerson",
     "ServiceRequest",
     "Specimen",
     "SupplyDelivery",
+    "Task",
 )
 
 SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
@@ -105,5 +116,17 @@ SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
     }
 )
 """Every type below /fhir/R4; others are refused with 404, not-supported."""
+
+KNOWN_TYPES: Final = frozenset(SUPPORTED) | {
+    "Basic",
+    "ClinicalImpression",
+    "Communication",
+    "EpisodeOfCare",
+    "HealthcareService",
+    "OperationOutcome",
+    "Parameters",
+    "Substance",
+}
+"""The types that can be validated, and so may be contained in others."""
 
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = ("transaction", "batch")

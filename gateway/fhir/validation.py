@@ -1,15 +1,15 @@
 """Validates FHIR R4 resources, and reports every issue with its position.
 
 Checks the JSON against the definitions of fhir.resources: unknown elements, wrong JSON types,
-cardinalities, choices of types, primitives, references, required bindings, and the invariants that
-matter to readers and clinicians. The parser of fhir.resources is not used: it accepts what is not
-FHIR ("yes" as a boolean, an object as a string), stops at the first kind of fault, and rounds
-decimals. What is stored are the bytes of `client.fhir_json`, never a model.
+cardinalities, choices of types, primitives, references, required bindings, and invariants. The
+parser of fhir.resources is not used: it accepts what is not FHIR ("yes" as a boolean, an object as
+a string), stops at the first kind of fault, and rounds decimals. What is stored are the bytes of
+`client.fhir_json`, never a model.
 
 Takes about 0.2 ms for a resource, 2 ms for a large claim: callers run it in a thread.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -22,7 +22,7 @@ from gateway.fhir.definitions import (
     resource_definition,
     type_definition,
 )
-from gateway.fhir.invariants import broken
+from gateway.fhir.invariants import broken, unused_contained
 from gateway.fhir.outcome import (
     ISSUES_MAX,
     FhirProblem,
@@ -42,6 +42,11 @@ ELEMENTS_MAX: Final = 100_000
 
 _CODES_NAMED_MAX: Final = 40
 """An issue does not list the codes of longer value sets."""
+_UNREAD: Final = frozenset(
+    {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
+)
+"""The walk does not enter a value with such an issue, so `ELEMENTS_MAX` does not bound it. The
+invariants of the objects around it are not evaluated."""
 
 Resource = dict[str, Value]
 
@@ -143,11 +148,21 @@ class _Walk:
         if not value:
             self._say("structure", "fhir.empty", "an empty object; leave it out", path)
             return
+        before = len(self.issues)
         for name, member in value.items():
             self._member(name, member, value, definition, path, depth)
         self._cardinality(value, definition, path)
         self._codings(value, definition, path)
-        for issue in broken(definition.name, value, path):
+        if len(self.issues) == before or _UNREAD.isdisjoint(
+            each.reason for each in self.issues[before:]
+        ):
+            self._invariants(value, definition, path)
+
+    def _invariants(self, value: Resource, definition: Definition, path: str) -> None:
+        found = list(broken(definition.name, value, path))
+        if definition.is_resource:
+            found += unused_contained(value, path)
+        for issue in found:
             self._say(issue.code, issue.reason, issue.text, issue.expression[0])
 
     def _member(
@@ -211,6 +226,10 @@ class _Walk:
             self._object(member, type_definition(element.kind), path, depth + 1)
             if element.kind == "Reference":
                 self._reference(member, element, path)
+            elif binding := CODINGS.get((definition.name, element.name)):
+                self._concept(member, binding, path)
+            if isinstance(member, dict) and len(member) == 1 and "id" in member:
+                self._say("invariant", "fhir.ele-1", "nothing but an id; leave it out", path)
 
     def _inner(self, member: Value, path: str, depth: int) -> None:
         """A contained resource (FHIR R4 §2.20.3), or one in a bundle."""
@@ -310,10 +329,6 @@ class _Walk:
             self._say("required", "fhir.missing", "missing", f"{path}.{choice}")
 
     def _codings(self, value: Resource, definition: Definition, path: str) -> None:
-        for name in ("clinicalStatus", "verificationStatus"):
-            binding = CODINGS.get((definition.name, name))
-            if binding is not None and name in value:
-                self._concept(value[name], binding, f"{path}.{name}")
         binding = SYSTEMS.get((definition.name, "class"))
         coding = value.get("class")
         if binding is None or not isinstance(coding, dict):
@@ -322,17 +337,16 @@ class _Walk:
         if coding.get("system") == system and not _is_one_of(coding, codes):
             self._say("code-invalid", "fhir.wrong_code", _expected(codes), f"{path}.class.code")
 
-    def _concept(self, value: Value, binding: tuple[str, frozenset[str]], path: str) -> None:
-        system, codes = binding
+    def _concept(self, value: Value, binding: Mapping[str, frozenset[str]], path: str) -> None:
         codings = value.get("coding") if isinstance(value, dict) else None
         for coding in codings if isinstance(codings, list) else []:
-            if not isinstance(coding, dict) or coding.get("system") != system:
-                continue
-            if _is_one_of(coding, codes):
+            if isinstance(coding, dict) and any(
+                coding.get("system") == system and _is_one_of(coding, codes)
+                for system, codes in binding.items()
+            ):
                 return
-        self._say(
-            "code-invalid", "fhir.wrong_code", f"{_expected(codes)} of {system}", f"{path}.coding"
-        )
+        text = ", or ".join(f"{_expected(codes)} of {system}" for system, codes in binding.items())
+        self._say("code-invalid", "fhir.wrong_code", text, f"{path}.coding")
 
     def _count(self, path: str) -> None:
         self._elements += 1

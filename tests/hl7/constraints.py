@@ -1,0 +1,95 @@
+"""Turns the constraints of StructureDefinitions into `gateway.fhir.r4.Invariant`, as JSON.
+
+fhirpathpy parses the expressions. Choices of types are resolved here, so that the gateway needs
+neither a parser nor a model to evaluate them.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from fhirpathpy.parser import parse
+
+from tests.hl7.package import Json, Package, last
+
+IN_CODE = {"ctm-1", "dom-2", "dom-3", "ele-1", "obs-7", "ref-1", "txt-1", "txt-2"}
+"""These look beyond their own element, or at XHTML: `gateway.fhir.validation` and
+`gateway.fhir.invariants` check them, in linear time."""
+_CORRECTIONS = {
+    "'no-show'": "'noshow'",  # app-4: the code as its value set spells it
+    "'something'": "'http://terminology.hl7.org/CodeSystem/consentscope'",  # ppc-2 to ppc-5
+}
+_AT_FAULT = {"obs-6": "dataAbsentReason", "dom-4": "contained", "dom-5": "contained"}
+_THIS = ["this"]
+
+
+def constraints(element: Json) -> Iterator[Json]:
+    """The constraints of an ElementDefinition that are generated, with R4's misprints corrected."""
+    for each in element.get("constraint", ()):
+        if each["severity"] == "error" and each["key"] not in IN_CODE:
+            expression = each["expression"]
+            for wrong, right in _CORRECTIONS.items():
+                expression = expression.replace(wrong, right)
+            yield each | {"expression": expression}
+
+
+def invariants(package: Package, path: str) -> Iterator[Json]:
+    """Those of a type or backbone element, and those that it puts on datatypes in it."""
+    if path.startswith("Bundle"):
+        return  # never stored: `gateway.fhir.bundles` checks what it needs to carry one out
+    parent, _, own = path.rpartition(".")
+    for each in constraints(package.children(parent)[own]):
+        yield _invariant(each, _compile(package, each, path), _AT_FAULT.get(each["key"], ""))
+    for name, element in package.children(path).items():
+        for member, kind, of in package.members(element):
+            if kind not in package.structures:
+                continue
+            inherited = {each["key"] for each in constraints(_root(package, kind))}
+            profiles = [_root(package, last(each)) for each in of.get("profile", ())]
+            for each in (one for source in (element, *profiles) for one in constraints(source)):
+                if each["key"] not in inherited:
+                    failing = ["not", _compile(package, each, kind)]
+                    found = ["where", ["member", _THIS, member], failing]
+                    yield _invariant(each, ["empty", found], name)
+
+
+def _root(package: Package, name: str) -> Json:
+    return package.structures[name]["snapshot"]["element"][0]
+
+
+def _invariant(constraint: Json, expression: list[Any], element: str) -> Json:
+    found = {"key": constraint["key"], "text": constraint["human"], "expression": expression}
+    return found | ({"element": element} if element else {})
+
+
+def _compile(package: Package, constraint: Json, context: str) -> list[Any]:
+    return _node(package, parse(constraint["expression"]), context)[0]
+
+
+def _node(package: Package, node: Json, context: str) -> tuple[list[Any], str]:
+    """(expression, the type of its result if that has elements)."""
+    kind, children = node.get("type", ""), node.get("children", [])
+    if kind == "LiteralTerm":
+        return [children[0]["type"].removesuffix("Literal").lower(), node["text"].strip("'")], ""
+    if kind == "ExternalConstantTerm":
+        name = children[0]["children"][0]["text"]
+        return ["string", {"ucum": "http://unitsofmeasure.org"}[name]], ""
+    if kind == "InvocationTerm":
+        return _invocation(package, children[0], _THIS, context)
+    if kind == "InvocationExpression":
+        return _invocation(package, children[1], *_node(package, children[0], context))
+    if kind in {"", "EntireExpression", "TermExpression", "ParenthesizedTerm"}:
+        return _node(package, children[0], context)
+    [operator] = node["terminalNodeText"]
+    return [operator, *(_node(package, each, context)[0] for each in children)], ""
+
+
+def _invocation(package: Package, node: Json, focus: list[Any], of: str) -> tuple[list[Any], str]:
+    [inner] = node["children"]
+    if node["type"] == "FunctionInvocation":
+        name, *lists = inner["children"]
+        arguments = [_node(package, one, of)[0] for each in lists for one in each["children"]]
+        return [name["text"], focus, *arguments], of
+    if inner["text"] == of:
+        return focus, of
+    members = list(package.members(package.children(of)[inner["text"]]))
+    return ["member", focus, *(member for member, _, _ in members)], members[0][1]

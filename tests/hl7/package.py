@@ -1,0 +1,107 @@
+"""HL7's npm package with every resource of the R4 specification: definitions and examples."""
+
+import json
+import subprocess
+import tarfile
+import tempfile
+from base64 import b64encode
+from collections.abc import Iterator
+from hashlib import sha512
+from pathlib import Path
+from typing import Any
+
+from gateway.fhir.supported import KNOWN_TYPES
+from web.libraries import npm
+
+NAME = "hl7.fhir.r4.examples@4.0.1"
+INTEGRITY = (
+    "sha512-DXBdIZOeQaSKIgCU7w6HOC7sw/6BzylmipLkBW4f//"
+    "pT+Bc94x+8LImwTdvaNThPJoOzpBzvxAzNqjeu3X/zLw=="
+)
+_BUNDLES = ("types", "resources", "valuesets", "v3-valuesets", "searchParams")
+
+Json = dict[str, Any]
+
+
+class Package:
+    """The contents of `archive`; `ValueError` if it is not the pinned one."""
+
+    def __init__(self, archive: Path) -> None:
+        if f"sha512-{b64encode(sha512(archive.read_bytes()).digest()).decode()}" != INTEGRITY:
+            raise ValueError(f"{NAME} does not have the pinned hash; check npm's registry")
+        self.examples: dict[str, bytes] = {}
+        self._resources: list[Json] = []
+        with tarfile.open(archive) as files:
+            for file in files:
+                name = Path(file.name).stem
+                kind, _, rest = name.partition("-")
+                if kind in KNOWN_TYPES:
+                    self.examples[name] = files.extractfile(file).read()
+                elif kind == "Bundle" and rest in _BUNDLES:
+                    entries = json.load(files.extractfile(file))["entry"]
+                    self._resources += [each["resource"] for each in entries]
+        self.structures = {each["id"]: each for each in self.all("StructureDefinition")}
+        self._children: dict[str, dict[str, Json]] = {}
+        for name, structure in self.structures.items():
+            if structure["type"] == name:  # not a profile
+                for element in structure["snapshot"]["element"]:
+                    parent = element["path"].rpartition(".")[0]
+                    self._children.setdefault(parent, {})[name_of(element)] = element
+
+    def all(self, kind: str) -> list[Json]:
+        """The definitions of one resource type, such as SearchParameter."""
+        return [each for each in self._resources if each["resourceType"] == kind]
+
+    def children(self, path: str) -> dict[str, Json]:
+        """The ElementDefinitions of a type or backbone element, by their names in FHIRPath."""
+        return self._children.get(path, {})
+
+    def members(self, element: Json) -> Iterator[tuple[str, str, Json]]:
+        """For each type of `element`: (JSON member, type or backbone element, entry of `type`)."""
+        name = name_of(element)
+        if "contentReference" in element:
+            yield name, element["contentReference"].removeprefix("#"), {}
+        for each in element.get("type", ()):
+            suffix = capital(each["code"]) if element["path"].endswith("[x]") else ""
+            inline = element["path"] in self._children
+            yield name + suffix, element["path"] if inline else each["code"], each
+
+    def reachable(self) -> list[str]:
+        """Every complex type and backbone element that the gateway may have to validate."""
+        found, waiting = set(), [*KNOWN_TYPES, "Bundle"]
+        while waiting:
+            path = waiting.pop()
+            if path not in found and path[0].isupper() and path != "Resource":
+                found.add(path)
+                for element in self.children(path).values():
+                    waiting += [kind for _, kind, _ in self.members(element)]
+        return sorted(found)
+
+
+def fetch() -> Package:
+    """Downloads 19 MB, unless npm has them in its cache. Nothing in the package is run."""
+    with tempfile.TemporaryDirectory() as folder:
+        options = ["--ignore-scripts", "--prefer-offline", "--loglevel=error"]
+        subprocess.run(
+            [*npm(), "pack", NAME, *options], cwd=folder, stdout=subprocess.DEVNULL, check=True
+        )
+        [archive] = Path(folder).glob("*.tgz")
+        return Package(archive)
+
+
+def name_of(element: Json) -> str:
+    return element["path"].rpartition(".")[2].removesuffix("[x]")
+
+
+def capital(name: str) -> str:
+    return name[0].upper() + name[1:]
+
+
+def type_name(path: str) -> str:
+    """PatientContact for "Patient.contact"."""
+    return "".join(map(capital, path.split(".")))
+
+
+def last(url: str) -> str:
+    """The id at the end of a canonical URL."""
+    return url.partition("|")[0].rpartition("/")[2]
