@@ -130,6 +130,7 @@ _BINARY: Final[Mapping[str, Callable[[Items, Items], Items]]] = {
     "implies": lambda left, right: _or(_not(left), right),
     "xor": _known(lambda left, right: left != right),
     "=": _known(lambda left, right: left == right),
+    "!=": _known(lambda left, right: left != right),
     # tim-9 has several values on the left, which FHIRPath calls an error; it means any of them.
     "in": _known(lambda left, right: any(each in right for each in left)),
     "|": lambda left, right: left + right,

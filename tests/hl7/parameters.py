@@ -65,7 +65,7 @@ def _composite(published: Json, names: dict[str, str]) -> Json:
 
 
 def _simple(package: Package, kind: str, published: Json) -> Json:
-    paths, targets, value_set = [], set(), ""
+    paths, datatypes, targets, value_set = [], set(), set(), ""
     for form in _forms(published["expression"], kind):
         for members, element, of in _resolve(package, kind, form["path"].split(".")[1:]):
             path: Json = {"elements": members}
@@ -78,6 +78,7 @@ def _simple(package: Package, kind: str, published: Json) -> Json:
             elif of["code"] not in _SEARCHED.get(published["type"], "").split():
                 continue
             paths.append(path)
+            datatypes.add(of["code"])
             if published["type"] == "reference":
                 allowed = map(last, of.get("targetProfile", ["Resource"]))
                 targets.update([form["target"]] if form["target"] else allowed)
@@ -90,6 +91,7 @@ def _simple(package: Package, kind: str, published: Json) -> Json:
         "targets": [] if "Resource" in targets else sorted(targets),
         "value_set": value_set,
         "compartment": published["code"] in _OWNING and bool(targets & {"Patient", "Resource"}),
+        "identifier": "Identifier" in datatypes,
         "phonetic": published.get("xpathUsage") == "phonetic",
     }
     return {name: value for name, value in found.items() if value}

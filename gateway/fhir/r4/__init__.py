@@ -42,7 +42,8 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
 
     `targets` are the types that a reference may lead to, () for any. `value_set` gives a bare code
     its system. `compartment` marks the references that say whose record this is: they also lead to
-    the patient who owns it. A composite parameter matches if one of its `pairs` does.
+    the patient who owns it. `identifier` marks the tokens of that datatype. A composite parameter
+    matches if one of its `pairs` does.
     """
 
     name: str
@@ -51,6 +52,7 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
     targets: tuple[str, ...] = ()
     value_set: str = ""
     compartment: bool = False
+    identifier: bool = False
     phonetic: bool = False
     pairs: tuple[Pair, ...] = ()
 

@@ -4,12 +4,15 @@ Accepts any JSON object that has a type. Elements without the shape that FHIR de
 and cause no error: records written by other tools are indexed as far as possible.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
+from functools import cache, partial
+from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value
+from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.search.entry import (
     ENTRY,
     ENTRY_BYTES_MAX,
@@ -21,8 +24,9 @@ from gateway.fhir.search.entry import (
 from gateway.fhir.search.parameters import (
     TABLE_EDITION,
     Parameter,
-    Path,
+    code_first,
     parameters_of,
+    qualified,
 )
 from gateway.fhir.search.ranges import (
     OPEN_HIGH_MS,
@@ -32,14 +36,16 @@ from gateway.fhir.search.ranges import (
     parse_number,
 )
 from gateway.fhir.search.references import read_reference
-from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code
+from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, sounds
 
 _T = TypeVar("_T")
+_Code = tuple[str | None, str]
 
 VALUES_MAX: Final = 256
 """Values of one kind that a resource may have for one parameter; the rest is cut."""
 CODE_CHARACTERS_MAX: Final = 512
-_VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1)
+_VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
+_NAME_CHARACTERS_MAX: Final = 64
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = (
     "text",
@@ -59,7 +65,7 @@ def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
         entry = _Extraction(values_max, zone).of(resource)
         if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
             return entry
-    raise AssertionError("one value of each parameter fits")
+    raise AssertionError("an entry without values fits")
 
 
 def extract_bytes(resource: dict[str, Value], zone: tzinfo = UTC) -> bytes:
@@ -82,22 +88,28 @@ class _Extraction:
     cut: list[str] = field(default_factory=list)
 
     def of(self, resource: dict[str, Value]) -> Entry:
-        resource_type = _text(resource.get("resourceType"))
+        resource_type = _text(resource.get("resourceType"))[:_NAME_CHARACTERS_MAX]
         own_id = _text(resource.get("id"))
-        for _, parameter in sorted(parameters_of(resource_type).items()):
+        for parameter, members in _searched(resource_type if resource_type in R4.resources else ""):
+            if members and members.isdisjoint(resource):
+                continue
             if not self._take(parameter, resource) and _present(parameter, resource):
                 self.bare.append(parameter.name)
+        table = parameters_of(resource_type)
+        for pair in dict.fromkeys(one for each in table.values() for one in each.pairs):
+            if pair.within:
+                self._take_pairs(pair, table, resource)
         return Entry(
             TABLE_EDITION,
             resource_type,
-            own_id if len(own_id) <= 64 else "",
-            self.tokens,
+            own_id if len(own_id) <= _NAME_CHARACTERS_MAX else "",
+            dict(sorted(self.tokens.items())),
             self.texts,
             self.dates,
             self.strings,
-            self.references,
+            dict(sorted(self.references.items())),
             self.identifiers,
-            self.quantities,
+            dict(sorted(self.quantities.items())),
             tuple(self.bare),
             tuple(self.cut),
         )
@@ -108,11 +120,16 @@ class _Extraction:
         match parameter.kind:
             case "token":
                 self._keep(self.texts, parameter, _texts(values))
+                if parameter.identifier:
+                    self._keep_derived(self.tokens, parameter, _typed(values))
                 return self._keep(self.tokens, parameter, _tokens(parameter, resource, values))
             case "date":
                 return self._keep(self.dates, parameter, _dates(values, self.zone))
             case "string" | "uri":
-                return self._keep(self.strings, parameter, _strings(values))
+                strings = _strings(values)
+                if parameter.phonetic:
+                    strings = (sound for each in strings for sound in sounds(each))
+                return self._keep(self.strings, parameter, strings)
             case "reference":
                 named = self._keep(self.identifiers, parameter, _reference_identifiers(values))
                 return self._keep(self.references, parameter, _references(parameter, values)) or (
@@ -120,6 +137,43 @@ class _Extraction:
                 )
             case "quantity" | "number":
                 return self._keep(self.quantities, parameter, _quantities(values))
+            case "composite":
+                return False
+
+    def _take_pairs(
+        self, pair: Pair, table: Mapping[str, Parameter], resource: dict[str, Value]
+    ) -> None:
+        """Keeps the values of each repetition of an element under the codes of that repetition."""
+        coded, valued = sorted(map(table.__getitem__, pair.names), key=code_first)
+
+        def pairs(read: Callable[[tuple[Value, ...]], Iterable[_T]]) -> Iterator[tuple[_Code, _T]]:
+            for repetition in _flat(resource.get(pair.within, [])):
+                alone = {pair.within: repetition}
+                values = list(read(tuple(_values(valued, alone))))
+                for system, code in _tokens(coded, alone, tuple(_values(coded, alone))):
+                    for value in values:
+                        yield (system, code), value
+                        yield (None, code), value
+
+        if valued.kind == "token":
+            self._keep_derived(self.tokens, valued, pairs(partial(_tokens, valued, resource)))
+        elif valued.kind == "reference":
+            self._keep_derived(self.references, valued, pairs(partial(_references, valued)))
+        else:
+            self._keep_derived(self.quantities, valued, pairs(_quantities))
+
+    def _keep_derived(
+        self,
+        kept: dict[str, tuple[_T, ...]],
+        parameter: Parameter,
+        found: Iterator[tuple[_Code, _T]],
+    ) -> None:
+        # Twice as many, since a code is kept with its system and without.
+        for code, value in dict.fromkeys(islice(found, 2 * self.values_max)):
+            name = qualified(parameter, *code).name
+            kept[name] = (*kept.get(name, ()), value)
+        if next(found, None) and parameter.name not in self.cut:
+            self.cut.append(parameter.name)
 
     def _keep(
         self, kept: dict[str, tuple[_T, ...]], parameter: Parameter, found: Iterable[_T]
@@ -134,6 +188,22 @@ class _Extraction:
         return bool(distinct)
 
 
+@cache
+def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
+    """The parameters that have values, by name, each with the members of a resource without which
+    it has none. That something is absent is a value, so those with `presence` need no member."""
+    return tuple(
+        (
+            each,
+            frozenset()
+            if any(path.presence for path in each.paths)
+            else frozenset(path.elements[0] for path in each.paths),
+        )
+        for _, each in sorted(parameters_of(resource_type).items())
+        if each.paths
+    )
+
+
 def _values(parameter: Parameter, resource: dict[str, Value]) -> Iterator[Value]:
     for path in parameter.paths:
         if not path.presence:
@@ -141,18 +211,22 @@ def _values(parameter: Parameter, resource: dict[str, Value]) -> Iterator[Value]
 
 
 def _at(path: Path, resource: dict[str, Value]) -> Iterable[Value]:
-    found: list[Value] = [resource]
-    for name in path.elements:
+    found = _below([resource], path.elements)
+    if path.where is None:
+        return found
+    key, wanted = path.where
+    return _below([each for each in found if _member(each, key) == wanted], path.then)
+
+
+def _below(found: list[Value], names: tuple[str, ...]) -> list[Value]:
+    for name in names:
         found = [
             member
             for each in found
             if isinstance(each, dict) and name in each
             for member in _flat(each[name])
         ]
-    if path.where is None:
-        return found
-    key, wanted = path.where
-    return [each for each in found if isinstance(each, dict) and each.get(key) == wanted]
+    return found
 
 
 def _flat(value: Value) -> Iterable[Value]:
@@ -187,16 +261,18 @@ def _tokens(
         yield "", "true" if yes else "false"
         return
     for value in values:
-        for system, code in _token(value, parameter.system):
+        for system, code in _token(value, parameter.value_set):
             if (system or code) and max(len(system), len(code)) <= CODE_CHARACTERS_MAX:
                 yield system, fold_code(code)
 
 
-def _token(value: Value, bound: str) -> Iterator[Token]:
+def _token(value: Value, value_set: str) -> Iterator[Token]:
     """(system, code) of a code, boolean, CodeableConcept, Coding, Identifier or ContactPoint."""
     match value:
         case str():
-            yield bound, value
+            systems = R4.value_sets.get(value_set, {})
+            listing = [system for system, codes in systems.items() if value in codes]
+            yield next(iter(listing or systems), ""), value
         case bool():
             yield "", "true" if value else "false"
         case {"coding": list(codings)}:
@@ -212,6 +288,15 @@ def _token(value: Value, bound: str) -> Iterator[Token]:
             yield system, ""
         case _:
             pass
+
+
+def _typed(identifiers: tuple[Value, ...]) -> Iterator[tuple[_Code, Token]]:
+    """What `:of-type` looks at: each coding of Identifier.type, with Identifier.value."""
+    for identifier in identifiers:
+        value = _text(_member(identifier, "value"))
+        for system, code in _token(_member(identifier, "type"), ""):
+            if all(0 < len(each) <= CODE_CHARACTERS_MAX for each in (system, code, value)):
+                yield (system, fold_code(code)), ("", fold_code(value))
 
 
 def _texts(values: tuple[Value, ...]) -> Iterator[str]:
@@ -318,6 +403,8 @@ def _references(parameter: Parameter, values: tuple[Value, ...]) -> Iterator[Ref
         leads_to = found[0] or kind
         if not leads_to or not parameter.targets or leads_to in parameter.targets:
             yield found
+            if isinstance(value, str) and "|" in text:
+                yield read_reference(text.partition("|")[0])  # a canonical, in any version
 
 
 def _reference_identifiers(values: tuple[Value, ...]) -> Iterator[Token]:

@@ -49,20 +49,8 @@ class OperandReader:
     ) -> tuple[Operand, ...]:
         """The alternatives in `text`, each as `kind` reads it; `resource_type` is what a
         reference's own modifier says. Raises `SearchProblem` at `name`."""
-        parts = split(text, ",")
-        if len(parts) > ALTERNATIVES_MAX:
-            raise SearchProblem(
-                "search.too_many_values", name, f"at most {ALTERNATIVES_MAX}", "too-costly"
-            )
-        for part in parts:
-            if not part.strip():
-                raise SearchProblem("search.empty_value", name, "a value is empty")
-            if len(part) > VALUE_CHARACTERS_MAX:
-                raise SearchProblem(
-                    "search.value_too_long", name, f"at most {VALUE_CHARACTERS_MAX} characters"
-                )
         read = self._reader(kind, modifier, resource_type)
-        return tuple(read(name, part) for part in parts)
+        return tuple(read(name, part) for part in alternatives(name, text))
 
     def _reader(
         self, kind: Kind, modifier: Modifier, resource_type: str
@@ -100,6 +88,23 @@ class OperandReader:
         if kind and resource_type and kind != resource_type:
             raise SearchProblem("search.wrong_reference", name, "another type than the modifier's")
         return ReferenceOperand(kind or (resource_type if _BARE_ID.match(literal) else ""), literal)
+
+
+def alternatives(name: str, text: str) -> list[str]:
+    """The values between the commas of `text`, still escaped; raises `SearchProblem` at `name`."""
+    parts = split(text, ",")
+    if len(parts) > ALTERNATIVES_MAX:
+        raise SearchProblem(
+            "search.too_many_values", name, f"at most {ALTERNATIVES_MAX}", "too-costly"
+        )
+    for part in parts:
+        if not part.strip():
+            raise SearchProblem("search.empty_value", name, "a value is empty")
+        if len(part) > VALUE_CHARACTERS_MAX:
+            raise SearchProblem(
+                "search.value_too_long", name, f"at most {VALUE_CHARACTERS_MAX} characters"
+            )
+    return parts
 
 
 def split(text: str, separator: str) -> list[str]:

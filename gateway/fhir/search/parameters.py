@@ -67,3 +67,8 @@ def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
 def unqualified(name: str) -> str:
     """The name of the parameter from which `name` is derived; `name` if it is not derived."""
     return name.partition("$")[0]
+
+
+def code_first(parameter: Parameter) -> bool:
+    """Sorts the two parameters of a composite: first the one whose code qualifies the other."""
+    return parameter.kind != "token"

@@ -12,8 +12,10 @@ from hashlib import sha256
 from typing import Final, Literal, TypeAlias, cast
 from urllib.parse import parse_qsl
 
+from gateway.fhir.search.composites import composite, of_type, phonetic
 from gateway.fhir.search.criteria import (
     Chain,
+    Composite,
     Criterion,
     Filter,
     Has,
@@ -37,6 +39,9 @@ from gateway.fhir.search.problem import SearchProblem
 
 QUERY_CHARACTERS_MAX: Final = 32_768
 PARAMETERS_MAX: Final = 64
+FILTERS_MAX: Final = 256
+"""Comparisons in one query: a chain has one for each type that it may lead to, a composite one
+for each part of each value."""
 CHAIN_DEPTH_MAX: Final = 2
 SORT_KEYS_MAX: Final = 4
 INCLUDES_MAX: Final = 16
@@ -143,6 +148,7 @@ class _Parser:
         self._lenient = lenient
         self._used: list[tuple[str, str]] = []
         self._ignored: list[str] = []
+        self._filters = 0
 
     def read(self, pairs: Pairs) -> Query:
         criteria: list[Criterion] = []
@@ -184,7 +190,29 @@ class _Parser:
             )
         if dot:
             return self._chain(parameter, modifier, rest, value, whole)
-        return self._filter(parameter, modifier, value, whole)
+        found = self._comparison(resource_type, parameter, modifier, value, whole)
+        self._filters += sum(map(len, found.alternatives)) if isinstance(found, Composite) else 1
+        if self._filters > FILTERS_MAX:
+            raise SearchProblem(
+                "search.too_many_values",
+                whole,
+                f"at most {FILTERS_MAX} comparisons; give fewer values, or the types of a chain",
+                "too-costly",
+            )
+        return found
+
+    def _comparison(
+        self, resource_type: str, parameter: Parameter, modifier: str, value: str, whole: str
+    ) -> Criterion:
+        if parameter.identifier and modifier == "of-type":
+            return of_type(parameter, whole, value)
+        if not parameter.pairs and (not parameter.phonetic or modifier == "missing"):
+            return self._filter(parameter, modifier, value, whole)
+        if modifier:
+            raise _unsupported(whole, "this parameter has no such modifier here")
+        if parameter.phonetic:
+            return phonetic(parameter, whole, value)
+        return composite(resource_type, parameter, whole, value, self._operands)
 
     def _chain(
         self, parameter: Parameter, modifier: str, rest: str, value: str, whole: str
@@ -296,9 +324,9 @@ class _Parser:
         keys = []
         for part in parts:
             parameter = find_parameter(self._type, part.removeprefix("-"))
-            if parameter is None:
+            if parameter is None or parameter.pairs:
                 raise SearchProblem(
-                    "search.unknown_sort", "_sort", "not a parameter of this type", "value"
+                    "search.unknown_sort", "_sort", "not a simple parameter of this type", "value"
                 )
             keys.append(SortKey(parameter, part.startswith("-")))
         return tuple(keys)

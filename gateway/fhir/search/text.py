@@ -1,10 +1,14 @@
 """Normalises text for comparison: without case, accents and repeated spaces, in any locale."""
 
+import re
 import unicodedata
+from itertools import groupby
 from typing import Final
 
 TEXT_CHARACTERS_MAX: Final = 512
 """Characters of a string that are indexed or searched for; the rest is ignored."""
+_WORD: Final = re.compile(r"[^\W\d_]+")
+_SOUNDS: Final = str.maketrans("aeiouybfpvcgjkqsxzdtlmnr", "000000111122222222334556", "hw")
 
 
 def fold(text: str) -> str:
@@ -23,3 +27,13 @@ def fold_code(code: str) -> str:
     count."""
     code = code.strip()
     return code.lower() if code.isascii() else unicodedata.normalize("NFC", code.casefold())
+
+
+def sounds(text: str) -> list[str]:
+    """The American Soundex code of each word, for `phonetic`; other scripts are only folded."""
+    found = []
+    for word in _WORD.findall(fold(text).replace("'", "").replace("’", "")):
+        digits = "".join(digit for digit, _ in groupby(word.translate(_SOUNDS)))
+        rest = (digits if word[0] in "hw" else digits[1:]).replace("0", "")
+        found.append(f"{word[0]}{rest}000"[:4] if word.isascii() else word)
+    return found

@@ -30,7 +30,7 @@ from gateway.fhir.search.criteria import (
     TokenOperand,
 )
 from gateway.fhir.search.index import Found, Position
-from gateway.fhir.search.parameters import ID, Parameter
+from gateway.fhir.search.parameters import ID, Parameter, unqualified
 from gateway.fhir.search.query import Query
 from gateway.http.fhir.exchange import Exchange
 from gateway.records.catalogue_view import View
@@ -195,7 +195,7 @@ def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bo
     else:
         names = (
             resource_type not in ADMINISTRATIVE_TYPES
-            and parameter.name in _NAMING.get(resource_type, {"identifier"})
+            and unqualified(parameter.name) in _NAMING.get(resource_type, {"identifier"})
             and modifier in _NAMING_MODIFIERS
         )
     return names and all(map(_is_narrow, wanted.operands))

@@ -7,11 +7,11 @@ import sys
 from client.fhir_json import Value
 from gateway.fhir.bindings import CODES, CODINGS, SYSTEMS
 from gateway.fhir.definitions import (
-    KNOWN_TYPES,
     Definition,
     resource_definition,
     type_definition,
 )
+from gateway.fhir.supported import KNOWN_TYPES
 from tests.gateway.fhir.minimal import model_of
 
 

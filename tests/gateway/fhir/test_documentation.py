@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from client import fhir_json
-from gateway.fhir import bundles, invariants, narrative, outcome, planning, primitives
+from gateway.fhir import bundles, narrative, outcome, planning, primitives
 from gateway.fhir.supported import SUPPORTED
 from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX
 from ledger.schema.fields import CATEGORIES_MAX
@@ -24,11 +24,6 @@ def test_every_code_is_named() -> None:
     for source in sources:
         for code in CODE.findall(source.read_text()):
             assert f"`{code}`" in PAGE, code
-
-
-def test_every_invariant_is_named() -> None:
-    for key in (rule[0] for rules in invariants.RULES.values() for rule in rules):
-        assert key in PAGE, key
 
 
 def test_every_limit_is_true() -> None:

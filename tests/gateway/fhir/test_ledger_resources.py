@@ -12,10 +12,9 @@ import pytest
 from client.fhir_json import Value, canonical, parse
 from gateway.fhir import audit, careplans, provenance
 from gateway.fhir.capability import capability_statement
-from gateway.fhir.definitions import KNOWN_TYPES
 from gateway.fhir.identity import case_id, consent_id, instant, provenance_id
 from gateway.fhir.names import Member, Principal
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.supported import KNOWN_TYPES, SUPPORTED
 from gateway.fhir.validation import validate
 from ledger.ids import access_id
 from ledger.schema.care import CarePlanEntry, GoalReportEntry

@@ -17,10 +17,29 @@ _CLAIM = {
 
 ABOUT_LIZ: dict[str, dict[str, Any]] = {
     "Patient": {"name": [{"family": "Liz"}]},
-    "AllergyIntolerance": {"patient": LIZ},
+    "AllergyIntolerance": {
+        "patient": LIZ,
+        "clinicalStatus": {
+            "coding": [
+                {
+                    "system": "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical",
+                    "code": "active",
+                }
+            ]
+        },
+    },
+    "Appointment": {"status": "proposed", "participant": [{"actor": LIZ, "status": "accepted"}]},
     "CarePlan": {"status": "active", "intent": "plan", "subject": LIZ},
     "CareTeam": {"subject": LIZ},
     "Claim": {**_CLAIM, "priority": _SAID},
+    "Composition": {
+        "status": "final",
+        "type": _SAID,
+        "subject": LIZ,
+        "date": "2020",
+        "author": [{"display": "A Clinic"}],
+        "title": "x",
+    },
     "Condition": {"subject": LIZ},
     "Coverage": {"status": "active", "beneficiary": LIZ, "payor": [{"display": "An Insurer"}]},
     "Device": {"patient": LIZ},
@@ -41,7 +60,9 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
         "outcome": "complete",
         "insurance": [{"focal": True, "coverage": {"display": "A Policy"}}],
     },
+    "FamilyMemberHistory": {"status": "completed", "patient": LIZ, "relationship": _SAID},
     "Goal": {"lifecycleStatus": "active", "description": _SAID, "subject": LIZ},
+    "Group": {"type": "person", "actual": True, "member": [{"entity": LIZ}]},
     "ImagingStudy": {"status": "available", "subject": LIZ},
     "Immunization": {
         "status": "completed",
@@ -49,6 +70,8 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
         "patient": LIZ,
         "occurrenceDateTime": "2020",
     },
+    "List": {"status": "current", "mode": "working", "subject": LIZ},
+    "Media": {"status": "completed", "subject": LIZ, "content": {"title": "x"}},
     "MedicationAdministration": {
         "status": "completed",
         "medicationCodeableConcept": _SAID,
@@ -66,12 +89,15 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
         "medicationCodeableConcept": _SAID,
         "subject": LIZ,
     },
+    "MedicationStatement": {"status": "active", "medicationCodeableConcept": _SAID, "subject": LIZ},
     "Observation": {"status": "final", "code": _SAID, "subject": LIZ},
     "Procedure": {"status": "completed", "subject": LIZ},
+    "QuestionnaireResponse": {"status": "completed", "subject": LIZ},
     "RelatedPerson": {"patient": LIZ},
     "ServiceRequest": {"status": "active", "intent": "order", "subject": LIZ},
     "Specimen": {"subject": LIZ},
     "SupplyDelivery": {"patient": LIZ},
+    "Task": {"status": "requested", "intent": "order", "for": LIZ},
 }
 
 

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from gateway.fhir.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry, decode_entry
@@ -168,7 +169,9 @@ def _over(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
 def test_what_is_nothing_like_fhir_gives_no_error(
     resource_type: str, members: list[tuple[int, Any]]
 ) -> None:
-    names = sorted({each.paths[0].elements[0] for each in parameters_of(resource_type).values()})
+    names = sorted(
+        {path.elements[0] for each in parameters_of(resource_type).values() for path in each.paths}
+    )
     elements = {names[at % len(names)]: member for at, member in members}
     raw = extract_bytes(value({"resourceType": resource_type, **elements}))
     assert ENTRY.encode(decode_entry(raw)) == raw
@@ -180,5 +183,5 @@ def test_entries_of_others_are_refused() -> None:
         with pytest.raises(InvalidMessage):
             decode_entry(wrong)
     with pytest.raises(InvalidMessage) as caught:
-        decode_entry(raw.replace(b"\x01", b"\x01\x02", 0)[:2] + b"\x7f" + raw[3:])
+        decode_entry(ENTRY.encode(replace(decode_entry(raw), edition=0)))
     assert caught.value.code == "search.edition"

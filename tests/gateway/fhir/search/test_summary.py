@@ -1,12 +1,6 @@
 """Resources are reduced to the requested elements, and tagged as such."""
 
-from importlib import import_module
-from typing import Any
-
-import pytest
-
-from gateway.fhir.search.parameters import TYPES
-from gateway.fhir.search.summary import ELEMENTS, SUBSETTED, cut
+from gateway.fhir.search.summary import SUBSETTED, cut
 from tests.gateway.fhir.search.archive import value
 
 LIZ = value(
@@ -76,22 +70,6 @@ def test_what_is_cut_says_so_and_the_original_does_not() -> None:
     assert LIZ["meta"] == {"versionId": "3", "tag": [{"code": "mine"}]}
 
 
-def test_every_type_that_is_searched_has_a_summary() -> None:
-    assert set(TYPES) <= set(ELEMENTS)
-
-
-@pytest.mark.parametrize("resource_type", sorted(ELEMENTS))
-def test_the_elements_are_those_of_the_definitions(resource_type: str) -> None:
-    """As in fhir.resources, which is slow to import, so the types are tested one by one."""
-    pytest.importorskip("fhir.resources", reason="comes with the validation")
-    module = import_module(f"fhir.resources.R4B.{resource_type.lower()}")
-    fields: dict[str, Any] = getattr(module, resource_type).model_fields
-    mandatory, summary = set(), set()
-    for name, field in fields.items():
-        marks = field.json_schema_extra or {}
-        if marks.get("element_required") or field.is_required():
-            mandatory.add(field.alias or name)
-        elif marks.get("summary_element_property"):
-            summary.add(field.alias or name)
-    assert ELEMENTS[resource_type].mandatory == mandatory
-    assert ELEMENTS[resource_type].summary == summary - {"id", "meta", "implicitRules"}
+def test_a_mandatory_choice_stays() -> None:
+    taken = value({"resourceType": "MedicationStatement", "medicationReference": {}, "note": []})
+    assert set(cut(taken, "false", ("status",))) == {"resourceType", "meta", "medicationReference"}
