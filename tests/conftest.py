@@ -12,10 +12,12 @@ from typing import Any, Final
 import pytest
 
 from gateway.database import Database
+from tests.campaign import configure_hypothesis
 from tests.databases import ENGINES, new_database
 from tests.samples import EPCIS, FHIR
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
+configure_hypothesis()
 
 OVER_NODES = ("tests/network/", "tests/web/", "tests/fuzz/test_api.py::")
 """Tests over real node processes, by how their ids begin."""

@@ -37,7 +37,7 @@ from tests.node.api.solo import Clock, Solo
 VALIDATOR = "hospital-a"
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
-SOON_S = 5.0
+SOON_S = 30.0
 """How long to wait for something that normally happens at once, on a busy machine."""
 
 

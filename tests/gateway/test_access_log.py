@@ -11,7 +11,7 @@ from gateway.records.access_log import WAITING_MAX, AccessLogger, Logged
 from gateway.submitter import NoQuorum
 from ledger import patient_queries
 from node.backend import Busy
-from tests.gateway.gateway_world import World, until
+from tests.gateway.gateway_world import SOON_S, World, until
 
 
 def own(world: World, record: bytes) -> AccessClaim:
@@ -115,6 +115,7 @@ async def test_without_a_quorum_everybody_is_told(world: World) -> None:
     assert [type(each) for each in outcomes] == [NoQuorum] * 3
     world.solo.autocommit = True
     world.solo.commit()
+    book._commit_s = SOON_S
     assert isinstance((await book.log([own(world, record)]))[0], Logged)
 
 

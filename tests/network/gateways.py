@@ -183,7 +183,7 @@ class Gateways:
         provision: Provision,
         standing: tuple[CategoryKey, ...] = (),
     ) -> bytes:
-        """The patient permits hospital B something; the consent."""
+        """The patient permits hospital B something; the consent, once its node knows of it."""
         builder = self.builder(self.patient(pseudonym))
         reader = None
         if standing:
@@ -192,13 +192,13 @@ class Gateways:
             reader = organization_recipient(members[B])
         owner = organization_owner(B)
         consent = builder.grant_consent(pseudonym, owner, provision, standing, reader)
-        await self.commit(A, builder)
+        await self.network.reached(B, await self.commit(A, builder))
         return consent
 
-    async def revoke(self, pseudonym: bytes, consent: bytes) -> int:
+    async def revoke(self, pseudonym: bytes, consent: bytes) -> None:
         builder = self.builder(self.patient(pseudonym))
         builder.add(ConsentRevoke(consent))
-        return await self.commit(A, builder)
+        await self.network.reached(B, await self.commit(A, builder))
 
     async def erase(self, pseudonym: bytes) -> bytes:
         """She asks for it, and her hospital grants it, step by step; the erasure."""

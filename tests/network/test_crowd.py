@@ -20,11 +20,9 @@ from tests.network.reconfigured import reconfigured
 from tests.network.world import Testnet
 from tests.node.api.test_listener import certificate_for
 
-pytestmark = [pytest.mark.network, pytest.mark.long]
+pytestmark = [pytest.mark.network, pytest.mark.long, pytest.mark.timed]
 AT = "hospital-b"
 ANSWER_S_MAX = 1.0
-TLS_OUTLIER_S_MAX = 2.0
-"""The crowd does its side of thousands of handshakes on the processors of the node."""
 PROXY = "127.8.0.1"
 ROUNDS = 10
 PAUSE_S = 0.2
@@ -43,12 +41,8 @@ def crowd(base: str, *arguments: str) -> Iterator[None]:
             process.kill()
 
 
-def assert_prompt(waited_s: dict[str, list[float]], outlier_s: float = ANSWER_S_MAX) -> None:
-    """The slowest answer of each kind came within `outlier_s`, all others within the limit."""
-    for each in waited_s.values():
-        *_, second_longest_s, longest_s = sorted(each)
-        assert second_longest_s < ANSWER_S_MAX, waited_s
-        assert longest_s < outlier_s, waited_s
+def assert_prompt(waited_s: dict[str, list[float]]) -> None:
+    assert max(map(max, waited_s.values())) < ANSWER_S_MAX, waited_s
 
 
 async def health(network: Testnet, monitor: int) -> None:
@@ -127,4 +121,4 @@ async def test_nor_does_a_crowd_behind_the_same_proxy(
                     await forward(base, request, caller, context)
                     waited_s[path].append(time.monotonic() - began_s)
                 await asyncio.sleep(PAUSE_S)
-    assert_prompt(waited_s, ANSWER_S_MAX if context is None else TLS_OUTLIER_S_MAX)
+    assert_prompt(waited_s)

@@ -1,6 +1,7 @@
 """Keys over real node processes: nodes release, rotate, delete and attest by themselves."""
 
 import os
+from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
 from typing import TypeVar
@@ -41,7 +42,7 @@ class Case:
         return TransactionBuilder(self.network.network, sender, os.urandom)
 
     async def commit(self, node: str, builder: TransactionBuilder, wallet: str = "") -> int:
-        """Submitted by the node's own service, whoever signed; the height."""
+        """Submitted by the node's own service, whoever signed; the height, once all have it."""
         built = builder.sign(in_half_an_hour_ms())
         self.attachments += built.attachments
         async with self.network.api(node, wallet or node) as api:
@@ -49,6 +50,7 @@ class Case:
         assert done.result is not None
         assert done.result.ok, done.result
         assert done.height is not None
+        await self.network.agreement(done.height)
         return done.height
 
     async def register(self) -> bytes:
@@ -126,6 +128,7 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
     # What is written from now on is under a key that B has no seal of, and opens with none it has.
     with pytest.raises(NotForUs):
         await case.opened(B, rotated.seals, 1)
+    await network.agreement()
     fresh = await case.opened(A, rotated.seals, 1)
     builder = case.builder(network.wallet(A))
     later = builder.put(CANARY, fresh)
@@ -149,6 +152,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     entry = await case.stands(A, released, RELEASE)
     async with network.api(A) as api:
         case.attachments.append(await api.attachment(entry.sealed))
+    await network.agreement()
     for name in NODES:
         held = everything_of(network.path / name)
         assert all(each in held for each in case.attachments), name
@@ -177,11 +181,13 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
 
 def everything_of(directory: Path) -> bytes:
     """Every byte that a node keeps, but for its keys and the organisation's wallets."""
-    return b"".join(
-        each.read_bytes()
-        for each in sorted(directory.rglob("*"))
-        if each.is_file() and each.parent.name != "keys"
-    )
+    while True:
+        with suppress(FileNotFoundError):  # LevelDB has merged a file into another: read again.
+            return b"".join(
+                each.read_bytes()
+                for each in sorted(directory.rglob("*"))
+                if each.is_file() and each.parent.name != "keys"
+            )
 
 
 def _key(name: CategoryName) -> tuple[bytes, bytes, bytes, int]:

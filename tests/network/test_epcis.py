@@ -197,15 +197,13 @@ async def test_a_hidden_pack_is_followed_by_its_parties_and_its_serial_number_is
         ("wholesaler", made.receiving("wholesaler", [PACK], AT_MS + 2)),
     )
     file = tmp_path / "event.json"
-    height = 0
     for member, event in steps:
         file.write_bytes(written(event))
         done = hidden.member(
             *("supply", "capture", file, "--visibility", "parties"),
             *("--node", member, "--as", member, "--json"),
         ).document
-        height = done["height"]
-    await hidden.agreement(height)
+        await hidden.agreement(done["height"])
     found = hidden.member(
         "supply", "locate", PACK, "--node", "wholesaler", "--as", "wholesaler", "--json"
     ).document

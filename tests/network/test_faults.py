@@ -18,6 +18,7 @@ def base_timeout_s(network: Testnet) -> float:
     return float(genesis["parameters"]["timeout_base_ms"]) / 1_000
 
 
+@pytest.mark.timed
 async def test_the_primary_is_killed_under_load(whole: Testnet) -> None:
     primary = str((await whole.ask("hospital-b"))["primary"])
     survivors = tuple(name for name in NODES if name != primary)
@@ -40,6 +41,7 @@ async def test_the_primary_is_killed_under_load(whole: Testnet) -> None:
     assert await whole.is_on_all(acknowledged)
 
 
+@pytest.mark.timed
 async def test_a_network_in_two_halves_commits_nothing_and_says_why(whole: Testnet) -> None:
     before = await whole.agreement()
     whole.testnet("partition", "hospital-a,hospital-b/manufacturer,wholesaler")

@@ -56,6 +56,7 @@ async def commit_s(network: Testnet) -> float:
     return median(took_s)
 
 
+@pytest.mark.timed
 async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
     own: Testnet, talker: subprocess.Popen[str]
 ) -> None:

@@ -141,7 +141,7 @@ async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gat
     builder = gateways.builder(patient_wallet)
     scope = ProxyScope(("consent",), (case.general.category,))
     builder.appoint_proxy(card(daughter), daughter.signing_key, scope, new=True)
-    await gateways.commit(A, builder)
+    await gateways.network.reached(B, await gateways.commit(A, builder))
     owner = organization_owner(B)
 
     def granting(provision: Provision) -> TransactionBuilder:
@@ -156,6 +156,7 @@ async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gat
     assert await gateways.refusal(B, asking) == "proxy.beyond_scope"
     assert (await gateways.get(B, case.path, "doctor-b")).status == 403
     await gateways.commit(A, granting(Provision(categories=(case.general.category,))))
+    await gateways.network.agreement()
     assert (await gateways.get(B, case.path, "doctor-b")).status == 200
 
 

@@ -96,6 +96,7 @@ async def commit_s(network: Testnet, api: Api) -> float:
     return sorted(took_s)[COMMITS // 2]
 
 
+@pytest.mark.timed
 async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(network: Testnet) -> None:
     async with network.api(AT, HONEST) as api:
         usual_s = await commit_s(network, api)

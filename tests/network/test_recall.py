@@ -16,7 +16,7 @@ from ledger.schema.quality import RecallOpen
 from testnet.bench.measures import load
 from testnet.bench.supply import MAKER, Goods
 from testnet.goods import events, names
-from testnet.network import operating
+from testnet.network import await_agreement, operating
 from testnet.state import load_testnet
 from tests.network.world import NODES, Testnet
 
@@ -81,6 +81,7 @@ class Shipments:
     async def tell(self, member: str, event: events.Event) -> None:
         builder = self.goods.capture(member, event)
         await self.goods.commit(member, builder.sign(now_ms() + 600_000))
+        await await_agreement(self.goods.testnet, 0, lambda _: None)
 
     async def dispense(self, pack: str, at: str) -> str:
         """What the node `at` answers when hospital B dispenses `pack`."""

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -11,6 +10,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from testnet.plan import free_ports
 from tests.network.gateways import Gateways
 from tests.network.reconfigured import AT, reconfigured
 from tests.network.world import Testnet, medlock
@@ -26,11 +26,6 @@ class Outside(Testnet):
 
     def base(self, name: str) -> str:
         return self.public
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        return int(taken.getsockname()[1])
 
 
 @asynccontextmanager
@@ -64,7 +59,7 @@ async def proxy(port: int, node: str) -> AsyncIterator[list[str]]:
 
 
 async def test_sign_in_and_links_work_behind_a_proxy(whole: Testnet) -> None:
-    port, node = free_port(), whole.base(AT)
+    (port,), node = free_ports(1), whole.base(AT)
     outside = Outside(whole.path)
     outside.public = f"http://localhost:{port}"
     lines = f'public_url = "{outside.public}"\ntrusted_proxies = ["127.0.0.1"]\n'

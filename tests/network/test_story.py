@@ -100,6 +100,7 @@ async def told(gateways: Gateways, fhir: Path) -> Story:
     for name in (*OF_AN_ORGANIZATION, *OF_A_PATIENT):
         bundle = json.loads((fhir / f"{name}.json").read_bytes())
         loaded[name] = Loaded(bundle, await gateways.loaded(A, bundle))
+    await gateways.network.agreement()
     return Story(gateways, loaded)
 
 
@@ -140,6 +141,7 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     consent = bytes.fromhex(decided["consent"])
     assert await gateways.releases(liz.pseudonym) == [], "a consent carries no key"
 
+    await network.agreement()
     before_ms = await tip_ms(network, B)
     read = await gateways.get(B, everything, "doctor-b")
     after_ms = await tip_ms(network, B)
@@ -153,8 +155,7 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     # Hospital B had no key before: what it showed comes from this release, and that from the entry.
     assert before_ms < logged_ms(last.id) < release.entry.released_ms <= after_ms
 
-    revoked = await gateways.revoke(liz.pseudonym, consent)
-    await until(lambda: has_reached(network, B, revoked))
+    await gateways.revoke(liz.pseudonym, consent)
     again = await gateways.get(B, everything, "doctor-b")
     assert (again.status, again.reason) == (403, "access.denied.nothing_permits")
     written = observation(f"Patient/{liz.pseudonym.hex()}")
@@ -187,6 +188,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
         "verificationStatus": concept("allergyintolerance-verification", "confirmed"),
     }
     summary = await gateways.created(A, allergy, "doctor-a")
+    await network.agreement()
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b", purpose="ETREAT")).status == 403
 
@@ -450,10 +452,6 @@ def blocks_below(directory: Path) -> set[bytes]:
             continue  # LevelDB has merged it into another
         found.update(raw[at : at + RUN_BYTES] for at in range(0, len(raw), RUN_BYTES))
     return found
-
-
-async def has_reached(network: Testnet, node: str, height: int) -> bool:
-    return bool((await network.ask(node))["height"] >= height)
 
 
 async def tip_ms(network: Testnet, node: str) -> int:

@@ -5,6 +5,7 @@ later commands use as `$NAME`. Runs of spaces count as one, so that columns need
 ids are.
 """
 
+import asyncio
 import os
 import re
 import subprocess
@@ -13,6 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from testnet.network import await_agreement
+from testnet.state import Testnet, load_testnet
 from tests.network import zygote
 
 ROOT = Path(__file__).parents[2]
@@ -71,10 +74,14 @@ class Shell:
     folder: Path
     path: str
     learnt: dict[str, str] = field(default_factory=dict)
+    testnet: Testnet | None = None
+    """Its nodes get the time to reach the same block, as they do while a reader types."""
 
     def follow(self, block: list[Typed]) -> None:
         """Types each command, and demands that it prints what the document says."""
         for each in block:
+            if self.testnet is not None:
+                asyncio.run(await_agreement(self.testnet, 0, lambda _: None, PATIENCE_S))
             printed = self.type(each.command)
             match = pattern_of(each.prints).fullmatch(printed)
             assert match is not None, (
@@ -111,6 +118,7 @@ def reading(blocks: list[list[Typed]], folder: Path) -> Iterator[Shell]:
     with zygote.serving(program):
         try:
             reader.follow(blocks[0])
+            reader.testnet = load_testnet(folder / ".medlock" / "testnet")
             yield reader
             reader.follow(blocks[-1])
         finally:

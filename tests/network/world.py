@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -30,6 +30,7 @@ NODES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 ORGANIZATIONS = (*NODES, "pharmacy", "regulator")
 WAIT_S = 60.0
 """Patience with a busy machine, where how long something takes is no promise."""
+ASK_S = 10.0
 POLL_S = 0.01
 VALID_MS = 1_800_000
 
@@ -190,7 +191,7 @@ class Testnet:
 
     async def ask(self, node: str, path: str = "/v1/status") -> dict[str, Any]:
         """A document of the node's API, or an `ApiError` soon."""
-        async with self.api(node, deadline_s=2.0) as api:
+        async with self.api(node, deadline_s=ASK_S) as api:
             return await api.get_document(path)
 
     async def proofs_of_equivocation(self, node: str) -> int:
@@ -221,6 +222,14 @@ class Testnet:
         assert submitted.height is not None
         return submitted.height
 
+    async def reached(self, node: str, height: int) -> None:
+        """Waits until `node` has a block that another node has acknowledged."""
+
+        async def has_it() -> bool:
+            return bool((await self.ask(node))["height"] >= height)
+
+        await until(has_it)
+
     async def agreement(self, height: int = 0) -> dict[str, Any]:
         """Waits until all four stand at one block, at `height` or above; one of the answers."""
 
@@ -245,19 +254,23 @@ class Testnet:
 
 def has_files(pid: int) -> bool:
     """False once the process is gone, or is nothing but an exit code."""
-    try:
-        return bool(list(Path(f"/proc/{pid}/fd").iterdir()))
-    except (FileNotFoundError, PermissionError):
-        return False
+    # Its main thread may end first: files are closed by the last one.
+    return not _thread_states(pid) <= {b"Z", b"X"}
 
 
 def is_stopped(pid: int) -> bool:
     """True where every thread has stopped, the one in the middle of a write included."""
-    states = [
-        (each / "stat").read_bytes().rpartition(b")")[2].split()[0]
-        for each in Path(f"/proc/{pid}/task").iterdir()
-    ]
-    return all(state in {b"T", b"t"} for state in states)
+    return _thread_states(pid) <= {b"T", b"t"}
+
+
+def _thread_states(pid: int) -> set[bytes]:
+    """As in proc(5). The process, or any of its threads, may end while they are read."""
+    states = set()
+    with suppress(FileNotFoundError, ProcessLookupError):
+        for each in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                states.add((each / "stat").read_bytes().rpartition(b")")[2].split()[0])
+    return states
 
 
 def in_half_an_hour_ms() -> int:

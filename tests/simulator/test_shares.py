@@ -4,6 +4,7 @@ Bytes take time here, on links and on processors. `FILLERS` has one faulty membe
 that members can fill; whoever adds such a table adds a filler.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 from hashlib import sha256
@@ -54,7 +55,7 @@ FAULTY = "d"
 TRANSACTIONS = 20
 
 
-class FillingMember(Adversary):
+class FillingMember(Adversary, ABC):
     """Says something again and again."""
 
     every_s = 0.02
@@ -68,8 +69,9 @@ class FillingMember(Adversary):
             self.fill()
             self.world.loop.call_later(self.every_s, self.go_on)
 
+    @abstractmethod
     def fill(self) -> None:
-        raise NotImplementedError
+        """Says it once."""
 
     @property
     def height(self) -> int:

@@ -53,8 +53,9 @@ def test_free_ports_are_distinct_and_in_range() -> None:
 
 
 def test_a_port_that_is_taken_is_not_given() -> None:
-    draws = iter([7, 7, 7, 9])
-    assert free_ports(2, lambda _: next(draws)) == [PORT_MIN + 7, PORT_MIN + 9]
+    first, second = free_ports(2)
+    draws = iter([first, first, first, second])
+    assert free_ports(2, lambda _: next(draws) - PORT_MIN) == [first, second]
 
 
 def test_a_seeded_stream_repeats_and_differs_by_seed() -> None:

@@ -38,10 +38,11 @@ async def test_strangers_who_ask_without_a_pause_take_turns(
     await several(node, 10)
     assert loop.time() - began_s > 0.5
     await node.token(node.cast.clinician)
-    began_s = loop.time()
-    for _ in range(10):
-        assert (await node.get("/v1/members", node.cast.clinician)).status == 200
-    assert loop.time() - began_s < 0.5, "a caller with a token does not wait"
+    assert (await node.get("/v1/members", node.cast.clinician)).status == 200
+    monkeypatch.setattr("node.api.connection_limits.ANONYMOUS_REQUESTS_S", 1 / 3_600)
+    async with asyncio.timeout(60):  # A caller with a token does not wait an hour for their turn.
+        for _ in range(10):
+            assert (await node.get("/v1/members", node.cast.clinician)).status == 200
 
 
 async def several(node: Node, count: int) -> None:
