@@ -6,6 +6,7 @@ tells it to whoever connects. Each author has a small share of what is kept: a f
 as a thousand.
 """
 
+import asyncio
 import logging
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
@@ -25,6 +26,8 @@ from p2p.wire import EVIDENCE_ITEMS_MAX, EvidenceShare, encode
 from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.node")
+EARLY_S_MAX: Final = 86_400.0
+"""How long evidence waits for its height. Whoever has checked it tells it again on reconnecting."""
 
 
 class Witness:
@@ -47,10 +50,10 @@ class Witness:
         self._mesh = mesh
         self._metrics = metrics
         self._show = show
-        self._early: defaultdict[str, deque[Evidence]] = defaultdict(
+        self._early: defaultdict[str, deque[tuple[float, Evidence]]] = defaultdict(
             lambda: deque(maxlen=EVIDENCE_ITEMS_MAX)
         )
-        """By peer: of heights whose validators are not known here yet."""
+        """By peer: of heights whose validators are not known here yet, with the time of arrival."""
         self._known: dict[str, dict[bytes, Evidence]] = defaultdict(dict)
         """By author and key in the store."""
         for raw in store.evidence():
@@ -112,10 +115,22 @@ class Witness:
     def decided(self) -> None:
         """A block is committed: the validators of one more height are known."""
         for member, early in self._early.items():
-            if early:
-                waiting = list(early)
-                early.clear()
-                self._hear_again(member, waiting)
+            due = [each for each in early if self._can_check(each[1])]
+            for each in due:
+                early.remove(each)
+            self._hear_again(member, [evidence for _, evidence in due])
+
+    def expire(self) -> None:
+        """Drops evidence for heights that have not come in time."""
+        before_s = asyncio.get_running_loop().time() - EARLY_S_MAX
+        for early in self._early.values():
+            while early and early[0][0] < before_s:
+                early.popleft()
+
+    def _can_check(self, evidence: Evidence) -> bool:
+        tip = self._store.tip()
+        assert tip is not None, "a running node has a genesis block"
+        return evidence.height <= tip.header.height + 1
 
     def _hear_again(self, member: str, waiting: Iterable[Evidence]) -> None:
         for evidence in waiting:
@@ -124,12 +139,10 @@ class Witness:
                 self._hear(member, evidence)
 
     def _hear(self, member: str, evidence: Evidence) -> None:
-        tip = self._store.tip()
-        assert tip is not None, "a running node has a genesis block"
         if not self._is_news(evidence):
             return
-        if evidence.height > tip.header.height + 1:
-            self._early[member].append(evidence)
+        if not self._can_check(evidence):
+            self._early[member].append((asyncio.get_running_loop().time(), evidence))
             return
         validators = validators_at(self._store, self._genesis, evidence.height)
         votes = [

@@ -14,10 +14,9 @@ and less often; one that announces without end is not listened to, and punished.
 """
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from contextlib import suppress
-from enum import Enum
 from functools import partial
 from hashlib import sha256
 from itertools import islice
@@ -27,15 +26,12 @@ from limits.occupancy import Filler, Occupancy
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.network.requests import Requests
+from node.network.source import HOLDINGS_MEMBER_MAX, Source, Subject
 from node.network.wanted import COMMITTED, VOTE, Wanted
 from node.workers import Workers
 from p2p.mesh import Channel, Mesh
-from p2p.rate import Bucket
-from p2p.seen import Seen
 from p2p.wire import (
     ANNOUNCED_IDS_MAX,
-    ASKED_ATTACHMENTS_MAX,
-    CHUNK_BYTES_MAX,
     AttachmentChunk,
     AttachmentHave,
     AttachmentOffer,
@@ -49,15 +45,11 @@ from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
 """For the transactions of one organisation, and of what blocks name: the store's list has more."""
-HOLDINGS_MEMBER_MAX: Final = 16_384
-"""The latest attachments that one peer is known to hold."""
 OFFERS_MEMBER_MAX: Final = 1_024
 """Waiting to be tried, of one peer; more are dropped: a transaction will name what matters."""
 GREETING_HASHES_MAX: Final = 1 << 14
-HINTS_PER_S: Final = 1 << 15
-"""Announced hashes of one peer that are taken in: a greeting and as much again."""
 OFFER_HINTS: Final = 16
-"""What an offer counts for among them."""
+"""What an offer counts for, in announced hashes."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 READINGS_OWNER_MAX: Final = 4
@@ -68,56 +60,6 @@ TURN_S: Final = 0.1
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
 """Between two readings of the store's list: longer each time that nothing of it came."""
-PAUSE_S_MIN: Final = 0.25
-PAUSE_S_MAX: Final = 8.0
-"""For a peer that did not answer: longer each time."""
-PROMPT_S, SLOW_S = 0.25, 0.5
-"""A peer that answers within the one is asked for more, and for less above the other."""
-ASKED_MIN: Final = 16
-ANSWER_BYTES_MIN: Final = 64 << 10
-
-
-class Subject(Enum):
-    """What one exchange with a peer is about."""
-
-    VOTES = 0
-    NAMED = 1
-    OFFERS = 2
-
-
-class _Peer:
-    """What is known of a peer, and how much it is asked for."""
-
-    def __init__(self, now_s: float) -> None:
-        self.holdings = Seen(HOLDINGS_MEMBER_MAX)
-        self.offers: OrderedDict[bytes, int] = OrderedDict()
-        """Hashes and sizes, the oldest first."""
-        self.busy: set[Subject] = set()
-        self.asked_max = ASKED_MIN
-        self.bytes_max = CHUNK_BYTES_MAX // 4
-        self.pause_s = PAUSE_S_MIN
-        self.paused_until_s = 0.0
-        self.hints = Bucket(HINTS_PER_S, now_s)
-        self.unheard_until_s = 0.0
-
-    def answered(self, took_s: float) -> None:
-        """It said something of use."""
-        self.pause_s = PAUSE_S_MIN
-        if took_s < PROMPT_S:
-            self.asked_max = min(4 * self.asked_max, ASKED_ATTACHMENTS_MAX)
-            self.bytes_max = min(2 * self.bytes_max, CHUNK_BYTES_MAX)
-        elif took_s > SLOW_S:
-            self._ask_for_less()
-
-    def failed(self, now_s: float) -> None:
-        """It was silent, or wrong."""
-        self._ask_for_less()
-        self.paused_until_s = now_s + self.pause_s
-        self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX)
-
-    def _ask_for_less(self) -> None:
-        self.asked_max = max(self.asked_max // 4, ASKED_MIN)
-        self.bytes_max = max(self.bytes_max // 2, ANSWER_BYTES_MIN)
 
 
 class _Asked(NamedTuple):
@@ -169,7 +111,7 @@ class Replication:
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
         """What votes wait for."""
-        self._peers: dict[str, _Peer] = {}
+        self._peers: dict[str, Source] = {}
         self._readings: Counter[str] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
@@ -216,9 +158,11 @@ class Replication:
 
     def retain(self, named: Container[bytes]) -> None:
         """Gives up what was wanted for transactions that can no longer be committed; all others
-        name what is in `named`."""
+        name what is in `named`. Old announcements go too, unless a proposal may need them."""
         if len(self._wanted) > self._wanted.count(COMMITTED):
             self._wanted.retain(named)
+        for peer in self._peers.values():
+            peer.expire(self._now_s(), lambda each: each in named or self._attachments.has(each))
 
     async def hold(self, hashes: Sequence[bytes]) -> None:
         """Returns when all of these are held: a vote waits for it. `InvalidBlock` where their
@@ -285,8 +229,7 @@ class Replication:
         return True
 
     def _note(self, member: str, hashes: Sequence[bytes]) -> None:
-        holdings = self._peer(member).holdings
-        news = [each for each in hashes if holdings.add(each)]
+        news = self._peer(member).holds(hashes, self._now_s())
         for each in hashes:
             self._wanted.held_by(member, each)
         self._woken.set()
@@ -405,19 +348,26 @@ class Replication:
         """Asks `member` for all of `asked` at once, and keeps what comes."""
         peer = self._peers[member]
         workers = self._serving if subject is Subject.OFFERS else self._workers
+        for_vote = subject is Subject.VOTES
         try:
             open_, closed = await workers.run(lambda: self._sort_out(asked))
             self.landed(closed)
+            # A second copy from the same peer would only slow down the first.
+            open_ = {key: how for key, how in open_.items() if (key, for_vote) not in peer.readings}
             came = await self._ask(member, peer, open_, workers) if open_ else _Came()
             self._keep(came.kept, asked)
             dealt_with = {*came.kept, *came.unanswered}
             if came.cut is not None:
                 digest, first = came.cut
-                owner = asked[digest].owner
-                if self._readings[owner] < READINGS_OWNER_MAX:
+                owner, reading = asked[digest].owner, (digest, for_vote)
+                if reading in peer.readings:
+                    dealt_with.add(digest)
+                elif self._readings[owner] < READINGS_OWNER_MAX:
+                    peer.readings.add(reading)
                     self._readings[owner] += 1
                     dealt_with.add(digest)
-                    tasks.create_task(self._read_rest(member, digest, asked, first, workers))
+                    rest = tasks.create_task(self._read_rest(member, digest, asked, first, workers))
+                    rest.add_done_callback(lambda _: peer.readings.remove(reading))
             self._wanted.missed([each for each in open_ if each not in dealt_with], self._now_s())
             self._wanted.unanswered(member, came.unanswered)
         finally:
@@ -439,7 +389,7 @@ class Replication:
         return open_, closed
 
     async def _ask(
-        self, member: str, peer: _Peer, asked: Mapping[bytes, _Asked], workers: Workers
+        self, member: str, peer: Source, asked: Mapping[bytes, _Asked], workers: Workers
     ) -> _Came:
         question = AttachmentRequest(self._requests.number(), tuple(asked), 0, peer.bytes_max)
         answer = await self._put_question(member, peer, question)
@@ -451,7 +401,7 @@ class Replication:
         return came
 
     async def _put_question(
-        self, member: str, peer: _Peer, question: AttachmentRequest
+        self, member: str, peer: Source, question: AttachmentRequest
     ) -> AttachmentChunk | None:
         """An answer as a correct peer gives it, or None."""
         begun_s = self._now_s()
@@ -559,14 +509,14 @@ class Replication:
         self.landed(kept)
         self.announce([each for each in kept if asked[each].owner != COMMITTED])
 
-    def _blame(self, member: str, peer: _Peer, fault: str) -> None:
+    def _blame(self, member: str, peer: Source, fault: str) -> None:
         peer.failed(self._now_s())
         self._mesh.punish(member, FAULT_POINTS, fault)
 
-    def _peer(self, member: str) -> _Peer:
+    def _peer(self, member: str) -> Source:
         peer = self._peers.get(member)
         if peer is None:
-            peer = self._peers[member] = _Peer(self._now_s())
+            peer = self._peers[member] = Source(self._now_s())
         return peer
 
     @staticmethod

@@ -180,10 +180,13 @@ GROWING = {
         "Gossip._turns": "arriving transactions",
         "Gossip._arriving": "arriving transactions",
     },
+    "node/network/source.py": {
+        "Source.holdings": "announced attachments",
+        "Source.offers": "offered attachments",
+        "Source.busy": OWN,
+        "Source.readings": MEMBERS,
+    },
     "node/network/replication.py": {
-        "_Peer.holdings": "announced attachments",
-        "_Peer.offers": "offered attachments",
-        "_Peer.busy": OWN,
         "Replication._votes": "candidate blocks",
         "Replication._peers": MEMBERS,
         "Replication._readings": MEMBERS,

@@ -59,6 +59,21 @@ async def test_a_large_attachment_is_not_proposed_before_a_quorum_holds_it(tmp_p
         assert store(four, "wholesaler").has(digest)
 
 
+async def test_old_announcements_expire_unless_a_proposal_may_need_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path) as four:
+        hashes = held, named, _ = tuple(sha256(each).digest() for each in (b"a", b"b", b"c"))
+        store(four, "hospital-a").put(held, b"a")
+        here = four.nodes["hospital-a"].node.replication
+        here.announced("wholesaler", AttachmentHave(hashes))
+        here.retain({named})
+        assert [here.holders(each, NAMES) for each in hashes] == [1, 1, 1]
+        monkeypatch.setattr("node.network.source.HOLDING_S", -1)
+        here.retain({named})
+        assert [here.holders(each, NAMES) for each in hashes] == [1, 1, 0]
+
+
 async def test_who_was_away_hears_who_holds_what_when_it_comes_back(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         digest = sha256(LARGE).digest()

@@ -4,6 +4,8 @@ nothing.
 `python -m tests.simulator.bank` searches for all bugs from seed 0; here are the pinned seeds.
 """
 
+from dataclasses import replace
+
 import pytest
 
 from simulator.invariants import OneBlockAHeight
@@ -14,6 +16,8 @@ from tests.simulator.bank.agreement import small_quorum
 from tests.simulator.bank.bank import BUGS, CHECKERS
 from tests.simulator.bank.bug import SEEDS_MAX, SEEDS_NEAR, Bug, Play, search
 from tests.simulator.bank.controls import CONTROLS, Control, split
+from tests.simulator.bank.hardship import CHECKED_AGAIN
+from tests.simulator.bank.scripts import slowed
 
 _sound: dict[tuple[Play, int], Outcome] = {}
 """What the shipped code makes of a world and a seed: several bugs share them."""
@@ -67,8 +71,19 @@ def commits_a_large_record(weather: Weather) -> bool:
         world.start()
         world.advance(1)
         submission = world.submit("b", attachment_bytes=300_000)
-        world.advance(90)
+        end_s = world.now_s + 120
+        world.until(lambda: submission.state == "acknowledged" or world.now_s >= end_s, 130)
         return submission.state == "acknowledged"
+
+
+@pytest.mark.parametrize("kilobytes_per_s", [10, 20])
+def test_a_large_record_commits_over_narrow_links(kilobytes_per_s: int) -> None:
+    assert commits_a_large_record(Weather(link_ms_per_mb=1e6 / kilobytes_per_s))
+
+
+def test_a_bug_that_shows_only_where_work_takes_time() -> None:
+    """The bank catches it on slow processors; the same run passes where work is free."""
+    assert replace(CHECKED_AGAIN, play=slowed(work_ms_per_mb=0)).run(CHECKED_AGAIN.seed).passed
 
 
 def test_a_bug_that_shows_only_where_bytes_take_time(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,6 +91,6 @@ def test_a_bug_that_shows_only_where_bytes_take_time(monkeypatch: pytest.MonkeyP
     narrow = Weather(link_ms_per_mb=25_000)
     assert commits_a_large_record(narrow)
 
-    monkeypatch.setattr("node.network.replication._Peer._ask_for_less", lambda _: None)
+    monkeypatch.setattr("node.network.source.Source._ask_for_less", lambda *_: None)
     assert not commits_a_large_record(narrow)
     assert commits_a_large_record(Weather(delay_ms_max=200))

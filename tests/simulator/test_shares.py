@@ -342,7 +342,7 @@ def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
     assert tables == set(FILLERS)
 
 
-KEPT = {"evidence", "kept evidence", "early evidence", "announced attachments"}
+KEPT = {"evidence", "kept evidence"}
 """Tables whose entries do not end with time; docs/ARCHITECTURE.md says why."""
 
 
@@ -353,6 +353,8 @@ def test_what_a_member_has_left_in_a_table_expires(
     for name, value in LOWER.get(table, {}).items():
         monkeypatch.setattr(name, value)
     monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
+    monkeypatch.setattr("node.network.source.HOLDING_S", 20)
+    monkeypatch.setattr("node.witness.EARLY_S_MAX", 20)
     monkeypatch.setattr(Crowd, "valid_ms", 10_000)
     monkeypatch.setattr("node.network.replication.OFFERS_MEMBER_MAX", 64)
     faulty = FILLERS[table]()

@@ -1,11 +1,13 @@
 """Bugs that show after hours, under load, and where a liar chooses whom it tells what, or shows a
 block of its own. Rule numbers are those of docs/consensus.md."""
 
+from collections import defaultdict
 from dataclasses import replace
 from typing import Any, Final
 
 import pytest
 
+from consensus.messages import PACKET, Packet
 from consensus.replica import Replica
 from consensus.timing import Backoff
 from node.blocks import authentication
@@ -14,7 +16,7 @@ from p2p.gossip import Gossip as Protocol
 from simulator.network import costly
 from simulator.swarm import Knobs
 from tests.simulator.bank.bug import Bug, under
-from tests.simulator.bank.scripts import chosen
+from tests.simulator.bank.scripts import chosen, slowed
 from tests.simulator.regressions.switches import expires_by_the_clock_alone, never_insists
 
 
@@ -50,7 +52,30 @@ def _proofs_unchecked(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Engine, "_holds", holds)
 
 
+def _checked_again(patch: pytest.MonkeyPatch) -> None:
+    receive = Engine.receive
+    received: defaultdict[Engine, list[Packet]] = defaultdict(list)
+
+    def check_all(self: Engine, member: str, raw: bytes) -> None:
+        for packet in received[self]:
+            authentication.authenticate(packet, self.tip.validators, self._genesis_hash)
+        received[self].append(PACKET.decode(raw))
+        receive(self, member, raw)
+
+    patch.setattr(Engine, "receive", check_all)
+
+
+CHECKED_AGAIN: Final = Bug(
+    "all earlier packets are checked again with each new one",
+    "the work for a packet does not grow with the past",
+    _checked_again,
+    "live",
+    0,
+    slowed(work_ms_per_mb=10_000),
+    "slow processors, and links that cost nothing",
+)
 BUGS: Final = (
+    CHECKED_AGAIN,
     Bug(
         "attachments of a prepared block expire",
         "rule 4: no attachment expires that a vote may still need",

@@ -14,7 +14,7 @@ from simulator.adversaries import Chooser, Stale
 from simulator.byzantine import Adversary
 from simulator.counterfeits import Counterfeiter
 from simulator.invariants import INVARIANTS
-from simulator.network import Frame
+from simulator.network import Frame, Weather
 from simulator.observers import Observer
 from simulator.run import DecisionViews, Outcome, conclude, demand_liveness
 from simulator.violation import Violation
@@ -497,3 +497,16 @@ def broken_link(world: World, views: DecisionViews) -> None:
 
 
 one_broken_link = scripted(broken_link)
+
+
+def slowed(work_ms_per_mb: float) -> Play:
+    """After a while, work begins to take time by its bytes."""
+
+    def script(world: World, views: DecisionViews) -> None:
+        begun(world)
+        world.advance(60)
+        world.network.weather = Weather(work_ms_per_mb=work_ms_per_mb)
+        world.advance(10)
+        goes_on(world, views)
+
+    return scripted(script)

@@ -11,6 +11,7 @@ from consensus.messages import Packet
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from node.network import replication
+from node.network.source import HINTS_PER_S
 from p2p.mesh import Channel
 from p2p.wire import (
     AttachmentChunk,
@@ -112,14 +113,14 @@ def transactions(world: ScriptedWorld, liar: Miser) -> None:
 def announcements(world: ScriptedWorld, liar: Miser) -> None:
     """As many hashes as a peer listens to."""
     del world
-    for _ in range(replication.HINTS_PER_S // 4_096):
+    for _ in range(HINTS_PER_S // 4_096):
         liar.tell_all(AttachmentHave(tuple(invented(liar, 4_096))))
 
 
 def offers(world: ScriptedWorld, liar: Miser) -> None:
     """Of attachments that do not exist."""
     del world
-    for each in invented(liar, replication.HINTS_PER_S // replication.OFFER_HINTS):
+    for each in invented(liar, HINTS_PER_S // replication.OFFER_HINTS):
         liar.tell_all(AttachmentOffer(each, LARGE))
 
 
