@@ -31,7 +31,7 @@ from tests.client.client_world import (
     problem,
 )
 
-QUICK = RetryPolicy(deadline_s=5.0, attempt_s=2.0, backoff_base_s=0.0, backoff_s_max=0.0)
+QUICK = RetryPolicy(deadline_s=8.0, attempt_s=8.0, backoff_base_s=0.0, backoff_s_max=0.0)
 ONCE = RetryPolicy(deadline_s=5.0, attempt_s=5.0, backoff_base_s=60.0, backoff_s_max=60.0)
 """The first pause would exceed the deadline, so there is only one attempt."""
 

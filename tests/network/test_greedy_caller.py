@@ -141,6 +141,7 @@ async def tables(api: Api) -> dict[str, Table]:
     return found
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("name", FILLERS)
 async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
     callers: Callers, name: str

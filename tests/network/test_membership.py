@@ -20,7 +20,7 @@ from client.api import Api, connect
 from client.builder import TransactionBuilder
 from client.transport import RetryPolicy
 from testnet.plan import free_ports
-from tests.network.world import WAIT_S, Testnet, in_half_an_hour_ms, load, medlock, until
+from tests.network.world import ASK_S, WAIT_S, Testnet, in_half_an_hour_ms, load, medlock, until
 
 pytestmark = pytest.mark.network
 A, B, MAKER, SELLER, NEW = "hospital-a", "hospital-b", "manufacturer", "wholesaler", "pharmacy"
@@ -50,7 +50,7 @@ class Newcomer:
     async def api(self) -> AsyncIterator[Api]:
         wallet = self.network.wallet(NEW)
         identity = (wallet.principal, wallet.signing_key)
-        async with connect(self.base, identity, RetryPolicy(deadline_s=2.0)) as api:
+        async with connect(self.base, identity, RetryPolicy(deadline_s=ASK_S)) as api:
             yield api
 
     async def status(self) -> dict[str, Any]:

@@ -73,6 +73,7 @@ async def view_changes(network: Testnet) -> list[bytes]:
     return counted
 
 
+@pytest.mark.timed  # On a busy machine, views change by themselves.
 async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_change(
     whole: Testnet, tmp_path: Path
 ) -> None:

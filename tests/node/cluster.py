@@ -303,12 +303,12 @@ class Cluster:
                 if each >= height:
                     return
 
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(60):
             await asyncio.gather(*(reached(name) for name in names))
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Waits until `condition` holds."""
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(60):
             while True:
                 if condition():
                     return

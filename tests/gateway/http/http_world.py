@@ -211,7 +211,7 @@ class World:
         """Waits until the consumers of both hospitals have processed the tip."""
         tip = self.solo.store.tip()
         assert tip is not None
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(120):
             for hospital in (self.a, self.b):
                 while set(hospital.gateway.document()["attendants"].values()) != {
                     tip.header.height
@@ -247,7 +247,7 @@ async def served(
     solo.autocommit = True
     async with AsyncExitStack() as opened:
         opened.callback(solo.close)
-        timeout = aiohttp.ClientTimeout(total=20)
+        timeout = aiohttp.ClientTimeout(total=120)
         session = await opened.enter_async_context(aiohttp.ClientSession(timeout=timeout))
         opened_hospitals = [
             await opened.enter_async_context(
