@@ -47,14 +47,12 @@ from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroduce
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from gateway.supply.supply import DEFAULTS, EpcisSettings, Supply
-from gateway.supply.supply import FOLDER as EPCIS_FOLDER
 from gateway.turns import Turns
 from limits.occupancy import Occupancy
 from node.backend import Backend, Busy
 from node.clock import Clock
 from node.operator.database_url import DatabaseUrl
 from node.operator.keys import SERVICE_WALLET, load_service_wallet
-from storage.disk import RealDisk
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 ERASING_FOLDER: Final = "erasing"
@@ -138,13 +136,7 @@ class Gateway:
         )
         """Has a follower of its own, so that the other consumers do not wait for the index."""
         self.supply = Supply(
-            submitter,
-            vault,
-            self.keyring,
-            self.writer,
-            folder=folder / EPCIS_FOLDER,
-            disk=RealDisk(),
-            settings=settings.epcis,
+            submitter, vault, self.keyring, self.writer, self.search_turns, settings.epcis
         )
         self.failures = Failures(self.database, submitter.backend)
         submitter.backend.registry.register(self.failures)

@@ -53,6 +53,12 @@ class EncryptedMap:
                 (*place, sealed),
             )
 
+    def update(self, name: bytes, content: bytes) -> None:
+        """As `put`, but does not bring back a name that has been removed."""
+        with self._database.writing():
+            if self.get(name) is not None:
+                self.put(name, content)
+
     def remove(self, name: bytes) -> None:
         """Removes `name`, durable at return."""
         with self._database.writing() as rows:

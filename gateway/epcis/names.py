@@ -12,7 +12,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.epcis.barcode import read_barcode
-from client.epcis.identifiers import Identifier, parse_identifier
+from client.epcis.identifiers import URI_CHARS_MAX, Identifier, parse_identifier
 from client.epcis.vocabulary import Vocabulary
 
 Prefixes = Mapping[str, str]
@@ -102,6 +102,9 @@ def prefixes_of(context: object) -> dict[str, str]:
             continue
         for name, said in each.items():
             stands_for = said.get("@id") if isinstance(said, dict) else said
-            if isinstance(stands_for, str) and not name.startswith("@"):
+            if not isinstance(stands_for, str) or name.startswith("@"):
+                continue
+            # Each use copies the text, so a very long one would multiply the size of an event.
+            if len(stands_for) <= URI_CHARS_MAX:
                 declared[name] = stands_for
     return declared

@@ -31,7 +31,7 @@ def extension_of(gateway: Gateway) -> Extension:
 
     async def reindex() -> Mapping[str, int]:
         records = await gateway.catalogue.rebuild()
-        return {"records": records, "events": await gateway.supply.events.rebuild()}
+        return {"records": records, "events": await gateway.supply.indexer.rebuild()}
 
     return Extension(
         (

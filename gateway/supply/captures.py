@@ -9,7 +9,6 @@ know HTTP.
 import asyncio
 import logging
 import re
-from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -18,22 +17,23 @@ from chain.errors import InvalidMessage, Rejected
 from client.committed_events import comparable, compared
 from client.epcis.sameness import event_identity
 from client.event_capture import CapturedEvent
+from gateway.database.retry import patiently
 from gateway.epcis.documents import Shown
-from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, no_such, of_rejection
-from gateway.keys.encrypted_map import EncryptedMap
+from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, of_rejection
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from gateway.supply.composing import CaptureOptions, Composer
-from gateway.supply.events import Committed, Events, Opened
-from gateway.supply.jobs import JOB, JOB_ID_BYTES, Behaviour, EventToDo, Job, JobError
+from gateway.supply.event_documents import Committed, Opened
+from gateway.supply.events import Events
+from gateway.supply.indexing import EventIndexer
+from gateway.supply.job_store import JobStore
+from gateway.supply.jobs import JOB_ID_BYTES, Behaviour, EventToDo, Job, JobError
 from ledger.codes import REJECTIONS
 from limits.budget import FairBudget
 from limits.occupancy import Filler, Occupancy
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-JOBS_KEPT_MAX: Final = 10_000
-"""Finished jobs that are kept; beyond these, whoever has the most loses their oldest."""
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Events of all jobs under way, which are in memory."""
 JOB_BYTES_MIN: Final = 1 << 20
@@ -52,24 +52,26 @@ class Captures:
         writer: RecordWriter,
         events: Events,
         composer: Composer,
-        storage: EncryptedMap,
+        storage: JobStore,
+        indexer: EventIndexer,
     ) -> None:
-        """Unfinished jobs in `storage` are resumed by `run`."""
         self._submitter = submitter
         self._backend = submitter.backend
         self._writer = writer
         self._events = events
         self._composer = composer
         self._storage = storage
-        self._jobs = {name: JOB.decode(content) for name, content in storage.items()}
+        self._indexer = indexer
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._begun: asyncio.Queue[Job] = asyncio.Queue()
         self._room = FairBudget(RUNNING_BYTES_MAX)
         """Of the callers whose jobs are under way."""
-        for job in self._jobs.values():
-            if job.running:
-                self._room.take((job.caller,), _size(job))
-                self._begun.put_nowait(job)
+
+    def resume(self, unfinished: Sequence[Job]) -> None:
+        """Has `run` go on with the jobs of an earlier start."""
+        for job in unfinished:
+            self._room.take((job.caller,), _size(job))
+            self._begun.put_nowait(job)
 
     # A single event.
 
@@ -109,7 +111,11 @@ class Captures:
         if self._room.room((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have your share of the capture jobs under way")
         self._room.take((caller,), _size(job))
-        await self._keep(job)
+        try:
+            await self._backend.in_thread(lambda: self._storage.put(job))
+        except BaseException:
+            self._room.give_back((job.caller,), _size(job))
+            raise
         self._begun.put_nowait(job)
         return job
 
@@ -124,19 +130,6 @@ class Captures:
         if behaviour == "rollback":
             self._composer.check_fits(events)
         return events
-
-    def job(self, caller: bytes, name: bytes) -> Job:
-        """One of the caller's own jobs; raises `EpcisProblem` (404) if there is none of that
-        name."""
-        job = self._jobs.get(name)
-        if job is None or job.caller != caller:
-            raise no_such("capture_job", "path.captureID")
-        return job
-
-    def jobs(self, caller: bytes) -> list[Job]:
-        """The caller's own jobs, the newest first."""
-        own = [each for each in self._jobs.values() if each.caller == caller]
-        return sorted(own, key=lambda each: (each.created_ms, each.id), reverse=True)
 
     async def run(self) -> None:
         """Runs the jobs until cancelled; an interrupted job is resumed at the next start."""
@@ -157,7 +150,7 @@ class Captures:
             refused = len(job.to_do) if errors and job.behaviour == "rollback" else len(errors)
             captured = len(job.to_do) - refused
             done = job.finished(self._submitter.clock.wall_ms(), captured, tuple(errors))
-            await self._keep(done)
+            await patiently(self._backend, lambda: self._storage.put(done))
             self._room.give_back((job.caller,), _size(job))
 
     async def _capture_all(self, job: Job) -> list[JobError]:
@@ -192,29 +185,6 @@ class Captures:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
-    async def _keep(self, job: Job) -> None:
-        self._jobs[job.id] = job
-        forgotten = self._to_forget()
-        if forgotten is not None:
-            del self._jobs[forgotten.id]
-
-        def work() -> None:
-            self._storage.put(job.id, JOB.encode(job))
-            if forgotten is not None:
-                self._storage.remove(forgotten.id)
-
-        await self._backend.in_thread(work)
-
-    def _to_forget(self) -> Job | None:
-        """The finished job for which there is no room any more."""
-        finished = [each for each in self._jobs.values() if not each.running]
-        if len(finished) <= JOBS_KEPT_MAX:
-            return None
-        ((caller, _),) = Counter(each.caller for each in finished).most_common(1)
-        return min(
-            (each for each in finished if each.caller == caller), key=lambda each: each.created_ms
-        )
-
     # Committing events.
 
     async def _captured(self, events: Sequence[EventToDo]) -> None:
@@ -247,7 +217,7 @@ class Captures:
 
         written = await self._writer.write(destinations, compose)
         sender, binding = self._submitter.wallet.principal, self._composer.binding
-        await self._events.index([Committed(sender, each.key, binding) for each in written.outcome])
+        await self._indexer.add([Committed(sender, each.key, binding) for each in written.outcome])
 
     async def _corrected(self, events: Sequence[EventToDo]) -> dict[EventToDo, bytes]:
         """For each error declaration that only its parties can open, the ledger's key of the wrong

@@ -10,6 +10,7 @@ column's index out of a plan on both engines.
 # ruff: noqa: S608 - only integers and constants become part of statements
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
@@ -39,8 +40,8 @@ SCHEMA: Final = Schema(
     1,
     (
         (
-            "CREATE TABLE event (number {id}, event_ms bigint NOT NULL, recorded_ms bigint NOT NULL, "
-            "differs bigint NOT NULL)"
+            "CREATE TABLE event (number {id}, event_ms bigint NOT NULL, "
+            "recorded_ms bigint NOT NULL, differs bigint NOT NULL)"
         ),
         "CREATE INDEX event_by_time ON event (event_ms, number)",
         "CREATE INDEX event_by_record_time ON event (recorded_ms, number)",
@@ -171,7 +172,7 @@ class EventIndex:
     ) -> list[str]:
         """A page of a top-level list together with its `standard` members, in order: places as they
         were first written, words without a prefix. Raises `TooCostly`."""
-        with self._database.reading(QUERY_S_MAX) as rows:
+        with self._searching(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
                 f"ORDER BY written LIMIT ?) w {'UNION SELECT ? ' * len(standard)}"
@@ -186,7 +187,7 @@ class EventIndex:
         """Those of `names` that an event with a number up to `bound` has in one of `facets`."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
-        with self._database.reading() as rows:
+        with self._searching(None) as rows:
             return {by_key[key][1] for key in _in_use(rows, list(by_key), f"number <= {bound}")}
 
     def find(
@@ -204,13 +205,22 @@ class EventIndex:
         terms = [each.terms for each in query.criteria]
         criteria = [self._keys(each) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
-        with self._database.reading(QUERY_S_MAX if timed else None) as rows:
+        with self._searching(QUERY_S_MAX if timed else None) as rows:
             for statement in _Planner(rows, query, position, bound).statements(criteria):
                 found.update(rows.all(f"{statement} LIMIT {count_max}"))
         return [
             Candidate(Position(key, number), bool(differs))
             for key, number, differs in sorted(found)[:count_max]
         ]
+
+    @contextmanager
+    def _searching(self, limit_s: float | None) -> Iterator[Rows]:
+        with self._database.reading(limit_s) as rows:
+            if self._database.engine == "postgresql":
+                # With a LIMIT, it would bet on finding common terms early in the table.
+                rows.run("SET LOCAL enable_seqscan = off")
+                rows.run("SET LOCAL enable_bitmapscan = off")
+            yield rows
 
     def _keys(self, terms: Iterable[Term]) -> list[int]:
         # Another member may give a very long name to a field with very many values.
@@ -323,7 +333,7 @@ def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
 
 def _any_term(condition: str) -> str:
     # Not EXISTS, which a planner may turn into a join that begins on the other side.
-    return f"(SELECT 1 FROM event_term t WHERE {condition} ORDER BY t.key, t.number LIMIT 1) > 0"
+    return f"(SELECT 1 FROM event_term t WHERE {condition} LIMIT 1) > 0"
 
 
 def _within(column: str, times: Times) -> Iterator[str]:

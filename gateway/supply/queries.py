@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 from client.fhir_json import Value, canonical
+from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.problem import EpcisProblem, no_such
 from gateway.epcis.query import Query, QueryContext, from_document
-from gateway.keys.encrypted_map import EncryptedMap
 from gateway.submitter import Submitter
 from gateway.supply.stored_queries import NAME, NAMED_QUERY, QUERY_BYTES_MAX, RESERVED, NamedQuery
 from limits.budget import FairBudget
@@ -24,10 +24,15 @@ class Queries:
     def __init__(self, submitter: Submitter, storage: EncryptedMap) -> None:
         self._submitter = submitter
         self._storage = storage
-        self._queries = {
-            query.name: query for query in (NAMED_QUERY.decode(raw) for _, raw in storage.items())
-        }
+        self._queries: dict[str, NamedQuery] = {}
         self._changing = asyncio.Lock()
+
+    async def load(self) -> None:
+        """Reads the stored queries; call it before anything else."""
+        stored = await self._submitter.backend.in_thread(
+            lambda: [NAMED_QUERY.decode(raw) for _, raw in self._storage.items()]
+        )
+        self._queries = {each.name: each for each in stored}
 
     def occupancy(self) -> Occupancy:
         """How many there are."""

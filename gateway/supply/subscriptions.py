@@ -11,7 +11,8 @@ import hmac
 import logging
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from typing import Final
 
@@ -19,14 +20,15 @@ import aiohttp
 
 from chain.errors import InvalidMessage
 from client.fhir_json import Number, Value, canonical
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.retry import patiently
 from gateway.epcis.documents import EpcFormat, Shown, instant, query_document
 from gateway.epcis.facets import time_ms
-from gateway.epcis.index import Position
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.schedule import refused, schedule_of
-from gateway.keys.encrypted_map import EncryptedMap
 from gateway.submitter import Submitter
 from gateway.supply.events import Events
+from gateway.supply.indexing import EventIndexer
 from gateway.supply.queries import Queries
 from gateway.supply.stored_queries import (
     SUBSCRIPTION,
@@ -86,28 +88,41 @@ class Subscriptions:
         self,
         submitter: Submitter,
         events: Events,
+        indexer: EventIndexer,
         queries: Queries,
         storage: EncryptedMap,
         *,
         hosts: Collection[str],
     ) -> None:
-        """The subscriptions in `storage` are resumed by `run`. They may send to `hosts` only."""
+        """Subscriptions may send to `hosts` only."""
         self._submitter = submitter
         self._backend = submitter.backend
         self._events = events
         self._queries = queries
         self._storage = storage
         self._hosts = hosts
-        self._kept = {
-            each.id: each for each in (SUBSCRIPTION.decode(raw) for _, raw in storage.items())
-        }
+        self._indexer = indexer
+        self._kept: dict[bytes, Subscription] = {}
+        self._changing = asyncio.Lock()
         self._delivery_errors: dict[bytes, DeliveryError] = {}
         self._tasks: dict[bytes, asyncio.Task[None]] = {}
         self._begun: asyncio.Queue[bytes] = asyncio.Queue()
         self._connections = FairBudget(CONNECTIONS_MAX)
         self._disconnected = asyncio.Condition()
-        for each in self._kept:
-            self._begun.put_nowait(each)
+
+    async def load(self) -> None:
+        """Reads the stored subscriptions, which `run` resumes. Call it once, after the queries are
+        loaded and before anything else."""
+        stored = await self._backend.in_thread(self._storage.items)
+        subscriptions = [SUBSCRIPTION.decode(raw) for _, raw in stored]
+        for each in subscriptions:
+            # A write that was reported as failed may have been committed, and outlived its query.
+            if self._queries.find(each.query) is None:
+                await self.delete(each)
+        for each in subscriptions:
+            if self._queries.find(each.query) is not None:
+                self._kept[each.id] = each
+                self._begun.put_nowait(each.id)
 
     def __len__(self) -> int:
         return len(self._kept)
@@ -130,8 +145,17 @@ class Subscriptions:
     ) -> Subscription:
         """Subscribes to the named query, durable at return. Raises `EpcisProblem`, and
         `InvalidMessage` for a target that is not allowed."""
-        self._queries.get(query)
-        subscription = self._read(caller, query, document, epc_format)
+        async with self._changing:
+            self._queries.get(query)
+            subscription = self._read(caller, query, document, epc_format)
+            self._check_capacity(caller)
+            raw = SUBSCRIPTION.encode(subscription)
+            await self._backend.in_thread(lambda: self._storage.put(subscription.id, raw))
+            self._kept[subscription.id] = subscription
+        self._begun.put_nowait(subscription.id)
+        return subscription
+
+    def _check_capacity(self, caller: bytes) -> None:
         if self._places().room((caller,)) < 1:
             raise EpcisProblem(
                 429,
@@ -140,10 +164,6 @@ class Subscriptions:
                 f"this gateway keeps {SUBSCRIPTIONS_MAX}, and you have your share of them",
                 fix="delete one first",
             )
-        self._kept[subscription.id] = subscription
-        await self._keep(subscription)
-        self._begun.put_nowait(subscription.id)
-        return subscription
 
     def _read(
         self, caller: bytes, query: str, document: Mapping[str, Value], epc_format: EpcFormat
@@ -175,7 +195,7 @@ class Subscriptions:
             initial_ms,
             epc_format,
             # Earlier events are only searched if the client asks for them.
-            self._events.settled() if "initialRecordTime" not in document else 0,
+            self._indexer.progress.settled if "initialRecordTime" not in document else 0,
             None,
         )
 
@@ -206,23 +226,19 @@ class Subscriptions:
 
     async def delete(self, subscription: Subscription) -> None:
         """Deletes the subscription, durable at return; nothing more is sent."""
+        await self._backend.in_thread(lambda: self._storage.remove(subscription.id))
         self._kept.pop(subscription.id, None)
         self._delivery_errors.pop(subscription.id, None)
         task = self._tasks.pop(subscription.id, None)
         if task is not None:
             task.cancel()
-        await self._backend.in_thread(lambda: self._storage.remove(subscription.id))
 
     async def delete_query(self, name: str) -> None:
         """Deletes the named query and all subscriptions to it."""
-        await self._queries.delete(name)
-        for each in self.of_query(name):
-            await self.delete(each)
-
-    async def _keep(self, subscription: Subscription) -> None:
-        await self._backend.in_thread(
-            lambda: self._storage.put(subscription.id, SUBSCRIPTION.encode(subscription))
-        )
+        async with self._changing:
+            for each in self.of_query(name):
+                await self.delete(each)
+            await self._queries.delete(name)
 
     # Delivery.
 
@@ -246,7 +262,7 @@ class Subscriptions:
         due_ms = self._submitter.clock.wall_ms()
         while name in self._kept:
             if schedule is None:
-                await self._events.settled_beyond(self._kept[name].sent)
+                await self._indexer.settled_beyond(self._kept[name].sent)
             else:
                 following = schedule.after(due_ms)
                 if following is None:
@@ -268,10 +284,10 @@ class Subscriptions:
             if query is None:
                 return
             wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
-            wanted = replace(wanted, order_by=None)
-            bound = self._events.settled()
-            behind = Position(0, subscription.sent)
-            page = await self._events.page(wanted, behind, bound, most)
+            bound = self._indexer.progress.settled
+            page = await self._events.news(
+                subscription.caller, wanted, subscription.sent, bound, most
+            )
             report = empty and page.next is None and subscription.report_if_empty
             tell = bool(page.events) or (report and bool(subscription.schedule))
             notified_ms = subscription.notified_ms
@@ -286,7 +302,8 @@ class Subscriptions:
                 return
             self._kept[name] = done
             if tell:
-                await self._keep(done)
+                keep = partial(self._storage.update, name, SUBSCRIPTION.encode(done))
+                await patiently(self._backend, keep)
             if page.next is None:
                 return
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Final
 
 from chain.errors import InvalidMessage
@@ -11,26 +10,27 @@ from client.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
-from gateway.keys.encrypted_map import EncryptedMap
+from gateway.database import DatabaseProblem
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.retry import RETRY_S_MAX
 from gateway.keys.keyring import Keyring
-from gateway.keys.sealed_file import FileKeys
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from gateway.supply.captures import Captures
 from gateway.supply.composing import Composer, parties_of
+from gateway.supply.event_documents import EventDocuments
+from gateway.supply.event_index import EventIndex
 from gateway.supply.events import Events
 from gateway.supply.indexing import EventIndexer
+from gateway.supply.job_store import JobStore
 from gateway.supply.product_keys import ProductKeys
 from gateway.supply.queries import Queries
 from gateway.supply.subscriptions import Subscriptions
+from gateway.turns import Turns
 from ledger.schema.goods import EventEntry
 from limits.occupancy import Occupancy
-from storage.protocols import Disk
 
-FOLDER: Final = "epcis"
-"""In DIR/gateway."""
-_FILES_KEY: Final = b"epcis files"
 _TOKENS_KEY: Final = b"epcis tokens"
 
 
@@ -57,45 +57,54 @@ class Supply:
         vault: Vault,
         keyring: Keyring,
         writer: RecordWriter,
-        *,
-        folder: Path,
-        disk: Disk,
+        turns: Turns,
         settings: EpcisSettings,
     ) -> None:
-        """Reads the files in `folder`. Blocks."""
-        keys = FileKeys(vault.derive(_FILES_KEY))
         self._submitter = submitter
         self.products = ProductKeys(submitter)
         self.visibility = settings.visibility
         self.token_key = vault.derive(_TOKENS_KEY)
-        self.events = Events(submitter, keyring, disk, folder, keys, self._differs)
-        self.indexer = EventIndexer(self.events)
-        if self.events.load():
-            header = submitter.backend.store.header(vault.cursor(EventIndexer.name))
-            # Without its chain a node has to sync first; until then nothing is sent to subscribers.
-            if header is not None:
-                self.events.settle_until(header.timestamp_ms)
-        else:
-            vault.rewind(EventIndexer.name)
-        composer = Composer(
-            submitter, self.products, binding=settings.binding
-        )  # The suffix of these files is part of the disk format.
-        jobs = EncryptedMap(disk, folder / "jobs.shelf", keys, submitter.random)
-        self.captures = Captures(submitter, writer, self.events, composer, jobs)
-        self.queries = Queries(
-            submitter, EncryptedMap(disk, folder / "queries.shelf", keys, submitter.random)
-        )
+        database, documents = vault.database, EventDocuments(submitter, keyring)
+        self.index = EventIndex(database)
+        self.events = Events(submitter, documents, self.index, turns)
+        self.indexer = EventIndexer(submitter.backend, documents, self.index, self._differs)
+        composer = Composer(submitter, self.products, binding=settings.binding)
+        self.jobs = JobStore(database)
+        self.captures = Captures(submitter, writer, self.events, composer, self.jobs, self.indexer)
+        self.queries = Queries(submitter, EncryptedMap(database, "queries"))
         self.subscriptions = Subscriptions(
             submitter,
             self.events,
+            self.indexer,
             self.queries,
-            EncryptedMap(disk, folder / "subscriptions.shelf", keys, submitter.random),
+            EncryptedMap(database, "subscriptions"),
             hosts=settings.hosts,
         )
+        self._loading = asyncio.Lock()
+        self._loaded = False
+
+    async def load(self) -> None:
+        """Reads named queries, subscriptions and unfinished jobs, unless that has been done. Raises
+        `DatabaseProblem`: a node starts even if its database is down."""
+        async with self._loading:
+            if self._loaded:
+                return
+            await self.indexer.load()
+            await self.queries.load()
+            unfinished = await self._submitter.backend.in_thread(self.jobs.running)
+            await self.subscriptions.load()
+            self.captures.resume(unfinished)
+            self._loaded = True
 
     async def run(self) -> None:
         """Runs the background tasks until cancelled."""
+        while not self._loaded:
+            try:
+                await self.load()
+            except DatabaseProblem:
+                await asyncio.sleep(RETRY_S_MAX)
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.indexer.run(), name="awaited events")
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
@@ -106,8 +115,10 @@ class Supply:
 
     def document(self) -> dict[str, Any]:
         """For `status`."""
+        seen, settled, indexed = self.indexer.progress
         return {
-            "events": len(self.events),
+            "events": indexed,
+            "awaited_event": settled + 1 if settled < seen else None,
             "subscriptions": len(self.subscriptions),
             "failing_subscriptions": self.subscriptions.failing(),
         }

@@ -241,7 +241,6 @@ GROWING = {
     "gateway/records/visibility.py": {"_Decided.permitted": CALL},
     "gateway/records/writing.py": {"Draft.fresh": CALL, "RecordWriter._renewed": CHAIN},
     "gateway/supply/captures.py": {
-        "Captures._jobs": "capture jobs",
         "Captures._caller_locks": "capture jobs",
         "Captures._begun": "capture jobs",
         "Captures._room": "capture jobs",

@@ -47,9 +47,8 @@ async def capture(exchange: Exchange) -> web.Response:
 async def jobs(exchange: Exchange) -> web.Response:
     """`GET /capture`: the caller's own jobs, the newest first."""
     page = per_page(exchange)
-    found = exchange.gateway.supply.captures.jobs(exchange.caller)
-    after = _after(exchange)
-    rest = [each for each in found if after is None or (each.created_ms, each.id) < after]
+    store, after = exchange.gateway.supply.jobs, _after(exchange)
+    rest = await exchange.in_thread(lambda: store.page(exchange.caller, after, page + 1))
     more = rest[page - 1 : page + 1]
     last = more[0] if len(more) == 2 else None
     place = None if last is None else (last.created_ms, *_NAME.unpack(last.id))
@@ -67,7 +66,10 @@ async def job(exchange: Exchange) -> web.Response:
         name = b""
     if len(name) != JOB_ID_BYTES or name.hex() != text:
         raise no_such("capture_job", "path.captureID")
-    found = exchange.gateway.supply.captures.job(exchange.caller, name)
+    store = exchange.gateway.supply.jobs
+    found = await exchange.in_thread(lambda: store.get(exchange.caller, name))
+    if found is None:
+        raise no_such("capture_job", "path.captureID")
     headers = {"GS1-Capture-Error-Behaviour": found.behaviour}
     return answer(exchange, found.document(), headers=headers)
 

@@ -7,13 +7,13 @@ from aiohttp import web
 
 from gateway.epcis.criteria import OneOf
 from gateway.epcis.documents import SIMPLE_EVENT_QUERY, Shown, query_document
-from gateway.epcis.index import Position
 from gateway.epcis.names import thing
 from gateway.epcis.problem import no_such, parameter_problem
 from gateway.epcis.query import Query, from_url
 from gateway.http.epcis import tokens
 from gateway.http.epcis.exchange import Exchange, answer
 from gateway.http.epcis.lists import TopLevel, Work, check_nothing_asked, known, per_page
+from gateway.supply.event_index import Position
 from gateway.supply.events import LOOKED_AT_MAX
 
 
@@ -45,7 +45,7 @@ async def one(exchange: Exchange) -> web.Response:
     name = thing(exchange.call.arguments["eventID"])
     query = Query((OneOf(("eventID",), frozenset({name})),))
     events = exchange.gateway.supply.events
-    page = await events.page(query, None, events.bound(), query.per_page)
+    page = await events.page(exchange.caller, query, None, None, query.per_page)
     if not page.events:
         raise no_such("event", "path.eventID")
     document = query_document(page.events, exchange.now_ms, exchange.epc_format)
@@ -62,14 +62,15 @@ async def found(exchange: Exchange, query: Query, name: str = SIMPLE_EVENT_QUERY
     """A page of the results of `query`, called `name`."""
     events = exchange.gateway.supply.events
     if query.refuse_above is not None and query.token is None:
-        await events.check_count(query, query.refuse_above)
+        await events.check_count(exchange.caller, query, query.refuse_above)
     if query.order_by not in {None, "eventTime", "recordTime"}:
         return await _ordered(exchange, query, name)
-    place = _Place.first(events.bound(), query)
-    if query.token is not None:
+    if query.token is None:
+        place = _Place.first(await exchange.in_thread(exchange.gateway.supply.index.bound), query)
+    else:
         place = _Place.of(tokens.read(exchange, query.token, 4))
     wanted = query.per_page if place.left is None else min(query.per_page, place.left)
-    page = await events.page(query, place.position, place.bound, wanted)
+    page = await events.page(exchange.caller, query, place.position, place.bound, wanted)
     following = None if page.next is None else place.after(page.next, len(page.events))
     return _page(exchange, page.events, name, None if following is None else following.numbers())
 
@@ -80,7 +81,7 @@ async def _ordered(exchange: Exchange, query: Query, name: str) -> web.Response:
     if query.token is not None:
         (skipped,) = tokens.read(exchange, query.token, 1)
     most = query.limit or LOOKED_AT_MAX
-    everything = await exchange.gateway.supply.events.ordered(query, most)
+    everything = await exchange.gateway.supply.events.ordered(exchange.caller, query, most)
     end = skipped + query.per_page
     following = (end,) if len(everything) > end else None
     return _page(exchange, everything[skipped:end], name, following)

@@ -168,7 +168,9 @@ def served(
             )
         _check_versions(request)
         negotiated = _epc_format(request), _extensions(request)
-        return await work(Exchange(call, gateway_of(call), *negotiated))
+        gateway = gateway_of(call)
+        await gateway.supply.load()
+        return await work(Exchange(call, gateway, *negotiated))
 
     return respond
 

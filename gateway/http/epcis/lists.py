@@ -72,21 +72,13 @@ def listing(top: TopLevel) -> Work:
         page, after = per_page(exchange), 0
         if (text := dict(exchange.query).get("nextPageToken")) is not None:
             (after,) = tokens.read(exchange, text, 1)
-        found = await exchange.in_thread(lambda: _members(exchange, top))
-        place = (after + page,) if len(found) > after + page else None
-        return _listed(exchange, found[after : after + page], place)
+        index, (facet,) = exchange.gateway.supply.index, top.facets
+        found = await exchange.gateway.search_turns.run(
+            exchange.caller, lambda: index.listed(facet, top.standard, after, page + 1)
+        )
+        return _listed(exchange, found[:page], (after + page,) if len(found) > page else None)
 
     return respond
-
-
-def _members(exchange: Exchange, top: TopLevel) -> Sequence[str]:
-    """All members of a list, in order: places as they were first written, words without a
-    prefix."""
-    (facet,) = top.facets
-    events = exchange.gateway.supply.events
-    if top.has_things:
-        return events.listed(facet)
-    return sorted(top.standard.union(events.words(facet)))
 
 
 def _listed(
@@ -111,7 +103,7 @@ async def epcs(exchange: Exchange) -> web.Response:
     if (text := dict(exchange.query).get("nextPageToken")) is not None:
         number, skipped = tokens.read(exchange, text, 2)
         after = (number, skipped)
-    found = await exchange.gateway.supply.events.epcs(after, page)
+    found = await exchange.gateway.supply.events.epcs(exchange.caller, after, page)
     return _listed(exchange, found.names, found.next)
 
 
@@ -132,9 +124,9 @@ async def known(exchange: Exchange, top: TopLevel) -> OneOf:
     """The criterion for events with this member of `top`; 404 if it is neither a standard one nor
     in any event."""
     name = canonical_name(exchange, top)
-    events = exchange.gateway.supply.events
+    index = exchange.gateway.supply.index
     if name not in top.standard and not await exchange.in_thread(
-        lambda: events.knows(top.facets, name)
+        lambda: index.known(top.facets, [name])
     ):
         raise no_such(top.parameter, f"path.{top.parameter}")
     return OneOf(top.facets, frozenset({name}))

@@ -7,11 +7,14 @@ from typing import Final
 
 from aiohttp import web
 
-from chain.errors import InvalidMessage, Rejected
+from chain.errors import Rejected
 from client.fhir_json import Number, Value, canonical
+from gateway.database import TooCostly
 from gateway.epcis.problem import EpcisException, EpcisProblem, of_rejection
 from gateway.http.epcis.exchange import VERSION_HEADERS
 from gateway.submitter import NoQuorum
+from gateway.supply.event_index import QUERY_S_MAX
+from gateway.supply.events import too_complex
 from ledger.codes import REJECTIONS
 from node.api import problems
 from node.api.problems import CONTENT_TYPE, Problem
@@ -56,8 +59,8 @@ def of(error: Exception) -> EpcisProblem:
                 field=error.field,
                 fix=explained.fix if explained else "",
             )
-        case InvalidMessage():
-            return _of_problem(problems.of(error))
+        case TooCostly():
+            return too_complex(f"searching the index took more than {QUERY_S_MAX:g} s")
         case NoQuorum():
             return _unavailable(error.code, error.cause, RETRY_S)
         case Busy():

@@ -7,7 +7,7 @@ message is an EPCISQueryDocument. Nothing is stored: a client that reconnects se
 """
 
 import asyncio
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import WSCloseCode, web
@@ -15,7 +15,6 @@ from aiohttp import WSCloseCode, web
 from client.fhir_json import canonical
 from gateway.epcis.documents import query_document
 from gateway.epcis.facets import time_ms
-from gateway.epcis.index import Position
 from gateway.epcis.query import Query
 from gateway.epcis.schedule import FIELDS, Schedule, refused, schedule_of
 from gateway.http.epcis.exchange import Exchange
@@ -106,14 +105,13 @@ async def _send(
     exchange: Exchange, socket: web.WebSocketResponse, name: str, query: Query, controls: Controls
 ) -> None:
     supply, clock = exchange.gateway.supply, exchange.gateway.submitter.clock
-    query = replace(query, order_by=None)
-    sent = supply.events.settled()
+    sent = supply.indexer.progress.settled
     if controls.initial_ms is not None:
         query, sent = query.since(controls.initial_ms), 0
     due_ms = clock.wall_ms()
     while True:
         if controls.schedule is None:
-            await supply.events.settled_beyond(sent)
+            await supply.indexer.settled_beyond(sent)
         else:
             following = controls.schedule.after(due_ms)
             if following is None:
@@ -133,10 +131,10 @@ async def _send_new(
 ) -> int:
     """Sends everything after the event `sent`; returns the number of the last event that was
     searched."""
-    events = exchange.gateway.supply.events
-    bound, empty = events.settled(), True
+    supply = exchange.gateway.supply
+    bound, empty = supply.indexer.progress.settled, True
     while True:
-        page = await events.page(query, Position(0, sent), bound, SENT_EVENTS_MAX)
+        page = await supply.events.news(exchange.caller, query, sent, bound, SENT_EVENTS_MAX)
         sent = bound if page.next is None else page.next.number
         report = controls.schedule is not None and controls.report_if_empty
         if page.events or (empty and page.next is None and report):

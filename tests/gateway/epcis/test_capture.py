@@ -451,16 +451,11 @@ async def test_what_a_crash_left_on_the_chain_is_no_second_event(
         world.b.solo.is_ready = False
         reply = await client.post("/capture", document(event(1), event(2)))
         job = reply.headers["Location"].rpartition("/")[2]
+        (unfinished,) = world.b.gateway.supply.jobs.running()
+        world.b.solo.is_ready = True
+        assert (await client.finished(f"/capture/{job}"))["success"]
+        world.b.gateway.supply.jobs.put(unfinished)
         await world.b.stop()
-        (tmp_path / "hospital-b" / "gateway" / "epcis" / "jobs.shelf").rename(
-            tmp_path / "jobs.shelf"
-        )
-        async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as between:
-            await EpcisClient(between).captured(event(1), event(2))
-            await between.stop()
-        (tmp_path / "jobs.shelf").rename(
-            tmp_path / "hospital-b" / "gateway" / "epcis" / "jobs.shelf"
-        )
         async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as again:
             done = await EpcisClient(again).finished(f"/capture/{job}")
             assert (done["success"], done["eventsCaptured"]) == (True, 2)

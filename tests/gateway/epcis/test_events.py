@@ -13,7 +13,6 @@ from client.epcis.facts import capture_of
 from client.epcis.vocabulary import BIZ_STEPS
 from client.event_capture import EventToCapture, add_event
 from gateway.records.writing import Destination
-from gateway.supply.supply import EpcisSettings
 from ledger.ids import event_category
 from tests.gateway.epcis.epcis_client import (
     NAMESPACE,
@@ -27,8 +26,6 @@ from tests.gateway.epcis.epcis_client import (
     next_link,
     some,
 )
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import hospital, served
 
 SECRET = "blood-of-anna"
 
@@ -109,34 +106,6 @@ async def test_a_digital_link_stays_the_one_that_it_is(world: World) -> None:
 def _document(each: Any) -> bytes:
     context = ["https://ref.gs1.org/standards/epcis/epcis-context.jsonld"]
     return json.dumps({"@context": context, **each}, sort_keys=True).encode()
-
-
-async def test_the_index_outlives_a_restart_and_is_made_anew(
-    hospitals: Hospitals, tmp_path: Path
-) -> None:
-    recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path, epcis=recording) as world:
-        await some(world)
-        await world.settled()
-        solo, session = world.b.solo, world.b.session
-        await world.b.stop()
-        index = tmp_path / "hospital-b" / "gateway" / "epcis" / "events.index"
-        for damage in (None, b"", b"\0" * 200, index.read_bytes()[:-7]):
-            if damage is not None:
-                index.write_bytes(damage)
-            async with hospital(
-                hospitals, tmp_path, solo, "hospital-b", session, recording
-            ) as again:
-                world.b = again
-                await world.settled()
-                client = EpcisClient(again)
-                assert await client.ids("EQ_bizStep=packing") == [event_id(2)]
-                assert sorted(await client.ids("")) == [event_id(1), event_id(2), event_id(3)]
-                reindex = again.runner.url + "/v1/gateway/reindex"
-                reply = await again.ask("POST", reindex, who="administrator")
-                assert reply.document == {"records": 0, "events": 3}
-                assert await client.ids("") == [event_id(1), event_id(2), event_id(3)]
-                await again.stop()
 
 
 async def test_nothing_of_an_event_is_in_clear_on_disk(world: World, tmp_path: Path) -> None:

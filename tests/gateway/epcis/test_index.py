@@ -2,43 +2,27 @@
 
 import json
 import random
-from array import array
+from collections.abc import Callable
+from functools import partial
+from itertools import product
 from typing import Any
+from urllib.parse import parse_qsl
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from client.fhir_json import canonical, parse
-from gateway.epcis.facets import DEPTH_MAX, Facets, facets_of, listed_of, number, time_ms
-from gateway.epcis.index import Columns, Index, Listed, Listing, Position, columns_of
-from gateway.epcis.postings import Postings, postings_of, term
+from gateway.database import Database
+from gateway.epcis.facets import DEPTH_MAX, facets_of, number, time_ms
 from gateway.epcis.query import QueryContext, from_url
+from gateway.supply import event_index
+from gateway.supply.event_index import EventIndex, Listing, Progress
 from tests.gateway.epcis.epcis_client import NAMESPACE, event
 
 ASKER = QueryContext(2026, {"own": NAMESPACE})
 STEPS = ("shipping", "receiving", "storing", "urn:own:step:weighing")
 PLACES = ("urn:epc:id:sgln:9521141.00001.0", "urn:epc:id:sgln:9521141.00001.A7")
-
-
-@given(st.lists(st.tuples(st.integers(0, 40), st.integers(0, 300)), max_size=300))
-def test_postings_are_a_set_of_pairs(pairs: list[tuple[int, int]]) -> None:
-    postings, terms = Postings(), [term("facet", str(each)) for each in range(41)]
-    for slot, group in _by_slot(pairs).items():
-        postings.add(postings_of(slot, [terms[each] for each in group]))
-    for each, wanted in enumerate(terms):
-        slots = {slot for which, slot in pairs if which == each}
-        assert postings.slots(wanted) == slots
-        assert postings.count(wanted) == len(slots)
-        assert postings.first(wanted) == min(slots, default=None)
-    assert len(postings) == len(set(pairs))
-
-
-def _by_slot(pairs: list[tuple[int, int]]) -> dict[int, set[int]]:
-    found: dict[int, set[int]] = {}
-    for which, slot in pairs:
-        found.setdefault(slot, set()).add(which)
-    return found
 
 
 def some_event(chance: random.Random, index: int) -> dict[str, Any]:
@@ -91,32 +75,42 @@ QUESTIONS: tuple[tuple[tuple[str, str], ...], ...] = (
 )
 
 
-@pytest.mark.parametrize("question", QUESTIONS)
-def test_candidates_and_a_look_are_a_search(question: tuple[tuple[str, str], ...]) -> None:
-    chance = random.Random(len(str(question)))
-    events = [_as_read(some_event(chance, index)) for index in range(200)]
-    facets = [facets_of(each) for each in events]
-    index = _index([_listing(number, each) for number, each in enumerate(events, 1)])
-    query = from_url(question, ASKER)
+ORDERS = (
+    (),
+    (("orderBy", "eventTime"), ("orderDirection", "ASC")),
+    (("orderBy", "eventTime"),),
+    (("orderBy", "recordTime"),),
+    (("GE_recordTime", "1970-01-01T00:00:03Z"), ("LT_recordTime", "1970-01-01T00:00:09Z")),
+)
 
-    def wanted(each: dict[str, Any], its: Facets) -> bool:
-        at_ms = time_ms(each["eventTime"])
-        assert at_ms is not None
-        return query.event_times.hold(at_ms) and all(one.met(its) for one in query.criteria)
 
-    expected = [
-        number
-        for number, (each, its) in enumerate(zip(events, facets, strict=True), 1)
-        if wanted(each, its)
-    ]
-    candidates = [each.position.number for each in index.find(query)]
-    assert set(expected) <= set(candidates)
-    found = [
-        each for each in candidates if all(one.met(facets[each - 1]) for one in query.criteria)
-    ]
-    assert found == expected
-    if any(name.startswith(("EQ_", "MATCH_epc")) for name, _ in question):
-        assert len(candidates) < len(events), "the index is of use"
+def test_candidates_and_a_look_are_a_search(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By every plan, in every order, with equal times, and page by page."""
+    chance, index, bound = random.Random(1), EventIndex(database), 190
+    events = {n: _as_read(some_event(chance, chance.randrange(40) * 15)) for n in range(1, 200, 2)}
+    facets = {n: facets_of(each) for n, each in events.items()}
+    listings = [_listing(index, *each) for each in events.items()]
+    index.add(listings)
+    for few, question, order in product((1, 1_000), QUESTIONS, ORDERS):
+        for name in ("FEW_EVENTS", "PERIOD_EVENTS_MAX"):
+            monkeypatch.setattr(event_index, name, few)
+        query = from_url((*question, *order), ASKER)
+        matching = {n for n in events if all(one.met(facets[n]) for one in query.criteria)}
+        sign = -1 if query.descending else 1
+        expected = sorted(
+            (sign * {"eventTime": at_ms, "recordTime": recorded_ms}.get(query.order_by or "", 0), n)
+            for n, at_ms, recorded_ms, *_ in listings
+            if n in matching and n <= bound
+            if query.event_times.hold(at_ms) and query.record_times.hold(recorded_ms)
+        )
+        candidates = index.find(query, None, bound, 13)
+        if candidates:
+            candidates += index.find(query, candidates[-1].position, bound, 100)
+        assert [at for at, _ in candidates if at.number in matching] == expected, (question, order)
+        if all(name.startswith(("EQ_", "MATCH_epc")) for name, _ in question):
+            assert len(candidates) == len(expected), "the index is of use"
 
 
 def _as_read(sent: dict[str, Any]) -> dict[str, Any]:
@@ -125,74 +119,116 @@ def _as_read(sent: dict[str, Any]) -> dict[str, Any]:
     return read
 
 
-def _listing(number: int, read: dict[str, Any], *, differs: bool = False) -> Listing:
+def _listing(
+    index: EventIndex, number: int, read: dict[str, Any], *, differs: bool = False
+) -> Listing:
     at_ms = time_ms(read["eventTime"])
     assert at_ms is not None
-    return Listing(
-        number,
-        at_ms,
-        1_700_000_000_000 + number,
-        differs,
-        frozenset(term(*each) for each in facets_of(read).pairs()),
-        tuple(Listed(*each) for each in listed_of(read)),
-    )
+    return index.listing(number, read, at_ms, number // 9 * 1_000, differs=differs)
 
 
-def _index(listings: list[Listing], batch: int = 7) -> Index:
-    index = Index()
-    for start in range(0, len(listings), batch):
-        index.add(columns_of(listings[start : start + batch]))
-    return index
+def test_lists_and_what_differs(database: Database) -> None:
+    first = event(1, bizStep="cbv:BizStep-shipping", readPoint={"id": PLACES[0]})
+    same = event(2, bizStep="shipping", readPoint={"id": "https://id.gs1.org/414/9521141000014"})
+    index = EventIndex(database)
+    index.add([_listing(index, 1, first), _listing(index, 2, same, differs=True)])
+    assert index.listed("bizStep", ("z", "a", "b", "zz"), 1, 3) == ["b", "shipping", "z"]
+    assert index.listed("readPoint", (), 0, 9) == [PLACES[0]]
+    assert index.known(["bizStep"], ["shipping", "storing"]) == {"shipping"}
+    assert not index.known(["bizStep"], ["shipping"], bound=0)
+    found = index.find(from_url([], ASKER), None, None, 9)
+    assert [each.differs for each in found] == [False, True]
+    assert (index.bound(), index.absent([2, 3])) == (2, [3])
 
 
-def test_order_and_position() -> None:
-    events = [_as_read(event(each)) for each in (5, 3, 4, 1, 2)]
-    index = _index([_listing(number, each) for number, each in enumerate(events, 1)], batch=2)
-
-    def order(*pairs: tuple[str, str], after: Position | None = None) -> list[int]:
-        return [each.position.number for each in index.find(from_url(pairs, ASKER), after)]
-
-    assert order() == [1, 2, 3, 4, 5]
-    assert order(("orderBy", "eventTime"), ("orderDirection", "ASC")) == [4, 5, 2, 3, 1]
-    assert order(("orderBy", "eventTime")) == [1, 3, 2, 5, 4]
-    query = from_url([("orderBy", "eventTime")], ASKER)
-    second = index.find(query)[1].position
-    assert order(("orderBy", "eventTime"), after=second) == [2, 5, 4]
-    assert [each.position.number for each in index.find(query, None, bound=3)] == [1, 3, 2]
+def test_rows_and_cursor_change_together(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index = EventIndex(database)
+    one, two, three = (_listing(index, each, event(each)) for each in (1, 2, 3))
+    assert index.add([one, three], seen=[1, 2, 3], awaited=[2]) == Progress(3, 1, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(index, "progress", lambda: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            index.add([two], seen=[2, 4])
+    assert (index.progress(), index.absent([2])) == (Progress(3, 1, 2), [2])
+    assert index.add([one, two], seen=[2]) == Progress(3, 3, 3)
 
 
-def test_lists_and_what_differs() -> None:
-    first = _as_read(event(1, bizStep="cbv:BizStep-shipping", readPoint={"id": PLACES[0]}))
-    same = _as_read(
-        event(2, bizStep="shipping", readPoint={"id": "https://id.gs1.org/414/9521141000014"})
-    )
-    index = _index([_listing(1, first), _listing(2, same, differs=True)])
-    assert index.listed("bizStep") == ["shipping"]
-    assert index.listed("readPoint") == [PLACES[0]]
-    assert index.knows("bizStep", "shipping")
-    assert not index.knows("bizStep", "storing")
-    assert [each.differs for each in index.find(from_url([], ASKER))] == [False, True]
-    assert (index.bound(), index.has(2), index.has(3)) == (2, True, False)
-    assert index.bound(1_700_000_000_001) == 1
-    assert index.in_order(0) == [1, 2]
-    assert index.in_order(1) == [2]
-    assert index.in_order(9) == []
+def test_any_value_can_be_stored(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_index, "TERMS_MAX", 100)
+    index = EventIndex(database)
+    texts = ("a\0b", "\ud800", "%s?'", random.Random(1).randbytes(9_000).hex(), "9e999")
+    for at, text in enumerate(texts, 1):
+        fields = {f"own:{text}": [text, *map(str, range(500))]}
+        listing = _listing(index, at, event(at, bizStep=text, readPoint={"id": text}, **fields))
+        assert len(listing.keys) == 100
+        index.add([listing])
+    assert index.known(["bizStep"], texts) == set(texts)
+    assert index.listed("readPoint", (), 0, 9) == ["%s?'", "9e999", "?", "a\0b"]
 
 
-def test_columns_that_do_not_fit_change_nothing() -> None:
-    index = _index([_listing(1, _as_read(event(1)))])
-    good = columns_of([_listing(2, _as_read(event(2)))])
-    for wrong in (
-        good._replace(event_ms=b""),
-        good._replace(differs=b"\0\0"),
-        good._replace(numbers=good.numbers + array("Q", [3]).tobytes()),
-        good._replace(postings=b"odd"),
-    ):
-        with pytest.raises(ValueError):
-            index.add(wrong)
-    assert len(index) == 1
-    index.add(Columns(*good))
-    assert len(index) == 2
+def test_a_long_prefix_does_not_multiply_an_event() -> None:
+    context = {"@context": {"own": "urn:" + "x" * 100_000}}
+    found = facets_of(event(1, **context, **{f"own:{each}": "" for each in range(100)}))
+    assert sum(len(facet) + len(value) for facet, value in found.pairs()) < 100_000
+
+
+COMMON, RARE = "EQ_action=OBSERVE", f"EQ_eventID={event(2)['eventID']}"
+PLANNED = (
+    "",
+    COMMON,
+    f"{COMMON}&{RARE}",
+    f"{COMMON}&{RARE}&orderBy=eventTime",
+    f"{COMMON}&EQ_bizStep=inspecting|storing",
+    f"{COMMON}&EQ_bizStep=shipping",
+    f"{COMMON}&orderBy=eventTime",
+    "orderBy=recordTime&orderDirection=ASC",
+    f"{COMMON}&GE_recordTime=1970-01-01T00:00:05Z",
+    f"{COMMON}&GE_eventTime=1970-01-01T00:00:09Z&LT_eventTime=1970-01-01T00:00:09.020Z",
+)
+
+
+def test_a_page_costs_less_than_a_scan(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Counts what the engine does: rows on PostgreSQL, instructions on SQLite."""
+    monkeypatch.setattr(event_index, "FEW_EVENTS", 50)
+    index, count = EventIndex(database), 10_000
+    with database.writing() as rows:
+        rows.run(
+            "INSERT INTO event WITH RECURSIVE s(n) AS "
+            "(SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < ?) SELECT n, n, n, 0 FROM s",
+            (count,),
+        )
+        for key in index._keys([("action", "OBSERVE"), ("bizStep", "inspecting")]):
+            rows.run("INSERT INTO event_term SELECT ?, number FROM event", (key,))
+    index.add([_listing(index, count, event(2, bizStep="storing"))])
+    # PostgreSQL gathers statistics by itself, sooner or later.
+    for statement in ("", "ANALYZE event, event_term")[: 1 if database.engine == "sqlite" else 2]:
+        if statement:
+            with database.writing() as rows:
+                rows.run(statement)
+        for text in PLANNED:
+            query = from_url(parse_qsl(text), ASKER)
+            work = _work(database, partial(index.find, query, None, count, 10))
+            assert 0 < work < count // 2, (text, statement)
+
+
+def _work(database: Database, search: Callable[[], object]) -> int:
+    with database.reading() as rows:
+        if database.engine == "sqlite":
+            steps: list[int] = []
+            raw = vars(rows)["raw"]
+            raw.set_progress_handler(lambda: steps.append(1) or False, 1, id="test")  # type: ignore[func-returns-value]
+            search()
+            raw.set_progress_handler(None, id="test")
+            return len(steps)
+        read = (
+            "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class "
+            "WHERE relnamespace = current_schema()::regnamespace"
+        )
+        before = rows.value(read)
+        search()
+        return int(rows.value(read) - before)
 
 
 @settings(max_examples=50)

@@ -67,7 +67,7 @@ class Market:
         attended = self.third.hospital.gateway.document()
         tip = self.world.solo.store.tip()
         assert tip is not None
-        events_there = self.third.hospital.gateway.supply.events
+        events_there = self.third.hospital.gateway.supply.indexer
         number = max(
             (number for number in range(1, 100) if self.entry(number) is not None), default=0
         )
@@ -197,8 +197,8 @@ async def test_it_is_once_as_well_where_the_index_is_behind(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await market.a.captured(commissioned(1))
-    there = market.world.a.gateway.supply.events
-    monkeypatch.setattr(there, "_find", lambda *_: [])
+    there = market.world.a.gateway.supply.index
+    monkeypatch.setattr(there, "find", lambda *_, **__: [])
     for _ in range(2):
         reply = await market.a.post("/events", document(shipment(2)), headers=PARTIES)
         assert reply.status == 201, reply.body

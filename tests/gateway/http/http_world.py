@@ -242,6 +242,7 @@ async def served(
     *,
     epcis: EpcisSettings = DEFAULTS,
     oidc: OidcSettings | None = None,
+    engine: str = "sqlite",
 ) -> AsyncIterator[World]:
     solo = Solo(hospitals, path, Clock())  # type: ignore[arg-type]
     solo.autocommit = True
@@ -251,7 +252,7 @@ async def served(
         session = await opened.enter_async_context(aiohttp.ClientSession(timeout=timeout))
         opened_hospitals = [
             await opened.enter_async_context(
-                hospital(hospitals, path, solo, member, session, epcis, oidc=oidc)
+                hospital(hospitals, path, solo, member, session, epcis, oidc=oidc, engine=engine)
             )
             for member in ("hospital-a", "hospital-b")
         ]
@@ -268,12 +269,13 @@ async def hospital(
     epcis: EpcisSettings,
     *,
     oidc: OidcSettings | None = None,
+    engine: str = "sqlite",
 ) -> AsyncIterator[Hospital]:
     """As if each hospital had its own node, caught up with every block."""
     backend = copy.copy(solo)
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
-    gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc)
+    gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc, engine=engine)
     app = make_app(
         backend,
         development=False,
