@@ -154,6 +154,10 @@ class AttachmentStore:
             and self._index.get(keyspace.AWAITED + digest) is not None
         )
 
+    def awaited_among(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """Those of `hashes` that a block names and that are not here."""
+        return [each for each in hashes if self.is_awaited(each)] if self._missing else []
+
     @property
     def missing(self) -> int:
         """How many are awaited."""
@@ -275,13 +279,13 @@ class AttachmentStore:
             named = dict.fromkeys(hashes)
             if not self._unsynced.keys().isdisjoint(named):
                 self.sync()
-            settled = [digest for digest in named if self._pending.remove(digest)]
+            settled = self._pending.remove(named)
             changes = self._pending.departures(settled)
             if len(settled) < len(named):
                 changes += self._await_missing(named)
             if changes:
                 self._index.write_batch(changes)
-            return [digest for digest in named if self.is_awaited(digest)]
+            return self.awaited_among(named)
 
     def claim(self, hashes: Iterable[bytes]) -> None:
         """A block that may be decided names these: until `release_claims` they do not expire, and
@@ -413,6 +417,7 @@ class AttachmentStore:
     def _add(self, places: Sequence[Place], owners: Mapping[bytes, bytes]) -> None:
         """Enters new bytes, unsynced."""
         now_ms = self._clock_ms()
+        waiting = []
         for place in places:
             self._unsynced[place.hash] = place
             self._unsynced_bytes += place.size
@@ -423,7 +428,8 @@ class AttachmentStore:
                 self._missing -= 1
             else:
                 owner = owners.get(place.hash, NOBODY)
-                self._pending.add(PendingAttachment(place.hash, place.size, now_ms, owner))
+                waiting.append(PendingAttachment(place.hash, place.size, now_ms, owner))
+        self._pending.add(waiting)
 
     def _limit_unsynced(self) -> None:
         if self._unsynced_bytes > UNSYNCED_BYTES_MAX:
@@ -457,7 +463,7 @@ class AttachmentStore:
             self._missing -= self.is_awaited(digest)
             changes.append((keyspace.ATTACHMENT + digest, leave))
             changes.append((keyspace.AWAITED + digest, None))
-        changes += self._pending.departures([each for each in hashes if self._pending.remove(each)])
+        changes += self._pending.departures(self._pending.remove(hashes))
         self._index.write_batch(changes)
         self._overwrite(places)
 

@@ -8,9 +8,10 @@ import struct
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 from zlib import crc32
 
+from chain.codec import Value
 from storage.protocols import Disk, DiskFile
 
 PACK_BYTES_MAX: Final = 256 << 20
@@ -25,7 +26,7 @@ _HEAD_BYTES: Final = _HEAD.size + 4
 _PLACE: Final = struct.Struct(">IQQ32s")
 
 
-class Place(NamedTuple):
+class Place(Value, frozen=True):
     """Where `size` bytes lie: at `offset` of pack number `pack`, or in the file of `hash`."""
 
     pack: int
@@ -35,7 +36,7 @@ class Place(NamedTuple):
 
     def encode(self) -> bytes:
         """Fixed-size bytes."""
-        return _PLACE.pack(*self)
+        return _PLACE.pack(self.pack, self.offset, self.size, self.hash)
 
     @staticmethod
     def decode(raw: bytes) -> "Place":

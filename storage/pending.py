@@ -7,8 +7,9 @@ belong to.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from struct import Struct
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
+from chain.codec import Value
 from limits.budget import FairBudget, Path
 from storage import keyspace
 from storage.blocks import Changes
@@ -29,7 +30,7 @@ NOBODY: Final = bytes(2 * PARTY_BYTES)
 T = TypeVar("T")
 
 
-class PendingAttachment(NamedTuple):
+class PendingAttachment(Value, frozen=True, order=True):
     """One that no block names yet. `size` in bytes; `arrived_ms` by the store's clock; `owner` is
     on whose account it is here: 16 bytes that name a party, and 16 for who of it."""
 
@@ -66,18 +67,18 @@ class PendingAttachments:
         """In no order that means anything."""
         return iter(self._here.values())
 
-    def add(self, each: PendingAttachment) -> None:
-        """It waits from now on; `arrivals` makes that durable."""
-        self._here[each.hash] = each
-        self.reserve(each.owner, each.size)
+    def add(self, arrived: Sequence[PendingAttachment]) -> None:
+        """They wait from now on; `arrivals` makes that durable."""
+        self._here.update({each.hash: each for each in arrived})
+        for owner, size in _bytes_by_owner(arrived).items():
+            self.reserve(owner, size)
 
-    def remove(self, digest: bytes) -> bool:
-        """It waits no longer; False where it did not. `departures` makes that durable."""
-        gone = self._here.pop(digest, None)
-        if gone is None:
-            return False
-        self.release(gone.owner, gone.size)
-        return True
+    def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """They wait no longer; returns those that did. `departures` makes that durable."""
+        gone = [self._here.pop(each) for each in hashes if each in self._here]
+        for owner, size in _bytes_by_owner(gone).items():
+            self.release(owner, size)
+        return [each.hash for each in gone]
 
     def check(self, more: Mapping[bytes, int]) -> None:
         """Raises `QuotaExceeded` where one of the owners has no room for `more` (bytes for
@@ -128,11 +129,17 @@ class PendingAttachments:
 
     def _replay(self, raw: bytes) -> None:
         if raw[:1] == _ARRIVED:
-            for fields in _ARRIVAL.iter_unpack(raw[1:]):
-                self.add(PendingAttachment(*fields))
+            self.add([PendingAttachment(*fields) for fields in _ARRIVAL.iter_unpack(raw[1:])])
         else:
-            for start in range(1, len(raw), _HASH_BYTES):
-                self.remove(raw[start : start + _HASH_BYTES])
+            self.remove(raw[at : at + _HASH_BYTES] for at in range(1, len(raw), _HASH_BYTES))
+
+
+def _bytes_by_owner(attachments: Iterable[PendingAttachment]) -> dict[bytes, int]:
+    """A block has thousands of attachments and few owners: the budget is updated once for each."""
+    sizes: dict[bytes, int] = {}
+    for each in attachments:
+        sizes[each.owner] = sizes.get(each.owner, 0) + each.size
+    return sizes
 
 
 def _path(owner: bytes) -> Path:
@@ -140,7 +147,9 @@ def _path(owner: bytes) -> Path:
 
 
 def _arrivals(come: Sequence[PendingAttachment]) -> bytes:
-    return _ARRIVED + b"".join([_ARRIVAL.pack(*each) for each in come])
+    return _ARRIVED + b"".join(
+        [_ARRIVAL.pack(each.hash, each.size, each.arrived_ms, each.owner) for each in come]
+    )
 
 
 def _parts(items: Sequence[T]) -> Iterator[Sequence[T]]:

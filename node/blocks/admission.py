@@ -151,20 +151,12 @@ class Admission:
         refs = prepared.transaction.attachments
         came = _named(refs, offered.attachments, parameters)
         # Of what came along, the store finds out soon what is not new.
-        here = [
-            ref.hash
-            for ref in refs
-            if ref.hash not in came or self._attachments.is_awaited(ref.hash)
-        ]
-        if self._attachments.committed(here):
+        apart = [ref.hash for ref in refs if ref.hash not in came]
+        doubtful = apart + self._attachments.awaited_among(came)
+        # Mostly there are none, and asking would wait for the store's lock, held during a sync.
+        if doubtful and self._attachments.committed(doubtful):
             return self._repeated(prepared)
-        missing = tuple(
-            [
-                ref.hash
-                for ref in refs
-                if ref.hash not in came and not self._attachments.has(ref.hash)
-            ]
-        )
+        missing = tuple([each for each in apart if not self._attachments.has(each)])
         if strict and missing:
             index = [ref.hash for ref in refs].index(missing[0])
             raise InvalidMessage(
@@ -252,11 +244,12 @@ def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> No
 
 def _owners(batch: Sequence[_Believed]) -> dict[bytes, bytes]:
     """On whose account what came along waits: its sender's."""
-    return {
-        each: account_of(one.member, one.prepared.transaction.sender)
-        for one in batch
-        for each in one.came
-    }
+    owners: dict[bytes, bytes] = {}
+    for each in batch:
+        owners |= dict.fromkeys(
+            each.came, account_of(each.member, each.prepared.transaction.sender)
+        )
+    return owners
 
 
 def _named(

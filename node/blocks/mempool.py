@@ -379,7 +379,8 @@ class Mempool:
         others that name one of them, which no block can carry any more."""
         overtaken: dict[bytes, None] = {}
         for each in attachments:
-            overtaken.update(dict.fromkeys(self._naming.get(each, ())))
+            if each in self._naming:
+                overtaken.update(dict.fromkeys(self._naming[each]))
             self._settled[each] = None
         while len(self._settled) > SETTLED_MAX:
             self._settled.popitem(last=False)

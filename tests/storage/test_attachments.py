@@ -22,7 +22,7 @@ from storage.errors import (
 )
 from storage.memory import MemoryKeyValues
 from storage.packs import LARGE_BYTES_MIN
-from storage.pending import NOBODY
+from storage.pending import NOBODY, PendingAttachment
 
 SMALL = b"a sealed key, small "
 LARGE = bytes(range(256)) * (LARGE_BYTES_MIN // 256) + b"a large one"
@@ -163,8 +163,8 @@ def test_pending_ones_count_until_a_block_names_them(world: World) -> None:
     second = world.put(LARGE)
     for _ in range(2):
         assert world.store.pending() == [
-            (first, len(SMALL), 1_000, NOBODY),
-            (second, len(LARGE), 2_000, NOBODY),
+            PendingAttachment(first, len(SMALL), 1_000, NOBODY),
+            PendingAttachment(second, len(LARGE), 2_000, NOBODY),
         ]
         world.restart()
     world.store.mark_committed([first])

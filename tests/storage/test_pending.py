@@ -21,13 +21,12 @@ class Log:
         self.set = PendingAttachments(self.pairs, BYTES_MAX)
 
     def arrive(self, *numbers: int) -> None:
-        for number in numbers:
-            self.set.add(one(number))
+        self.set.add([one(number) for number in numbers])
         self.pairs.write_batch(self.set.arrivals([one(number).hash for number in numbers]))
 
     def depart(self, *numbers: int) -> None:
         gone = [one(number).hash for number in numbers]
-        assert all(self.set.remove(each) for each in gone)
+        assert self.set.remove(gone) == gone
         self.pairs.write_batch(self.set.departures(gone))
 
     def reopened(self) -> PendingAttachments:
@@ -61,7 +60,7 @@ def test_many_at_once_cost_one_key() -> None:
 
 def test_one_that_never_came_departs_without_a_trace() -> None:
     log = Log()
-    assert not log.set.remove(one(1).hash)
+    assert not log.set.remove([one(1).hash])
     assert log.set.departures([]) == []
     assert log.set.arrivals([one(1).hash]) == []
     assert log.keys == 0
