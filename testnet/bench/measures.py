@@ -26,8 +26,9 @@ GROWTH_SAMPLES: Final = 3
 MANY_ACTIONS: Final = 50
 """Of the larger transactions: a hospital system's night run, or a bundle."""
 IDLE_S: Final = 0.5
-IDLE_SHARE: Final = 0.15
-"""Of one core: what all nodes together take of it while they have nothing to do."""
+IDLE_SHARE: Final = 0.4
+"""Of one core. Above the twentieth that each of four gateways takes while it indexes a backlog:
+with a threshold near that, chance would decide how much of the backlog is counted."""
 _COMMITTED: Final = b'medlock_transactions_committed_total{result="ok"} '
 
 
@@ -277,7 +278,7 @@ def _processor_s(testnet: Testnet) -> float:
 
 
 async def _until_idle(testnet: Testnet) -> None:
-    """What gateways index once it is committed is part of its cost, and of no later one's."""
+    """What nodes do right after a commit is part of its cost, and of no later one's."""
     async with asyncio.timeout(WAIT_S):
         before_s = _processor_s(testnet)
         while True:
