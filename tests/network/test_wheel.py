@@ -20,7 +20,7 @@ from playwright.sync_api import sync_playwright
 
 from tests.cli.help_cost import check_help
 from tests.web.every_page import every_page
-from tests.web.world import Consortium, Devices, launch
+from tests.web.world import CHROMIUM, Consortium, Devices, launch
 from web.libraries import NODE_JS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -142,7 +142,7 @@ def test_a_network_runs_with_its_samples_and_stories(testnet: Project) -> None:
     assert "steps: held" in testnet.run("medlock", "testnet", "demo", "supply")
 
 
-@pytest.mark.skipif(shutil.which("chromium") is None, reason="chromium is not on the PATH")
+@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not on the PATH")
 def test_every_page_is_served_without_node_js(testnet: Project) -> None:
     printed = testnet.run("medlock", "testnet", "up", "--detach")
     consortium = Consortium(testnet.path / ".medlock" / "testnet", testnet.programs / "medlock")

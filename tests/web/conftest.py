@@ -1,6 +1,5 @@
 """Chromium, and one test network for all tests of the pages."""
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -8,7 +7,7 @@ import pytest
 from playwright.sync_api import Browser, Playwright, sync_playwright
 
 from tests.network.zygote import serving
-from tests.web.world import Consortium, Devices, launch
+from tests.web.world import CHROMIUM, Consortium, Devices, launch
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -35,7 +34,7 @@ def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Itera
 @pytest.fixture(scope="module")
 def playwright() -> Iterator[Playwright]:
     """Not for the session: while it runs, no asynchronous test can."""
-    if shutil.which("chromium") is None:
+    if CHROMIUM is None:
         pytest.skip("chromium is not on the PATH")
     with sync_playwright() as started:
         yield started

@@ -105,7 +105,11 @@ def test_the_camera_reads_a_label_and_is_turned_off(
     tmp_path: Path,
 ) -> None:
     film = photograph(browser, tmp_path / "label.mjpeg", PACKS["recalled"])
-    flags = ("--use-fake-device-for-media-stream", f"--use-file-for-fake-video-capture={film}")
+    flags = (
+        "--use-fake-ui-for-media-stream",
+        "--use-fake-device-for-media-stream",
+        f"--use-file-for-fake-video-capture={film}",
+    )
     with launch(playwright, *flags) as filming, closing(Devices(filming, consortium)) as devices:
         page = devices.open(pharmacist, "goods/scan", permissions=["camera"])
         loaded(page)

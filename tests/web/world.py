@@ -22,6 +22,8 @@ from tests.web.proxy import Proxy
 T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
 STORY = ROOT / "configs" / "samples" / "story"
+CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+"""The full browser builds its own user interface for each context, which takes about a second."""
 REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation", (event) =>
     reportError(new Error(`${event.violatedDirective} refused ${event.blockedURI}`)))"""
 
@@ -35,7 +37,7 @@ def wait(work: Coroutine[Any, Any, T]) -> T:
 def launch(playwright: Playwright, *flags: str) -> Browser:
     """The system's Chromium."""
     return playwright.chromium.launch(
-        executable_path=shutil.which("chromium"), args=["--disable-gpu", "--disable-quic", *flags]
+        executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic", *flags]
     )
 
 
