@@ -1,7 +1,6 @@
 """How much a test does that can be made as long as one likes.
 
-Without the environment of `scripts/campaign` it is what the suite has time for, and several times
-that much in `scripts/test all`.
+Without the environment of `scripts/campaign` it is what the suite has time for.
 """
 
 import os
@@ -13,7 +12,6 @@ from hypothesis.internal.constants_ast import Constants
 ROUNDS_VARIABLE = "CAMPAIGN_ROUNDS"
 SEED_VARIABLE = "CAMPAIGN_SEED"
 EXAMPLES_VARIABLE = "CAMPAIGN_EXAMPLES"
-TIMES_VARIABLE = "CAMPAIGN_TIMES"
 
 
 def rounds(in_the_suite: int) -> int:
@@ -28,8 +26,7 @@ def seed() -> int:
 
 def examples(in_the_suite: int) -> int:
     """How many inputs a fuzzing test tries."""
-    times = int(os.environ.get(TIMES_VARIABLE, "1"))
-    return int(os.environ.get(EXAMPLES_VARIABLE, str(in_the_suite * times)))
+    return int(os.environ.get(EXAMPLES_VARIABLE, str(in_the_suite)))
 
 
 def configure_hypothesis() -> None:

@@ -211,11 +211,11 @@ def test_quick_looks_at_places_that_are_there(checkout: Checkout) -> None:
     assert [place for place in places[1].split() if not (ROOT / place).exists()] == []
 
 
-def test_all_asks_for_more_of_the_same(checkout: Checkout) -> None:
-    checkout.put("pytest", "echo $tool: $CAMPAIGN_TIMES times, $*")
+def test_all_asks_for_its_tier(checkout: Checkout) -> None:
+    checkout.put("pytest", "echo $tool: $*")
     code, said = checkout.run("all", "tests/fuzz")
     assert code == 0
-    assert re.search(r"^pytest: \d+ times, .* --tier all .* tests/fuzz$", said, re.MULTILINE)
+    assert re.search(r"^pytest: .* --tier all .* tests/fuzz$", said, re.MULTILINE)
 
 
 @pytest.mark.parametrize(
