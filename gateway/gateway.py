@@ -211,6 +211,7 @@ class Gateway:
             await patiently(backend, self._prepare)
             for follower in self._followers:
                 tasks.create_task(follower.run())
+            tasks.create_task(self.catalogue.visibility.run())
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:
@@ -243,14 +244,15 @@ class Gateway:
 
     def document(self) -> dict[str, Any]:
         """For `status`: the progress of the consumers, and problems."""
-        problem = self.local_log.problem
+        problem, visibility = self.local_log.problem, self.catalogue.visibility
         return {
             # Clients of the API know this field by its name.
             "attendants": {
                 name: height
                 for follower in self._followers
                 for name, height in follower.heights().items()
-            },
+            }
+            | ({visibility.name: visibility.height} if self._followers else {}),
             "database": self.database.document(),
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),

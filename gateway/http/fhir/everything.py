@@ -159,7 +159,7 @@ async def _opened(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
 
 
 def _records(exchange: Exchange, asked: _Parameters) -> tuple[bytes, ...]:
-    with exchange.gateway.catalogue.view(exchange.requester) as view:
+    with exchange.view() as view:
         found = [
             record
             for owner in same_person(view.state, asked.owner)

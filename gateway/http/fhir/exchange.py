@@ -1,7 +1,8 @@
 """One FHIR request: its caller and purpose, the gateway, and how responses are built."""
 
 import gzip
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from email.utils import formatdate
 from functools import partial
@@ -27,6 +28,7 @@ from gateway.http.fhir.negotiation import (
     prefer_of,
     purpose_of,
 )
+from gateway.records.catalogue_view import View
 from gateway.records.permissions import Requester
 from node.api.bodies import read_bounded, read_pairs
 from node.api.calls import Call
@@ -85,6 +87,14 @@ class Exchange:
     async def in_turn(self, work: Callable[[], T]) -> T:
         """Runs `work`, which searches, in a thread when it is the caller's turn."""
         return await self.gateway.search_turns.run(self.requester.principal, work)
+
+    @contextmanager
+    def view(self) -> Iterator[View]:
+        """`Catalogue.view` for an answer that lists resources, and so has to say if it is
+        incomplete. Blocks."""
+        with self.gateway.catalogue.view(self.requester) as view:
+            self.left_out.undecided |= view.sight.incomplete
+            yield view
 
     def may(self, permissions: str, resource_type: str) -> bool:
         """True if the token's scopes permit it."""

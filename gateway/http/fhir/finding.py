@@ -180,7 +180,7 @@ async def _opened_for(
 
 
 def _found(exchange: Exchange, query: Query, position: Position | None) -> Found:
-    with exchange.gateway.catalogue.view(exchange.requester) as view:
+    with exchange.view() as view:
         found = patient_searches.find(exchange, view, query, position)
         known = exchange.gateway.catalogue.known(found.included)
     # Included resources have to be of types that the token permits to read.

@@ -37,7 +37,7 @@ async def joined(exchange: Exchange, query: Query, resources: Sequence[Resource]
         return Joined((), truncated=False)
 
     def look() -> list[bytes]:
-        with exchange.gateway.catalogue.view(exchange.requester) as view:
+        with exchange.view() as view:
             named = dict.fromkeys(
                 record for each in resources for record in _named(exchange, view, includes, each)
             )

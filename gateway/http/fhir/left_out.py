@@ -14,9 +14,10 @@ from gateway.refusals import ReadRefused, TooLarge, Unavailable, Unreadable
 
 
 class LeftOut:
-    """Those of one search."""
+    """Those of one search. `undecided`: see `visibility.Sight.incomplete`."""
 
     def __init__(self) -> None:
+        self.undecided = False
         self._refusals: dict[bytes, ReadRefused] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -41,6 +42,10 @@ class LeftOut:
 
     def warnings(self) -> Iterator[Issue]:
         """One for each cause."""
+        if self.undecided:
+            text = "some patient's records were not searched: their consents are not evaluated"
+            fix = "search again; if this lasts, read by id and tell the operator"
+            yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
         causes = Counter(refusals.of(each).issues[0] for each in self._refusals.values())
         for cause, count in causes.items():
             text = f"records left out: {count}; {cause.text}"

@@ -127,6 +127,7 @@ async def test_every_way_that_names_nobody_for_certain(world: World, known: Know
             assert refusal(alone) == refusal(beside) == expected, (kind, subject)
 
 
+@pytest.mark.slow
 async def test_nothing_clinical_becomes_the_organisations(world: World, known: Known) -> None:
     accepted = set()
     for kind in TYPES:
