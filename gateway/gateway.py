@@ -20,7 +20,7 @@ from client.wallet import Wallet, update_wallet
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
-from gateway.database.retry import patiently
+from gateway.database.retry import patiently, watch
 from gateway.failures import Failures
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.key_release import KeyReleaser
@@ -42,6 +42,7 @@ from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
+from gateway.records.readiness import Readiness
 from gateway.records.reading import AuditedReader
 from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroducer, StaffNames
 from gateway.records.writing import RecordWriter
@@ -58,8 +59,6 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 ERASING_FOLDER: Final = "erasing"
 LOCAL_LOG_KEY: Final = b"local log"
 STAFF_IDS_KEY: Final = b"staff ids"
-INDEXED_S: Final = 10.0
-INDEXED_POLL_S: Final = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +142,8 @@ class Gateway:
         url = settings.patient_webhook
         self._webhook = None if url is None else PatientWebhook(submitter, url)
         self._followers: list[Follower] = []
+        indexed = partial(self._height, CatalogueUpdater.name)
+        self.readiness = Readiness(submitter.backend, self.database, indexed)
         submitter.backend.tables.add(self.occupancy)
 
     @staticmethod
@@ -206,6 +207,7 @@ class Gateway:
         async with asyncio.TaskGroup() as tasks:
             released = partial(self._height, KeyReleaser.name)
             tasks.create_task(stand_by(backend, self.database, self._releaser, released))
+            tasks.create_task(watch(backend, self.database))
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_recoveries(self.submitter))
             await patiently(backend, self._prepare)
@@ -217,18 +219,12 @@ class Gateway:
     def _prepare(self) -> None:
         """The first use of the database. The node runs already, and does not depend on it."""
         self.vault.keep_keys(*self.submitter.wallet.category_keys)
+        self.readiness.load()
 
     async def indexed(self) -> None:
         """Waits until the records in all blocks up to the present tip can be found. Raises `Busy`
         if that takes long."""
-        tip = self.submitter.backend.store.tip()
-        assert tip is not None, "a running node has a genesis block"
-        try:
-            async with asyncio.timeout(INDEXED_S):
-                while self._height(CatalogueUpdater.name) < tip.header.height:  # noqa: ASYNC110 - see `Follower`
-                    await asyncio.sleep(INDEXED_POLL_S)
-        except TimeoutError:
-            raise Busy("gateway.behind", "the gateway is still indexing earlier blocks") from None
+        await self.readiness.current()
 
     def _height(self, name: str) -> int:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)

@@ -19,6 +19,7 @@ from node.blocks.stall import explain_stall
 from node.condition import CUT_OFF, Reason, is_any
 from node.member import MemberNode
 from node.seats import LostSeat
+from node.workers import CHOSEN
 from p2p.mesh import Channel
 
 T = TypeVar("T")
@@ -171,7 +172,7 @@ class NodeBackend:
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """See `Backend.in_thread`."""
-        return await self._node.parts.api_workers.run(work)
+        return await CHOSEN.get(self._node.parts.api_workers).run(work)
 
     # Status.
 

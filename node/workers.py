@@ -1,9 +1,11 @@
 """Threads for work that would hold up the event loop: crypto, LevelDB, fsync."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol, TypeVar
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, Protocol, TypeVar
 
 T = TypeVar("T")
 
@@ -14,6 +16,20 @@ class Workers(Protocol):
     async def run(self, work: Callable[[], T]) -> T:
         """The result of `work()`; its exceptions pass through."""
         ...
+
+
+CHOSEN: Final = ContextVar[Workers]("workers")
+"""Where `Backend.in_thread` runs the work of the current task, if not in the API's threads."""
+
+
+@contextmanager
+def using(workers: Workers) -> Iterator[None]:
+    """Chooses `workers` for the current task, and for the tasks that it starts."""
+    token = CHOSEN.set(workers)
+    try:
+        yield
+    finally:
+        CHOSEN.reset(token)
 
 
 class ThreadWorkers:

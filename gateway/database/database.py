@@ -109,6 +109,7 @@ class Database(ABC):
         self._pool_lock = threading.Lock()
         self._idle: dict[bool, list[Connection]] = {False: [], True: []}
         self._closed = False
+        self._is_connecting = False
 
     def declare(self, schema: Schema) -> None:
         """Has the tables created or checked before the next transaction. Does not block."""
@@ -151,6 +152,19 @@ class Database(ABC):
         """Removes what is left of deleted rows, as far as the engine can. Call it outside
         transactions."""
 
+    def is_unreachable(self) -> bool:
+        """True if the last attempt to use the server failed."""
+        problem = self.problem
+        return problem is not None and problem.code == "database.unreachable"
+
+    def probe(self) -> None:
+        """Writes a row, to find out whether a problem is over."""
+        with self.writing() as rows:
+            rows.run(
+                "INSERT INTO medlock VALUES ('probes', 1) "
+                "ON CONFLICT (name) DO UPDATE SET value = medlock.value + 1"
+            )
+
     def document(self) -> dict[str, Any]:
         """For `status`. Does not block."""
         problem = self.problem
@@ -168,6 +182,9 @@ class Database(ABC):
         """A new connection."""
 
     def _prepare(self) -> None:
+        if self._is_connecting and self.is_unreachable():
+            # An attempt may take seconds: one thread waits for it, not all.
+            raise DatabaseProblem("database.unreachable")
         if self._prepared == len(self._schemas):
             return
         with self._write_lock:
@@ -227,7 +244,11 @@ class Database(ABC):
                     raise
             else:
                 return idle
-        connection = self._connect(writes=writes)
+        self._is_connecting = True
+        try:
+            connection = self._connect(writes=writes)
+        finally:
+            self._is_connecting = False
         with _closed_on_error(connection):
             connection.begin(writes=writes)
             # The consumers know how far they are: they would leave a gap in another database.

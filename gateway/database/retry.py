@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from gateway.database.database import Database
 from gateway.database.errors import DatabaseProblem
 from node.backend import Backend
 
@@ -11,6 +12,14 @@ RETRY_S_MIN: Final = 0.05
 RETRY_S_MAX: Final = 2.0
 
 T = TypeVar("T")
+
+
+async def watch(backend: Backend, database: Database) -> None:
+    """Notices the end of a problem even if nobody uses the database. Runs until cancelled."""
+    while True:
+        await asyncio.sleep(RETRY_S_MAX)
+        if (problem := database.problem) is not None and problem.code != "database.damaged":
+            await patiently(backend, database.probe)
 
 
 async def patiently(backend: Backend, work: Callable[[], T]) -> T:

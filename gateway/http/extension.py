@@ -2,6 +2,7 @@
 who is who."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from aiohttp import web
 
@@ -18,8 +19,22 @@ from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
+from node.api.calls import Call
 from node.api.dispatch import API
-from node.api.routing import Extension
+from node.api.routing import Extension, Route
+
+
+def _when_whole(gateway: Gateway, route: Route) -> Route:
+    """Has `route` wait for an index that lacks records, unless it only reads one by its id."""
+    is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
+    if is_read or (route.access is not None and route.access.public):
+        return route
+
+    async def respond(call: Call) -> web.StreamResponse:
+        await gateway.readiness.whole()
+        return await route.respond(call)
+
+    return replace(route, respond=respond)
 
 
 def extension_of(gateway: Gateway) -> Extension:
@@ -35,7 +50,7 @@ def extension_of(gateway: Gateway) -> Extension:
 
     return Extension(
         (
-            *FHIR_ROUTES,
+            *(_when_whole(gateway, route) for route in FHIR_ROUTES),
             *EPCIS_ROUTES,
             *PATIENT_ROUTES,
             *RECORD_ROUTES,

@@ -61,8 +61,10 @@ class Keyring:
         return frozenset(each.recipient for each in seals.seals)
 
     def _search(self, name: CategoryName) -> CategoryKey | None:
+        # Another attempt to connect may take longer than a reader waits for a release.
+        has_vault = not self._vault.database.is_unreachable()
         with suppress(DatabaseProblem):
-            if (kept := self.kept(name)) is not None:
+            if has_vault and (kept := self.kept(name)) is not None:
                 return kept
         tampered: Tampered | None = None
         for digest in self._sealed(self._submitter.backend.store.state, name):
@@ -74,7 +76,8 @@ class Keyring:
                 tampered = refusal
                 continue
             if key is not None:
-                self.keep(key)
+                if has_vault:
+                    self.keep(key)
                 return key
         if tampered is not None:
             raise tampered

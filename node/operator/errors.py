@@ -347,9 +347,6 @@ _REPAIRS: Final = {
     "attachments.missing": f"rm -r {{dir}}/data ({_LEARNT_AGAIN}, with all attachments)",
     # Attachments of committed blocks are asked for while the blocks are learnt, and never later.
     "attachments": f"rm -r {{dir}}/attachments {{dir}}/data ({_LEARNT_AGAIN})",
-    "vault": "restore {dir}/gateway and {dir}/keys from one backup; without one, "
-    "mv {dir}/gateway {dir}/gateway.damaged (keys are found again from the chain, names of "
-    "patients are not)",
 }
 """How each kind of damage is mended, by the beginning of its code. Never by an old copy of the
 whole directory: it would bring back an old vote record, and the node could vote twice."""
@@ -357,7 +354,6 @@ _STORE_CODES: Final = {
     "store.other_genesis": "E017",
     "store.too_new": "E027",
     "store.too_old": "E029",
-    "vault.too_new": "E027",
 }
 
 

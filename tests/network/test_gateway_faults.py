@@ -5,17 +5,20 @@ import asyncio
 import os
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
+import aiohttp
 import pytest
 
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.category import CategoryName
 from client.wallet import card, new_wallet
 from ledger.ids import organization_owner
-from tests.gateway.http.http_world import observation, patient, transaction
+from tests.databases import server
+from tests.gateway.http.http_world import Reply, observation, patient, transaction
 from tests.network.gateways import DAY_MS, A, B, Gateways, Stolen
-from tests.network.world import Testnet, until
+from tests.network.world import Testnet, medlock, until
 
 pytestmark = pytest.mark.network
 SOON_MS = 5_000
@@ -269,3 +272,66 @@ async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
     assert b"local log" in log
     await gateways.network.commit(A)
     assert len(await gateways.accesses(case.pseudonym)) == before, "nor is what stands before it"
+
+
+@pytest.mark.long
+async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: Gateways) -> None:
+    network, acknowledged = gateways.network, set()
+    case = await registered(gateways, "rebuilt")
+    await gateways.grant(case.pseudonym, Provision())
+    subject = f"Patient/{case.pseudonym.hex()}"
+    search = f"/Observation?subject={subject}&_count=100"
+    settings, database = network.path / A / "node.toml", network.path / A / "gateway" / "gateway.db"
+    usual = settings.read_text()
+
+    async def write() -> None:
+        with suppress(aiohttp.ClientError, ConnectionError):
+            while len(acknowledged) < 10:
+                acknowledged.add((await gateways.created(A, observation(subject))).hex())
+                if len(acknowledged) == 10:
+                    network.kill_and_wait(A)
+
+    async def answer(node: str, path: str) -> Reply | None:
+        reply = await gateways.get(node, path)
+        assert reply.status in {200, 503}, reply.body
+        return reply if reply.status == 200 else None
+
+    async def is_whole() -> bool:
+        reply = await until(lambda: answer(A, search))
+        return acknowledged <= {each["id"] for each in reply.resources}
+
+    await asyncio.gather(write(), write(), write())
+    network.up()
+    assert len(acknowledged) >= 10
+    assert await is_whole()
+
+    network.kill_and_wait(A)
+    for each in database.parent.glob("gateway.db*"):
+        each.unlink()
+    database.write_bytes(os.urandom(16_384))
+    network.up()
+    assert (await gateways.get(A, search)).reason == "database.wrong_key"
+    assert "[database.wrong_key]" in medlock("status", "--dir", network.path / A).out
+    await network.commit(A)
+    await until(lambda: answer(B, case.path))
+    database.unlink()
+    assert await is_whole()
+
+    network.kill_and_wait(A)
+    setting = f'[gateway]\ndatabase = "{server().new_url()}"'
+    settings.write_text(usual.replace("[gateway]", setting))
+    try:
+        network.up()
+        assert await is_whole()
+        server().crash()
+        try:
+            assert (await gateways.get(A, search)).reason == "database.unreachable"
+            await network.commit(A)
+        finally:
+            server().start()
+        assert await is_whole()
+        assert (await registered(gateways, "rebuilt")).pseudonym == case.pseudonym
+    finally:
+        settings.write_text(usual)
+        network.kill_and_wait(A)
+        network.up()

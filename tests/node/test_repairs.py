@@ -41,7 +41,7 @@ def test_each_kind_of_damage_has_a_command_that_spares_votes_and_keys(code: str)
         assert {Path(each).parent for each in paths} == {Path("/srv/my node")}
         assert not {Path(each).name for each in paths} & {"votes", "keys", "my node"}
     assert "/srv/my node" in error.fix
-    assert code.startswith("vault.") or "backup" not in error.fix
+    assert "backup" not in error.fix
 
 
 def test_there_are_codes() -> None:

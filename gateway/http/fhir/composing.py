@@ -101,6 +101,8 @@ class Composer:
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
             )
+            if conditions or self._patients.people:
+                await self._gateway.readiness.resumed()
             found = await matching(self._exchange, conditions)
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
             done = await self._without_effect(changes)
@@ -333,8 +335,9 @@ class Composer:
             deleted = [each.record for each in changes if each.step.action == "delete"]
             gateway.catalogue.add(self._learnt(changes, updated_ms), deleted)
         except (Busy, OSError) as failure:
+            gateway.readiness.missed()
             _LOG.error(
-                "a write was committed, but not added to the vault and the index: run a reindex",
+                "a write was committed, and will be indexed when the database works again",
                 extra={"exception": type(failure).__name__},
             )
 

@@ -1,0 +1,52 @@
+"""A backup of what the chain cannot give back: names of staff, named queries and subscriptions.
+
+It holds nothing about patients, so restoring it cannot undo an erasure. It is sealed under the
+vault key, and fits either engine.
+"""
+
+from typing import Final
+
+import msgspec
+
+from gateway.database import Database, DatabaseProblem
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.records.staff_names import STAFF_SHELF
+from gateway.supply.supply import QUERIES_SHELF, SUBSCRIPTIONS_SHELF
+from node.operator.errors import OperatorError
+
+BACKUP_BYTES_MAX: Final = 1 << 30
+SHELVES: Final = (STAFF_SHELF, QUERIES_SHELF, SUBSCRIPTIONS_SHELF)
+_MAGIC: Final = b"medlock gateway backup 1\n"
+
+
+def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
+    """The backup, from one snapshot, and how many values it has of each shelf."""
+    maps = {shelf: EncryptedMap(database, shelf) for shelf in SHELVES}
+    with database.reading():
+        items = {shelf: each.items() for shelf, each in maps.items()}
+    sealed = database.keys.seal(msgspec.msgpack.encode(items), _MAGIC)
+    return _MAGIC + sealed, {shelf: len(each) for shelf, each in items.items()}
+
+
+def restore_from(database: Database, backup: bytes) -> dict[str, int]:
+    """Adds the values that the database lacks, all or none; returns how many of each shelf. Raises
+    `OperatorError` (E018) for an unusable backup."""
+    try:
+        plain = database.keys.open(backup.removeprefix(_MAGIC), _MAGIC)
+    except DatabaseProblem:
+        raise OperatorError(
+            "E018",
+            "the file is not a backup of this gateway by this release, or it was changed",
+            why="a backup opens only with the keys/gateway.key under which it was made",
+            fix="restore that key first, or use another backup",
+        ) from None
+    items = msgspec.msgpack.decode(plain, type=dict[str, list[tuple[bytes, bytes]]])
+    maps = {shelf: EncryptedMap(database, shelf) for shelf in SHELVES}
+    added = dict.fromkeys(SHELVES, 0)
+    with database.writing():
+        for shelf, stored in maps.items():
+            for name, content in items[shelf]:
+                if stored.get(name) is None:
+                    stored.put(name, content)
+                    added[shelf] += 1
+    return added

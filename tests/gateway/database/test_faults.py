@@ -1,0 +1,216 @@
+"""A database that is refused, damaged, full, gone or killed: a clear error, and nothing lost."""
+
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from gateway.database import Database, DatabaseProblem, Schema, sqlite
+from gateway.database.cursors import Cursors
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.engines import open_database
+from gateway.database.overwriting import PAGE_BYTES
+from tests.databases import KEY, PATIENCE_S, new_database, server, url_of
+
+KEPT = [(b"kept", bytes(20_000))]
+
+
+def values(database: Database) -> EncryptedMap:
+    return EncryptedMap(database, "values")
+
+
+def fill(engine: str, folder: Path) -> None:
+    with closing(new_database(engine, folder)) as database:
+        values(database).put(*KEPT[0])
+
+
+@contextmanager
+def refused(database: Database, code: str) -> Iterator[None]:
+    with pytest.raises(DatabaseProblem) as caught:
+        yield
+    shown = database.document()["problem"]
+    assert caught.value.code == shown["code"] == f"database.{code}"
+    assert shown["fix"] in caught.value.cause
+
+
+def test_a_wrong_key_changes_nothing(engine: str, tmp_path: Path) -> None:
+    fill(engine, tmp_path)
+    with closing(new_database(engine, tmp_path, bytes(32))) as wrong, refused(wrong, "wrong_key"):
+        values(wrong).put(b"kept", b"other")
+    with closing(new_database(engine, tmp_path)) as right:
+        assert values(right).items() == KEPT
+
+
+def test_the_tables_of_another_release_are_left_alone(engine: str, tmp_path: Path) -> None:
+    def release(version: int) -> closing[Database]:
+        database = new_database(engine, tmp_path)
+        database.declare(Schema("things", version, ("CREATE TABLE thing (id {id})",)))
+        return closing(database)
+
+    with release(2) as database:
+        values(database).put(*KEPT[0])
+    for version, code in ((1, "too_new"), (3, "too_old")):
+        with release(version) as database, refused(database, code):
+            values(database).remove(b"kept")
+    with release(2) as database:
+        assert values(database).items() == KEPT
+
+
+def test_a_changed_bit_in_any_page_is_noticed(tmp_path: Path) -> None:
+    def read_all(database: Database) -> None:
+        assert values(database).items() == KEPT
+        Cursors(database).advance("any", 1)
+
+    fill("sqlite", tmp_path)
+    path = tmp_path / sqlite.DATABASE_FILE
+    whole = path.read_bytes()
+    for start in range(0, len(whole), PAGE_BYTES):
+        changed = bytearray(whole)
+        changed[start + 1_000] ^= 1
+        path.write_bytes(changed)
+        code = "damaged" if start else "wrong_key"
+        with closing(new_database("sqlite", tmp_path)) as database, refused(database, code):
+            read_all(database)
+        assert path.read_bytes() == changed
+
+
+def test_a_key_that_sqlite_ignores_is_noticed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite.SqliteDatabase, "_unlock", lambda *_: None)
+    with closing(new_database("sqlite", tmp_path)) as database, refused(database, "not_encrypted"):
+        values(database).put(*KEPT[0])
+
+
+def test_a_full_disk_refuses_writes_until_there_is_room(database: Database) -> None:
+    values(database).put(*KEPT[0])
+    with database.writing() as rows:
+        if database.engine == "sqlite":
+            rows.all("PRAGMA max_page_count = 1")
+            make_room = "PRAGMA max_page_count = 1000"
+        else:
+            rows.run(
+                "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql "
+                "AS 'BEGIN RAISE disk_full; END'"
+            )
+            rows.run("CREATE TRIGGER t AFTER INSERT ON item EXECUTE FUNCTION f()")
+            make_room = "DROP TRIGGER t ON item"
+    with refused(database, "full"):
+        values(database).put(b"more", bytes(20_000))
+    assert values(database).items() == KEPT
+    assert database.problem is not None, "a read proves nothing"
+    with database.writing() as rows:
+        rows.run(make_room)
+    values(database).put(b"more", bytes(20_000))
+    assert database.problem is None
+
+
+def test_a_database_that_is_removed_meanwhile_is_not_begun_again(database: Database) -> None:
+    with database.writing() as rows:
+        if isinstance(database, sqlite.SqliteDatabase):
+            database.path.unlink()
+        else:
+            rows.run("DROP TABLE medlock, cursor")
+    with refused(database, "replaced"):
+        Cursors(database).cursor("any")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("more", [[], [("a",), ("b",)]], ids=["at the commit", "in a statement"])
+def test_a_server_that_goes_away_in_the_middle_of_a_write(more: list[tuple[str]]) -> None:
+    def write() -> None:
+        with database.writing() as rows:
+            values(database).put(b"kept", b"half")
+            server().crash()
+            rows.many("INSERT INTO cursor VALUES (?, 1)", more)
+
+    with closing(new_database("postgresql")) as database:
+        values(database).put(*KEPT[0])
+        assert len(values(database)) == 1  # Leaves an idle connection, which the crash breaks.
+        try:
+            with refused(database, "unreachable"):
+                write()
+        finally:
+            server().start()
+        assert (values(database).items(), database.problem) == (KEPT, None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["u:canary@127.0.0.1:1/x", "u:canary%zz@h/x", "h/x?canary=1"])
+def test_no_error_shows_the_password(
+    tmp_path: Path, url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    database = open_database(tmp_path, KEY, f"postgresql://{url}")
+    with pytest.raises(DatabaseProblem, match="unreachable") as caught:
+        database.probe()
+    shown = f"{traceback.format_exception(caught.value)} {database.document()} {caplog.text}"
+    assert "canary" not in shown
+
+
+def test_only_one_thread_waits_for_a_server_that_does_not_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    waiting, timed_out = threading.Event(), threading.Event()
+
+    def connect(*, writes: bool) -> None:
+        waiting.set()
+        assert timed_out.wait(PATIENCE_S)
+        raise DatabaseProblem("database.unreachable")
+
+    database = open_database(tmp_path, KEY, "postgresql://")
+    database.problem = DatabaseProblem("database.unreachable")
+    monkeypatch.setattr(database, "_connect", connect)
+    with ThreadPoolExecutor(1) as thread:
+        first = thread.submit(database.probe)
+        assert waiting.wait(PATIENCE_S)
+        with refused(database, "unreachable"):
+            database.probe()
+        timed_out.set()
+    assert isinstance(first.exception(), DatabaseProblem)
+
+
+def writer(engine: str, folder: Path, file_bytes_max: str = "") -> subprocess.Popen[bytes]:
+    arguments = [folder, KEY, url_of(engine, folder) or "", file_bytes_max]
+    return subprocess.Popen(
+        [sys.executable, "-um", "tests.gateway.database.writer", *arguments],
+        cwd=Path(__file__).parents[3],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
+
+
+def written(engine: str, folder: Path) -> int:
+    """How many transactions there are; each is whole."""
+    with closing(new_database(engine, folder)) as database:
+        stored = values(database)
+        with database.writing():
+            count = Cursors(database).cursor("values")
+            assert stored.items() == [(b"%d" % (n + 1), bytes(20_000)) for n in range(count)]
+    return count
+
+
+@pytest.mark.long
+def test_a_kill_loses_nothing_that_was_acknowledged(engine: str, tmp_path: Path) -> None:
+    for turn in range(6):
+        with writer(engine, tmp_path) as process:
+            assert process.stdout is not None
+            first = process.stdout.readline()
+            time.sleep(0.007 * turn)  # Only varies the moment.
+            process.kill()
+            acknowledged = int((first + process.stdout.read()).split()[-1])
+        assert written(engine, tmp_path) in {acknowledged, acknowledged + 1}
+
+
+@pytest.mark.long
+def test_a_file_that_cannot_grow_in_a_checkpoint_loses_nothing(tmp_path: Path) -> None:
+    with writer("sqlite", tmp_path, "500000") as process:
+        output, errors = process.communicate(timeout=PATIENCE_S)
+    assert errors.split()[-1] in {b"database.not_writable", b"database.full"}
+    assert written("sqlite", tmp_path) == int(output.split()[-1])

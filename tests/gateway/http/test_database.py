@@ -1,0 +1,229 @@
+"""A gateway whose database is away, full or deleted, and what an erasure leaves in it."""
+
+import asyncio
+import shutil
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gateway import follower
+from gateway.database import Database, DatabaseProblem, retry
+from gateway.keys import standby
+from gateway.records import readiness
+from gateway.records.catalogue_follower import CatalogueUpdater
+from gateway.supply.supply import DEFAULTS
+from ledger import patient_queries
+from ledger.ids import new_case_id
+from ledger.schema.care import ErasureApprove, ErasureRequest
+from tests.databases import leave_unencrypted
+from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
+from tests.gateway.following import soon
+from tests.gateway.gateway_world import Hospitals
+from tests.gateway.http.http_world import (
+    Hospital,
+    World,
+    hospital,
+    observation,
+    patient,
+    served,
+    transaction,
+)
+from tests.gateway.test_erasing import attested, on_disk
+
+WAIT_S = 60
+
+
+@pytest.fixture
+async def world(
+    hospitals: Hospitals, tmp_path: Path, engine: str, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    """Also checks that no transaction runs in the event loop."""
+    leave_unencrypted(monkeypatch)
+    monkeypatch.setattr(standby, "LOOK_S", 0.01)
+    monkeypatch.setattr(retry, "RETRY_S_MAX", 0.05)
+    monkeypatch.setattr(follower, "RETRY_S_MAX", 0.1)
+    monkeypatch.setattr(follower, "BUSY_S_MAX", 0.0)
+    begin = Database._begin
+
+    def off_the_loop(database: Database, *, writes: bool) -> Any:
+        if threading.current_thread() is threading.main_thread():
+            assert asyncio.current_task().cancelling(), "only to save the cursors at the end"
+        return begin(database, writes=writes)
+
+    monkeypatch.setattr(Database, "_begin", off_the_loop)
+    async with served(hospitals, tmp_path, engine=engine) as world:
+        yield world
+
+
+@contextmanager
+def failing(world: World, code: str) -> Iterator[None]:
+    """Hospital A's database has a problem, across restarts too."""
+    begin, ours = Database._begin, type(world.a.gateway.database)
+
+    def refuse(database: Database, *, writes: bool) -> Any:
+        is_ours = isinstance(database, ours) and database is not world.b.gateway.database
+        if is_ours and (writes or code != "database.full"):
+            raise DatabaseProblem(code)
+        return begin(database, writes=writes)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Database, "_begin", refuse)
+        yield
+
+
+def again(world: World, path: Path) -> AbstractAsyncContextManager[Hospital]:
+    a, engine = world.a, world.a.gateway.database.engine
+    return hospital(world.hospitals, path, world.solo, a.member, a.session, DEFAULTS, engine=engine)
+
+
+async def recovered(world: World) -> None:
+    await world.settled()
+    await soon(lambda: world.a.gateway.database.problem is None, WAIT_S)
+    assert world.a.gateway.document()["failures"]["count"] == 0
+
+
+async def created(there: Hospital, resource: Any) -> bytes:
+    reply = await there.post(f"/{resource['resourceType']}", resource)
+    assert reply.status == 201, reply.body
+    return bytes.fromhex(reply.document["id"])
+
+
+async def erase(world: World, pseudonym: bytes) -> bytes:
+    case = new_case_id(pseudonym, bytes(16))
+    await world.submit(world.wallet(pseudonym), ErasureRequest(case, None, None))
+    while patient_queries.erasure(world.solo.store.state, case).status != "erased":
+        await world.submit(world.a.staff["administrator"], ErasureApprove(case))
+    return case
+
+
+async def test_a_gateway_starts_without_its_database_and_releases_keys(
+    world: World, tmp_path: Path
+) -> None:
+    record = await created(world.a, patient("Liz"))
+    await world.grant(world.wallet(record[:16]))
+    await world.a.stop()
+    async with AsyncExitStack() as running:
+        with failing(world, "database.unreachable"):
+            world.a = await running.enter_async_context(again(world, tmp_path))
+            for reply in (
+                await world.a.get("/Patient?family=Liz"),
+                await world.a.post("/Patient", patient("Liz")),
+                await EpcisClient(world.a).get("/events"),
+            ):
+                assert (reply.status, reply.headers["Retry-After"]) == (503, "5"), reply.body
+                assert b"check that the server runs" in reply.body
+            assert (await world.b.get(f"/Patient/{record.hex()}")).status == 200
+        await recovered(world)
+        assert len((await world.a.get("/Patient?family=Liz")).resources) == 1
+
+
+async def test_an_erasure_waits_for_the_database_and_is_not_set_aside(
+    world: World, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "medlock.gateway")
+    pseudonym, _ = await world.liz()
+    with failing(world, "database.unreachable"):
+        case = await erase(world, pseudonym)
+        await soon(lambda: caplog.text.count("erasure waits") > 1, WAIT_S)
+        assert not attested(world, case)
+    await recovered(world)
+    assert attested(world, case)
+
+
+async def test_a_write_that_only_the_chain_has_is_acknowledged_and_not_overlooked(
+    world: World,
+) -> None:
+    await world.liz()
+    await world.settled()
+    with failing(world, "database.full"):
+        record = await created(world.a, patient("Ames", "2"))
+        assert (await world.a.post("/Patient", patient("Ames", "2"))).reason == "database.full"
+        assert (await world.a.get("/Patient?family=Ames")).reason == "database.full"
+        assert (await world.a.get(f"/Patient/{record.hex()}")).status == 200
+    await recovered(world)
+    assert len((await world.a.get("/Patient?family=Ames")).resources) == 1
+    assert (await created(world.a, patient("Ames", "2")))[:16] == record[:16]
+
+
+async def test_a_deleted_database_is_whole_again_from_the_chain(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def found() -> list[Any]:
+        asked = ("/Patient?given=Anna", "/Observation?code=8302-2&patient.family=Liz")
+        return [(await world.a.get(each)).resources for each in asked]
+
+    liz, _ = await world.liz()
+    erased = (await created(world.a, patient("Gone", "2")))[:16]
+    await erase(world, erased)
+    await EpcisClient(world.a).captured(event(1))
+    await world.settled()
+    before = await found()
+    assert list(map(len, before)) == [1, 1]
+    await world.a.stop()
+    shutil.rmtree(tmp_path / "hospital-a" / "gateway")
+    consume, may_index = CatalogueUpdater.consume, asyncio.Event()
+
+    async def held(updater: CatalogueUpdater, block: follower.FollowedBlock) -> None:
+        await may_index.wait()
+        await consume(updater, block)
+
+    monkeypatch.setattr(CatalogueUpdater, "consume", held)
+    monkeypatch.setattr(readiness, "WAIT_S", 0.1)
+    async with again(world, tmp_path) as world.a:
+        assert (await world.a.get("/Patient?given=Anna")).reason == "gateway.behind"
+        assert (await world.a.post("/Patient", patient("Liz"))).reason == "gateway.behind"
+        may_index.set()
+        await recovered(world)
+        assert await found() == before
+        assert await EpcisClient(world.a).ids("") == [event_id(1)]
+        assert (await created(world.a, patient("Liz")))[:16] == liz
+        assert (await created(world.a, patient("Gone", "2")))[:16] != erased
+
+
+def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
+    asked = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
+    if database.engine == "sqlite":
+        asked = "SELECT name FROM sqlite_schema WHERE type = 'table'"
+    with database.reading() as rows:
+        return {name: rows.all(f'SELECT * FROM "{name}"') for (name,) in rows.all(asked)}
+
+
+async def test_an_erasure_leaves_no_row_and_in_sqlite_no_byte(world: World, tmp_path: Path) -> None:
+    async def tables() -> list[dict[str, list[tuple[Any, ...]]]]:
+        for each in (world.a, world.b):
+            assert (await each.get("/Practitioner?name=x")).status == 200
+        await world.settled()
+        both = (world.a.gateway.database, world.b.gateway.database)
+        return [await asyncio.to_thread(all_rows, each) for each in both]
+
+    def files() -> bytes:
+        return b"".join(on_disk(tmp_path / each.member / "gateway") for each in (world.a, world.b))
+
+    await world.liz()
+    before = await tables()
+    notes = [observation(code={"text": f"canary {number}"}) for number in range(40)]
+    reply = await world.a.post("", transaction(patient("canary", "canary"), *notes))
+    pseudonym = bytes.fromhex(reply.document["entry"][0]["response"]["location"].split("/")[1])[:16]
+    await world.grant(world.wallet(pseudonym), valid_until_ms=world.clock.now_ms + 86_400_000)
+    assert (await world.b.get(f"/Patient/{pseudonym.hex()}/$everything")).status == 200
+    ours, _ = await tables()
+    sealed = {
+        row[-1]
+        for name in ("category_key", "person", "consent_end")
+        for row in ours[name]
+        if row not in before[0][name]
+    }
+    assert len(sealed) == 3
+    traces = {b"canary", *sealed}
+    if world.a.gateway.database.engine == "sqlite":
+        assert all(each in files() for each in traces)
+    await erase(world, pseudonym)
+    await world.settled()
+    assert not any(each in files() for each in (*traces, pseudonym, pseudonym.hex().encode()))
+    for was, now in zip(before, await tables(), strict=True):
+        assert not any(name.startswith("sqlite_stat") for name in now)
+        assert {name for name in now if len(now[name]) != len(was[name])} <= {"cursor"}
