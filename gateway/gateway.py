@@ -219,6 +219,7 @@ class Gateway:
     def _prepare(self) -> None:
         """The first use of the database. The node runs already, and does not depend on it."""
         self.vault.keep_keys(*self.submitter.wallet.category_keys)
+        self.catalogue.cursor(CatalogueUpdater.name)  # Empties an index of another edition.
         self.readiness.load()
 
     async def indexed(self) -> None:

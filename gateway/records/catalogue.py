@@ -36,6 +36,7 @@ from gateway.keys.vault import Vault
 from gateway.records.catalogue_view import View
 from gateway.records.contents import Contents, Sealed, name_of
 from gateway.records.permissions import Permissions, Requester
+from gateway.records.readiness import FIRST_LIVE
 from gateway.records.visibility import Visibility
 from gateway.refusals import ReadRefused, Unavailable
 from gateway.submitter import Submitter
@@ -126,6 +127,7 @@ class Catalogue:
             if self._index.edition(rows) != edition:
                 self._index.clear(rows, edition)
                 cursors.rewind(rows, CURSOR)
+                cursors.rewind(rows, FIRST_LIVE)
         self._is_prepared = True
 
     @contextmanager

@@ -12,8 +12,8 @@ from node.backend import Backend, Busy
 
 WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
-_FIRST_LIVE: Final = "first live block"
-"""Kept among the cursors: earlier blocks are older than the database."""
+FIRST_LIVE: Final = "first live block"
+"""Kept among the cursors: earlier blocks are older than the index. Rewound with it."""
 
 
 class Readiness:
@@ -29,10 +29,10 @@ class Readiness:
         self._missed_at = 0
 
     def load(self) -> None:
-        """Finds out whether the database is younger than the chain. Blocks."""
+        """Finds out whether the index is younger than the chain. Blocks."""
         with self._database.writing() as rows:
-            first = cursors.height(rows, _FIRST_LIVE) or self._tip_height() + 1
-            cursors.advance(rows, _FIRST_LIVE, first)
+            first = cursors.height(rows, FIRST_LIVE) or self._tip_height() + 1
+            cursors.advance(rows, FIRST_LIVE, first)
         self._rebuilt_at = first - 1
 
     def missed(self) -> None:

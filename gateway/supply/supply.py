@@ -31,6 +31,8 @@ from gateway.turns import Turns
 from ledger.schema.goods import EventEntry
 from limits.occupancy import Occupancy
 
+QUERIES_SHELF: Final = "queries"
+SUBSCRIPTIONS_SHELF: Final = "subscriptions"
 _TOKENS_KEY: Final = b"epcis tokens"
 
 
@@ -71,13 +73,13 @@ class Supply:
         composer = Composer(submitter, self.products, binding=settings.binding)
         self.jobs = JobStore(database)
         self.captures = Captures(submitter, writer, self.events, composer, self.jobs, self.indexer)
-        self.queries = Queries(submitter, EncryptedMap(database, "queries"))
+        self.queries = Queries(submitter, EncryptedMap(database, QUERIES_SHELF))
         self.subscriptions = Subscriptions(
             submitter,
             self.events,
             self.indexer,
             self.queries,
-            EncryptedMap(database, "subscriptions"),
+            EncryptedMap(database, SUBSCRIPTIONS_SHELF),
             hosts=settings.hosts,
         )
         self._loading = asyncio.Lock()
