@@ -44,7 +44,7 @@ class Keyring:
         Looks in the vault, then in the epoch's seals, then for a release to this organisation.
         Raises `Tampered` if it is sealed to us but does not open. Works without the database.
         """
-        return await self._submitter.backend.in_thread(lambda: self._search(name))
+        return await self._submitter.backend.in_thread(lambda: self.search(name))
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
         """Those to whom the epoch was sealed when it was opened; None if that is not known here.
@@ -60,7 +60,8 @@ class Keyring:
             return None
         return frozenset(each.recipient for each in seals.seals)
 
-    def _search(self, name: CategoryName) -> CategoryKey | None:
+    def search(self, name: CategoryName) -> CategoryKey | None:
+        """`find`, for a caller in a thread."""
         # Another attempt to connect may take longer than a reader waits for a release.
         has_vault = not self._vault.database.is_unreachable()
         with suppress(DatabaseProblem):

@@ -311,7 +311,7 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
     database.write_bytes(os.urandom(16_384))
     network.up()
     assert (await gateways.get(A, search)).reason == "database.wrong_key"
-    assert "[database.wrong_key]" in medlock("status", "--dir", network.path / A).out
+    assert b"[database.wrong_key]" in medlock("status", "--dir", network.path / A).out
     await network.commit(A)
     await until(lambda: answer(B, case.path))
     database.unlink()

@@ -6,12 +6,14 @@ client has the current version (304).
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 from aiohttp import web
 
 from client.fhir_json import Number, Value
+from gateway.database import DatabaseProblem
 from gateway.fhir.identity import (
     ID,
     etag,
@@ -145,7 +147,8 @@ async def found(
     else:
         (opened,) = await reader.open(exchange.requester, [record])
         resource = await opened_resource(exchange, resource_type, opened)
-        await index_opened(exchange, [opened])
+        with suppress(DatabaseProblem):  # A search for the patient indexes what is missing.
+            await index_opened(exchange, [opened])
     return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
 
 
@@ -161,7 +164,10 @@ async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> 
         if owner is None:
             raise unknown()
         return await patient_record(exchange, owner)
-    known = await exchange.in_thread(lambda: catalogue.type_of(record))
+    try:
+        known = await exchange.in_thread(lambda: catalogue.type_of(record))
+    except DatabaseProblem:
+        known = None  # As for a record that is not indexed: opening it tells its type.
     if known is not None and known != resource_type:
         raise unknown()
     return record

@@ -72,7 +72,7 @@ def presented(gateway: Gateway, opened: Opened) -> Resource:
 def reference_in(gateway: Gateway, opened: Opened) -> bytes | None:
     """The reference by which the chain names this version, which only a reader who can open it can
     compute."""
-    content, key = opened.entry.content, gateway.keyring.kept(opened.name)
+    content, key = opened.entry.content, gateway.keyring.search(opened.name)
     if content is None or key is None:
         return None
     submitter = gateway.submitter

@@ -15,7 +15,7 @@ from gateway.database import Database, DatabaseProblem, retry
 from gateway.keys import standby
 from gateway.records import readiness
 from gateway.records.catalogue_follower import CatalogueUpdater
-from gateway.supply.supply import DEFAULTS
+from gateway.supply.supply import EpcisSettings
 from ledger import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
@@ -35,6 +35,7 @@ from tests.gateway.http.http_world import (
 from tests.gateway.test_erasing import attested, on_disk
 
 WAIT_S = 60
+RECORDING = EpcisSettings(binding=False)
 
 
 @pytest.fixture
@@ -55,7 +56,7 @@ async def world(
         return begin(database, writes=writes)
 
     monkeypatch.setattr(Database, "_begin", off_the_loop)
-    async with served(hospitals, tmp_path, engine=engine) as world:
+    async with served(hospitals, tmp_path, epcis=RECORDING, engine=engine) as world:
         yield world
 
 
@@ -77,7 +78,9 @@ def failing(world: World, code: str) -> Iterator[None]:
 
 def again(world: World, path: Path) -> AbstractAsyncContextManager[Hospital]:
     a, engine = world.a, world.a.gateway.database.engine
-    return hospital(world.hospitals, path, world.solo, a.member, a.session, DEFAULTS, engine=engine)
+    return hospital(
+        world.hospitals, path, world.solo, a.member, a.session, RECORDING, engine=engine
+    )
 
 
 async def recovered(world: World) -> None:
@@ -86,9 +89,9 @@ async def recovered(world: World) -> None:
     assert world.a.gateway.document()["failures"]["count"] == 0
 
 
-async def created(there: Hospital, resource: Any) -> bytes:
+async def created(there: Hospital, resource: Any, status: int = 201) -> bytes:
     reply = await there.post(f"/{resource['resourceType']}", resource)
-    assert reply.status == 201, reply.body
+    assert reply.status == status, reply.body
     return bytes.fromhex(reply.document["id"])
 
 
@@ -116,7 +119,9 @@ async def test_a_gateway_starts_without_its_database_and_releases_keys(
             ):
                 assert (reply.status, reply.headers["Retry-After"]) == (503, "5"), reply.body
                 assert b"check that the server runs" in reply.body
-            assert (await world.b.get(f"/Patient/{record.hex()}")).status == 200
+            for there in (world.a, world.b):
+                assert (await there.get(f"/Patient/{record.hex()}")).status == 200
+            assert (await world.a.get(f"/Observation/{record.hex()}")).status == 404
         await recovered(world)
         assert len((await world.a.get("/Patient?family=Liz")).resources) == 1
 
@@ -146,7 +151,7 @@ async def test_a_write_that_only_the_chain_has_is_acknowledged_and_not_overlooke
         assert (await world.a.get(f"/Patient/{record.hex()}")).status == 200
     await recovered(world)
     assert len((await world.a.get("/Patient?family=Ames")).resources) == 1
-    assert (await created(world.a, patient("Ames", "2")))[:16] == record[:16]
+    assert (await created(world.a, patient("Ames", "2"), 200)) == record
 
 
 async def test_a_deleted_database_is_whole_again_from_the_chain(
@@ -180,7 +185,7 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
         await recovered(world)
         assert await found() == before
         assert await EpcisClient(world.a).ids("") == [event_id(1)]
-        assert (await created(world.a, patient("Liz")))[:16] == liz
+        assert (await created(world.a, patient("Liz"), 200))[:16] == liz
         assert (await created(world.a, patient("Gone", "2")))[:16] != erased
 
 
