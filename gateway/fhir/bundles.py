@@ -33,7 +33,8 @@ class Request:
     `type` and `id` are the first two parts of the URL, `query` what follows "?": a condition, or a
     search. `rest` is what else a reading URL has, such as "_history/2" or "$everything".
     `if_match` is the version that the client knows. `based_on` is the version from which a patch
-    has made this update; `own_id` the id in the URL, if the client has chosen it.
+    has made this update; `own_id` the id in the URL, if the client has chosen it. `claimed_id` is
+    the ledger's id for the one in the resource of a conditional update.
     """
 
     method: Method
@@ -47,11 +48,17 @@ class Request:
     if_modified_since: str | None = None
     based_on: int | None = None
     own_id: str | None = None
+    claimed_id: str | None = None
 
     @property
     def path(self) -> str:
         """The URL below the base, without the query: "/Patient/1", or "" for the base itself."""
         return "".join(f"/{each}" for each in (self.type, self.id, self.rest) if each)
+
+    @property
+    def new_name(self) -> str | None:
+        """`own_id` if no resource has it yet, so that this PUT creates one."""
+        return self.own_id if self.id is None else None
 
     @property
     def is_read(self) -> bool:

@@ -13,6 +13,7 @@ FORMATS: Final = ("application/fhir+json", "json")
 _SECURITY: Final = "http://terminology.hl7.org/CodeSystem/restful-security-service"
 _OAUTH_URIS: Final = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris"
 _EVERYTHING: Final = "http://hl7.org/fhir/OperationDefinition/Patient-everything"
+_DOCREF: Final = "http://hl7.org/fhir/us/core/OperationDefinition/docref"
 _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
 
 
@@ -80,6 +81,7 @@ def capability_statement(  # noqa: PLR0913 - all that the statement says of its 
                 },
                 "resource": resources,
                 "interaction": [{"code": each} for each in SYSTEM_INTERACTIONS],
+                "compartment": ["http://hl7.org/fhir/CompartmentDefinition/patient"],
             }
         ],
     }
@@ -97,7 +99,7 @@ def _resource(
         "interaction": [{"code": each} for each in support.interactions],
         "versioning": "versioned-update" if support.allows("update") else "versioned",
         "readHistory": support.allows("vread"),
-        "updateCreate": False,
+        "updateCreate": support.allows("update"),
         "conditionalCreate": support.conditional,
         "conditionalUpdate": support.conditional and support.allows("update"),
         "conditionalDelete": "single"
@@ -122,4 +124,6 @@ def _operations(name: str, support: Support) -> list[Value]:
         operations.append({"name": "validate", "definition": _VALIDATE})
     if name == "Patient":
         operations.append({"name": "everything", "definition": _EVERYTHING})
+    if name == "DocumentReference":
+        operations.append({"name": "docref", "definition": _DOCREF})
     return operations

@@ -156,7 +156,7 @@ class _Planning:
         assert request is not None, "what has no request was refused"
         if request.is_read:
             return "read", request.id
-        if request.method == "POST":
+        if request.method == "POST" or request.new_name is not None:
             if request.if_none_exist is None:
                 return "create", None
             there = self.one(
@@ -170,7 +170,7 @@ class _Planning:
         there = self.one(request.type, request.query, entry.request_expression("url"))
         if there is None and action == "update":
             return "create", None
-        own_id = (entry.resource or {}).get("id")
+        own_id = request.claimed_id or (entry.resource or {}).get("id")
         if action == "update" and own_id is not None and own_id != there:
             self.issues.append(
                 Issue(

@@ -7,7 +7,7 @@ The CapabilityStatement and the REST interface use this table. To add a type, ad
 from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Final, Literal
+from typing import Final, Literal, get_args
 
 Interaction = Literal[
     "read",
@@ -16,10 +16,11 @@ Interaction = Literal[
     "patch",
     "delete",
     "history-instance",
+    "history-type",
     "create",
     "search-type",
 ]
-SystemInteraction = Literal["transaction", "batch"]
+SystemInteraction = Literal["transaction", "batch", "search-system", "history-system"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,7 @@ _RECORD: Final[tuple[Interaction, ...]] = (
     "patch",
     "delete",
     "history-instance",
+    "history-type",
     "create",
     "search-type",
 )
@@ -129,4 +131,4 @@ KNOWN_TYPES: Final = frozenset(SUPPORTED) | {
 }
 """The types that can be validated, and so may be contained in others."""
 
-SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = ("transaction", "batch")
+SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)

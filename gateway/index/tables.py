@@ -12,13 +12,16 @@ from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias
 
 from gateway.database import Schema
+from gateway.fhir.identity import RECORD_BYTES
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.references import URN_UUID
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold
 from ledger.ids import OWNER_BYTES
 
-SUFFIX: Final = f"substr(record, {OWNER_BYTES + 1})"
+SUFFIX_BYTES: Final = 12
+"""The end of a record's id, by which a name that a client chose is found."""
+SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
     1,

@@ -129,15 +129,21 @@ class AuditedReader:
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
         """As `open`, but returns refusals in place of the records that are refused."""
-        wanted = tuple(dict.fromkeys(records))
+        return await self.versions(requester, [(record, None) for record in records])
+
+    async def versions(
+        self, requester: Requester, versions: Sequence[tuple[bytes, int | None]]
+    ) -> tuple[_Outcome, ...]:
+        """As `outcomes` for (record, version); None is the current version."""
+        wanted = tuple(dict.fromkeys(versions))
         plans = await self._evaluate(
             requester,
             lambda permissions: self._fitting(
-                [_plan_or_refusal(permissions, record, None) for record in wanted]
+                [_plan_or_refusal(permissions, *each) for each in wanted]
             ),
         )
         found = dict(zip(wanted, await self._carry_out(requester, plans), strict=True))
-        return tuple(found[record] for record in records)
+        return tuple(found[each] for each in versions)
 
     async def open_version(self, requester: Requester, record: bytes, version: int) -> Opened:
         """Version `version` of `record`; raises as `open`."""

@@ -179,6 +179,7 @@ def founded(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[
             consent.hex(),
         ],
         "type": ["Patient"],
+        "compartment": ["Patient"],
         "file": ["app.js"],
         "code": [bytes(16).hex()],
         "version": ["1"],
@@ -268,6 +269,8 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
     queries = {"getVerdict": f"?code={quote(names.sscc(1))}"}
     for verb in ("update", "patch", "delete"):
         queries[f"{verb}ResourceByCondition"] = f"?_id={known['id'][1]}"
+    for name in ("findDocuments", "findDocumentsByPost"):
+        queries[name] = f"?patient={known['owner'][0]}"
     missing = []
     operations = [result.ok() for result in visit.schema.get_all_operations()]
     # What is deleted is there for the others first, and what hangs on it before itself.

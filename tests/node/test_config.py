@@ -48,6 +48,12 @@ def test_a_flag_wins_over_a_variable_over_the_file_over_the_default(tmp_path: Pa
     ]
 
 
+def test_origins_are_spelled_as_browsers_send_them(tmp_path: Path) -> None:
+    write(tmp_path, '[api]\ncors_origins = ["https://App.example:443/", "http://127.0.0.1:3000"]')
+    origins = load(tmp_path, {}, {}).config.api_cors_origins
+    assert origins == ("https://app.example", "http://127.0.0.1:3000")
+
+
 def test_the_example_file_loads_and_states_the_defaults() -> None:
     assert load_file(EXAMPLE, {}, {}).config == NodeConfig()
 
@@ -94,6 +100,9 @@ def test_variables_of_commands_and_of_others_are_left_alone(tmp_path: Path) -> N
         '[gateway]\npatient_webhook = "https://user:secret@messages.example.org"',
         '[gateway]\npatient_webhook = "https://"',
         "[gateway]\npatient_webhook = 1",
+        '[api]\ncors_origins = ["*"]',
+        '[api]\ncors_origins = ["http://app.example"]',
+        '[api]\ncors_origins = ["https://app.example/path"]',
         "workers = 65",
         'workers = "two"',
         "workers = true",

@@ -32,6 +32,7 @@ from gateway.http.fhir.negotiation import (
     if_none_match,
     wants_resource,
 )
+from gateway.http.fhir.own_ids import resolve_references
 from gateway.http.fhir.reads import record_named, version_named
 from gateway.http.fhir.writes import check_query, check_valid
 from gateway.records.catalogue import CatalogueItem
@@ -83,6 +84,7 @@ async def create(exchange: Exchange) -> web.Response:
 async def _create_resource(exchange: Exchange) -> web.Response:
     resource = await exchange.resource("Binary")
     await check_valid(exchange, resource)
+    resource = await _resolved(exchange, resource)
     destination = await _destination(exchange, resource)
     owner = destination.owner
     bare = without_server_elements(resource)
@@ -118,6 +120,7 @@ async def _create_raw(exchange: Exchange, media_type: str) -> web.Response:
         "resourceType": "Binary",
         "securityContext": {"reference": f"{local[0]}/{local[1]}"},
     }
+    rest = await _resolved(exchange, rest)
     try:
         destination = await _destination(exchange, rest)
     except FhirProblem:
@@ -157,6 +160,13 @@ async def _announced(exchange: Exchange) -> int:
             413, "http.body_too_large", "larger than a Binary may be", "http.content-length"
         )
     return size
+
+
+async def _resolved(exchange: Exchange, resource: Resource) -> Resource:
+    """With the ledger's ids in place of those that clients chose."""
+    entry = SingleWrite(0, None, resource, None)
+    (resolved,) = await exchange.in_thread(lambda: resolve_references(exchange, [entry]))
+    return resolved.resource or resource
 
 
 async def _destination(exchange: Exchange, resource: Resource) -> Destination:

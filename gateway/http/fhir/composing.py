@@ -27,7 +27,7 @@ from gateway.fhir.planning import (
     lookups,
     plan,
 )
-from gateway.http.fhir import ledger_resources
+from gateway.http.fhir import ledger_resources, own_ids
 from gateway.http.fhir.conditions import matching
 from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.http.fhir.ledger_resources import LEDGER_TYPES
@@ -94,14 +94,15 @@ class Composer:
         Raises `FhirProblem` if nothing was done, `Rejected`, `InvalidMessage`, `Busy`, `NoQuorum`.
         """
         conditions = await self._exchange.in_thread(lambda: lookups(self._entries))
+        names = any(each.request and each.request.new_name for each in self._entries)
         async with AsyncExitStack() as held:
-            if conditions:
+            if conditions or names:
                 # The second of two concurrent conditional creates has to find what the first made.
                 await held.enter_async_context(self._gateway.catalogue.conditional)
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
             )
-            if conditions or self._patients.people:
+            if conditions or names or self._patients.people:
                 await self._gateway.readiness.resumed()
             found = await matching(self._exchange, conditions)
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
@@ -140,7 +141,10 @@ class Composer:
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
         """The id of a new resource, which begins with its owner's."""
-        random = self._gateway.submitter.random
+        request, random = entry.request, self._gateway.submitter.random
+        if request is not None and request.new_name is not None:
+            name = (request.type, request.new_name)
+            return record_id(own_ids.new_record(self._gateway, self._owner(entry, owner), *name))
         return record_id(new_record_id(self._owner(entry, owner), random(16)))
 
     def _owner(self, entry: Entry, owner: Owner) -> bytes:
@@ -197,6 +201,7 @@ class Composer:
         }
         chosen = categories(written, lambda record: _stored_category(state, record))
         for step in steps:
+            self._check_put_creates(step)
             if step.type in LEDGER_TYPES and step.action != "read":
                 drafts.append((step, ledger_resources.draft(self._exchange, step)))
             elif step.action == "create":
@@ -208,6 +213,26 @@ class Composer:
                 if change is not None:
                     changes.append(change)
         return steps, changes, drafts
+
+    def _check_put_creates(self, step: Step) -> None:
+        """Checks a PUT that has found nothing to replace."""
+        request, place = step.entry.request, step.entry.request_expression
+        assert request is not None, "a step has a request"
+        if request.new_name is not None:
+            if own_ids.exists(self._gateway, step.type, request.new_name):
+                raise Rejected(OVERTAKEN, "record")
+            if step.action != "create":
+                raise problem(
+                    409,
+                    "patient.other_id",
+                    "a Patient with this number exists under another id",
+                    place("url"),
+                    fix="update that one: PUT Patient?identifier=system|value",
+                )
+        if step.action == "create" and request.if_match is not None:
+            raise problem(
+                412, "record.other_version", "there is no such resource", place("ifMatch")
+            )
 
     def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
         assert step.id is not None, "what is created got its id"
@@ -256,9 +281,9 @@ class Composer:
                 raise problem(
                     405,
                     "fhir.update_as_create",
-                    "an update cannot create a resource: the server assigns ids",
+                    "only the server assigns ids of 32 or 64 hex digits",
                     step.entry.request_expression("url"),
-                    fix="create it with POST",
+                    fix="create it with POST, or under an id of another form",
                 )
             raise problem(
                 404,

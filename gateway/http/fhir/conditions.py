@@ -6,10 +6,11 @@ from dataclasses import replace
 from gateway.fhir.identity import record_id
 from gateway.fhir.outcome import problem
 from gateway.fhir.planning import Lookup
-from gateway.fhir.search.query import Query, decode_pairs, parse_query
+from gateway.fhir.search.query import Query, decode_pairs
 from gateway.http.fhir import patient_searches
 from gateway.http.fhir.exchange import Exchange
 from gateway.http.fhir.finding import check_scopes
+from gateway.http.fhir.own_ids import parse_search
 from gateway.records.catalogue_view import View
 from ledger.ids import owner_of
 from ledger.persons import survivor
@@ -31,14 +32,7 @@ async def matching(
 
 
 def _query(exchange: Exchange, lookup: Lookup) -> Query:
-    now_ms = exchange.gateway.submitter.clock.wall_ms()
-    query = parse_query(
-        lookup.type,
-        decode_pairs(lookup.query),
-        now_ms,
-        base=exchange.base,
-        zone=exchange.gateway.time_zone,
-    )
+    query = parse_search(exchange, lookup.type, decode_pairs(lookup.query))
     if not query.criteria:
         raise problem(
             412, "condition.empty", "the condition matches every resource", "http.condition"

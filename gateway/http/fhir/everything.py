@@ -1,54 +1,62 @@
 """`Patient/{id}/$everything`: all that the caller may see of a patient, logged, then opened.
 
-The first request logs one entry for each category and author. Further pages, and the filters
-`_type` and `_since`, are answered from the catalogue, like a search.
+The first request logs one entry for each category and author. Further pages, and the filters, are
+answered from the catalogue, like a search.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-from hashlib import sha256
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from typing import Final
-from urllib.parse import quote, urlencode
 
 from client.fhir_json import Number, Value
-from gateway.fhir.identity import to_milliseconds, to_pseudonym, to_record
-from gateway.fhir.outcome import FhirProblem, problem
+from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.search.index import Position
-from gateway.fhir.search.paging import open_position, seal_position
+from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.query import COUNT_MAX, PAGE
+from gateway.fhir.supported import SUPPORTED
 from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.http.fhir.finding import TRIES_MAX, index_opened, read_page
+from gateway.http.fhir.inputs import Inputs
 from gateway.http.fhir.limits import EVERYTHING_RECORDS_MAX
-from gateway.http.fhir.reads import known_type, unknown_parameter
+from gateway.http.fhir.own_ids import parse_search
+from gateway.http.fhir.reads import known_type, resolved_id
 from gateway.http.fhir.refusals import unknown
 from gateway.http.fhir.resources import presented
-from gateway.http.fhir.searches import PAGE_KEY, remarks, requester_bytes, searched
+from gateway.http.fhir.searches import remarks, searched
+from gateway.records.catalogue_view import View
 from gateway.records.reading import Opened
 from gateway.refusals import Denied, TooLarge, Unavailable, Unknown
 from ledger.ids import owner_of
 from ledger.persons import same_person
 from ledger.state import decoded
 
-_PARAMETERS: Final = frozenset({"_since", "_type", "_count", PAGE})
+_PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
+_CARE_DATES: Final = (
+    "period",
+    "date",
+    "effective-time",
+    "started",
+    "whenhandedover",
+    "collected",
+    "authored",
+    "created",
+)
+"""The first of these parameters that a type has says when the care took place."""
+_LASTING: Final = frozenset(
+    {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}
+)
+"""Their date says when something was noted that goes on being true."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """The parameters. `digest` identifies them and the patient, without the page."""
+    """`count` is 0 for all at once. `outside` is a search value for the dates that are left out."""
 
     owner: bytes
     since_ms: int | None
     types: tuple[str, ...]
     count: int
-    page: str | None
-    used: tuple[tuple[str, str], ...]
-
-    @property
-    def digest(self) -> bytes:
-        seen = sha256(b"everything" + self.owner)
-        for each in self.used:
-            seen.update(repr(each).encode())
-        return seen.digest()[:16]
+    outside: str
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -62,66 +70,24 @@ class _Page:
 
 
 async def everything(exchange: Exchange) -> Resource:
-    """`GET Patient/{id}/$everything`."""
-    asked = _asked(exchange)
-    now_ms = exchange.gateway.submitter.clock.wall_ms()
-    key = exchange.gateway.vault.derive(PAGE_KEY)
-    requester = requester_bytes(exchange)
-    position = None
-    if asked.page is not None:
-        position = open_position(asked.page, asked.digest, key, now_ms, requester)
-    page = await _page(exchange, asked, position)
-    url = f"{exchange.base}/Patient/{exchange.call.arguments['id']}/$everything"
-    links: list[Value] = [{"relation": "self", "url": _url(url, asked, asked.page)}]
-    if page.following is not None:
-        token = seal_position(page.following, asked.digest, key, now_ms, requester)
-        links.append({"relation": "next", "url": _url(url, asked, token)})
-    return await exchange.in_thread(lambda: _bundle(exchange, page, links))
-
-
-def _asked(exchange: Exchange) -> _Parameters:
-    fhir_id: str = exchange.call.arguments["id"]
+    """`Patient/{id}/$everything`, by GET or POST."""
+    fhir_id = await resolved_id(exchange, "Patient", exchange.call.arguments["id"])
     record = to_record(fhir_id)
     owner = to_pseudonym(fhir_id) if record is None else owner_of(record)
     if owner is None:
         raise unknown()
-    found: dict[str, str] = {}
-    for name, value in exchange.query:
-        if name not in _PARAMETERS:
-            raise unknown_parameter()
-        if name in found and name != "_type":
-            raise problem(400, "search.repeated", "given more than once", f"http.{name}")
-        found[name] = f"{found[name]},{value}" if name in found else value
-    return _Parameters(
+    inputs = await Inputs.of(exchange, _PARAMETERS)
+    values = inputs.values
+    ends = (("start", "eb"), ("end", "sa"))
+    asked = _Parameters(
         owner,
-        _since(found.get("_since")),
-        tuple(known_type(each) for each in found["_type"].split(",")) if "_type" in found else (),
-        _count(found.get("_count")),
-        found.get(PAGE),
-        tuple((name, value) for name, value in sorted(found.items()) if name != PAGE),
+        inputs.instant("_since"),
+        tuple(map(known_type, values["_type"].split(","))) if "_type" in values else (),
+        inputs.count(COUNT_MAX) or 0,
+        ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
-
-
-def _since(text: str | None) -> int | None:
-    if text is None:
-        return None
-    since_ms = to_milliseconds(text)
-    if since_ms is None:
-        raise _wrong("_since", "an instant with its zone expected")
-    return since_ms
-
-
-def _count(text: str | None) -> int:
-    """0 if all records are requested at once."""
-    if text is None:
-        return 0
-    if not (text.isascii() and text.isdigit()) or len(text) > 9 or int(text) == 0:
-        raise _wrong("_count", "a number above 0 expected")
-    return min(int(text), COUNT_MAX)
-
-
-def _wrong(name: str, text: str) -> FhirProblem:
-    return problem(400, f"search.wrong{name}", text, f"http.{name}", code="value")
+    page = await _page(exchange, asked, inputs.position())
+    return await exchange.in_thread(lambda: _bundle(exchange, page, inputs.links(page.following)))
 
 
 async def _page(exchange: Exchange, asked: _Parameters, position: Position | None) -> _Page:
@@ -166,9 +132,28 @@ def _records(exchange: Exchange, asked: _Parameters) -> tuple[bytes, ...]:
             for record in view.everything(owner, asked.since_ms, asked.types)
         ]
         seen = tuple(each for each in found if _may_read(exchange, view.type_seen(each)))
+        if asked.outside:
+            outside = set(_outside(exchange, view, asked))
+            seen = tuple(each for each in seen if each not in outside)
     if len(seen) > EVERYTHING_RECORDS_MAX:
         raise TooLarge
     return seen
+
+
+def _outside(exchange: Exchange, view: View, asked: _Parameters) -> Iterator[bytes]:
+    """The records of care that ended before `start` or began after `end`."""
+    for each in set(asked.types or SUPPORTED) - _LASTING:
+        known = parameters_of(each)
+        name = next((name for name in _CARE_DATES if name in known), None)
+        if name is not None and "patient" in known:
+            patient = ("patient", f"Patient/{asked.owner.hex()}")
+            query = parse_search(exchange, each, [patient, (name, asked.outside)])
+            query = replace(query, count=COUNT_MAX, total="none")
+            found = view.find(query)
+            yield from found.matches
+            while found.next is not None:
+                found = view.find(query, found.next)
+                yield from found.matches
 
 
 def _same_person(exchange: Exchange, owner: bytes) -> tuple[bytes, ...]:
@@ -209,8 +194,3 @@ def _bundle(exchange: Exchange, page: _Page, links: list[Value]) -> Resource:
     ]
     entries += remarks(exchange)
     return {**bundle, "entry": entries} if entries else bundle
-
-
-def _url(url: str, asked: _Parameters, page: str | None) -> str:
-    pairs = [*asked.used] if page is None else [*asked.used, (PAGE, page)]
-    return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url

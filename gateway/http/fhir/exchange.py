@@ -61,6 +61,12 @@ class Exchange:
         return base_of(self.call)
 
     @property
+    def path(self) -> str:
+        """The URL below the base, without the query."""
+        asked = None if self.entry is None else self.entry.request
+        return self.request.path.removeprefix(BASE).rstrip("/") if asked is None else asked.path
+
+    @property
     def query(self) -> list[tuple[str, str]]:
         """The URL's parameters in their order, without those for the format."""
         asked = None if self.entry is None else self.entry.request

@@ -62,7 +62,7 @@ def scope_of(query: Query) -> Scope:
                 records[record] = None
             elif record is not None:
                 owners[owner_of(record)] = None
-    if query.type == "Patient":
+    if "Patient" in (query.type, *query.types):
         # A search for a Patient by id has to find the Patient even if only other records are known.
         owners |= dict.fromkeys(owner_of(each) for each in records)
     return Scope(tuple(owners), tuple(records))

@@ -11,6 +11,7 @@ EVERYTHING_RECORDS_MAX: Final = 10_000
 LEDGER_SCAN_MAX: Final = 5_000
 """Consents or accesses that one search examines."""
 HISTORY_VERSIONS_MAX: Final = 100
+"""On one page."""
 BINARY_BYTES_MAX: Final = 256 << 20
 """Size of a Binary; the consortium's own limit for attachments may be lower."""
 CHUNK_BYTES: Final = 1 << 16

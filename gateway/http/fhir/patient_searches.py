@@ -9,7 +9,7 @@ search everything that their organisation may see.
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -59,10 +59,12 @@ def find(exchange: Exchange, view: View, query: Query, position: Position | None
     about none. Raises `FhirProblem` (403) as `check_names_patient`, and if it names too many."""
     if not _is_person(exchange):
         return view.find(query, position)
-    if not _names_patient(view.state, query):
-        _check_administrative(query)
+    by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
+    if not all(_names_patient(view.state, each) for each in by_type):
+        for each in by_type:
+            _check_administrative(each)
         return view.find(query, position, patients=False)
-    if not _names_few(view, query):
+    if not all(_names_few(view, each) for each in by_type):
         _log(exchange, query, "refused, too many patients fit")
         raise problem(
             403,
@@ -90,6 +92,20 @@ def check_names_patient(exchange: Exchange, view: View, query: Query) -> None:
         _check_administrative(query)
 
 
+def lists_patients(exchange: Exchange, types: Iterable[str]) -> bool:
+    """True if a history of `types` includes what is about patients. Raises `FhirProblem` (403) if a
+    person asks for a type that is about nothing else."""
+    if _is_person(exchange) and not ADMINISTRATIVE_TYPES.issuperset(types):
+        raise problem(
+            403,
+            "search.no_person",
+            "only services read the history of all patients",
+            "http.url",
+            fix="ask for the history of one resource, or search by patient and _lastUpdated",
+        )
+    return not _is_person(exchange)
+
+
 def log_search(exchange: Exchange, query: Query, found: int) -> None:
     """Logs a person's search, of whichever type: `_has` can ask about patients by any of them."""
     if _is_person(exchange):
@@ -100,7 +116,13 @@ def _log(exchange: Exchange, query: Query, outcome: str) -> None:
     asked = {name for name, _ in query.used}
     names = sorted(each for each in asked if each[0] != "_" or each.startswith(_ASKING))
     reader = exchange.requester.principal.hex()
-    _LOG.info("%s searched for %s by %s: %s", reader, query.type, ", ".join(names), outcome)
+    _LOG.info(
+        "%s searched for %s by %s: %s",
+        reader,
+        ", ".join(query.types) or query.type,
+        ", ".join(names),
+        outcome,
+    )
 
 
 def _check_administrative(query: Query) -> None:

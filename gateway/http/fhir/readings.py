@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
-from gateway.http.fhir import everything, operations, reads, searches
+from gateway.http.fhir import docref, everything, history, operations, reads, searches
 from gateway.http.fhir.exchange import Exchange, Resource
 
 
@@ -44,15 +44,43 @@ def _search(search: Reading) -> tuple[Reading, Reading]:
     )
 
 
+def _operation(operation: Reading) -> tuple[Reading, Reading]:
+    """By URL, and by a Parameters resource that is posted."""
+    return operation, replace(operation, name=f"{operation.name}ByPost", method="POST")
+
+
 READINGS: Final = (
-    Reading(
-        "/Patient/{id}/$everything",
-        "readEverything",
-        "All that the caller may see of a patient",
-        everything.everything,
-        "rs",
-        "Patient",
+    *_operation(
+        Reading(
+            "/Patient/{id}/$everything",
+            "readEverything",
+            "All that the caller may see of a patient",
+            everything.everything,
+            "rs",
+            "Patient",
+        )
     ),
+    *_operation(
+        Reading(
+            "/DocumentReference/$docref",
+            "findDocuments",
+            "A patient's documents (US Core)",
+            docref.docref,
+            "s",
+            "DocumentReference",
+        )
+    ),
+    *_search(Reading("", "searchSystem", "Search in several types", searches.of_system)),
+    *_search(
+        Reading(
+            "/Patient/{id}/*",
+            "searchPatient",
+            "Search in several types about a patient",
+            searches.of_compartment,
+        )
+    ),
+    Reading("/_history", "readSystemHistory", "The versions of all types", history.of_many),
+    Reading("/{type}/_history", "readTypeHistory", "The versions of a type", history.of_many, "s"),
     *_search(Reading("/{type}", "search", "Search in one type", searches.of_type, "s")),
     Reading(
         "/{type}/$validate",
@@ -68,7 +96,7 @@ READINGS: Final = (
         "/{type}/{id}/_history",
         "readHistory",
         "The versions of a resource, newest first",
-        reads.history,
+        history.of_resource,
         "r",
     ),
     Reading(
@@ -77,6 +105,15 @@ READINGS: Final = (
         "One version of a resource",
         reads.read,
         "r",
+    ),
+    *_search(
+        Reading(
+            "/{compartment}/{id}/{type}",
+            "searchCompartment",
+            "Search in one type about a patient",
+            searches.of_compartment,
+            "s",
+        )
     ),
 )
 """The first one whose path fits is taken."""

@@ -1,25 +1,17 @@
-"""Reads one resource: read, vread, history (FHIR R4 §3.1.0.2, §3.1.0.3, §3.1.0.13).
+"""Reads one resource: read and vread (FHIR R4 §3.1.0.2, §3.1.0.3).
 
 Nothing is returned before the ledger has decided and the access is on the chain, not even that the
 client has the current version (304).
 """
 
-import asyncio
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final
 
 from aiohttp import web
 
-from client.fhir_json import Number, Value
 from gateway.database import DatabaseProblem
 from gateway.fhir.identity import (
     ID,
-    etag,
-    instant,
-    record_id,
-    to_milliseconds,
     to_pseudonym,
     to_record,
     to_version,
@@ -29,25 +21,18 @@ from gateway.fhir.search.query import Query, parse_query
 from gateway.fhir.search.summary import cut
 from gateway.fhir.supported import SUPPORTED, Interaction
 from gateway.http.fhir import ledger_resources
-from gateway.http.fhir.exchange import BASE, Exchange, Resource, answer, version_headers
+from gateway.http.fhir.exchange import Exchange, Resource, answer, version_headers
 from gateway.http.fhir.finding import index_opened, open_missing
 from gateway.http.fhir.ledger_resources import LEDGER_TYPES
-from gateway.http.fhir.limits import HISTORY_VERSIONS_MAX
 from gateway.http.fhir.negotiation import if_none_match
+from gateway.http.fhir.own_ids import is_own, ledger_id
 from gateway.http.fhir.refusals import unknown
-from gateway.http.fhir.resources import presented, url_of
+from gateway.http.fhir.resources import presented
 from gateway.records.reading import Opened
-from ledger import queries
-from ledger.schema.record import RecordEntry
-
-_HISTORY: Final = "_history"
-_METHODS: Final = {1: "POST"}
 
 
 def known_type(resource_type: str, expression: str = "http.type") -> str:
     """`resource_type`; raises `FhirProblem` (404) if FHIR R4 has no such type."""
-    if resource_type == _HISTORY:
-        raise no_such_history()
     if resource_type not in SUPPORTED:
         raise problem(
             404,
@@ -77,22 +62,9 @@ def named(exchange: Exchange) -> tuple[str, str]:
     """Type and id in the path; raises `FhirProblem` (404) if they are not valid."""
     resource_type = known_type(exchange.call.arguments["type"])
     fhir_id: str = exchange.call.arguments["id"]
-    if fhir_id == _HISTORY:
-        raise no_such_history()
     if not ID.match(fhir_id):
         raise unknown()
     return resource_type, fhir_id
-
-
-def no_such_history() -> FhirProblem:
-    """Only single resources have a history."""
-    return problem(
-        405,
-        "fhir.history_of_many",
-        "there is no history for a type or for the whole server",
-        "http.url",
-        fix="ask for the history of one resource, or search with _lastUpdated",
-    )
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -117,7 +89,8 @@ async def read(exchange: Exchange) -> FoundVersion:
     resource_type, fhir_id = named(exchange)
     wanted = _wanted(exchange, resource_type)
     what = await found(exchange, resource_type, fhir_id, version_named(exchange))
-    return replace(what, resource=cut(what.resource, wanted.summary, wanted.elements))
+    resource = {**what.resource, "id": fhir_id} if is_own(fhir_id) else what.resource
+    return replace(what, resource=cut(resource, wanted.summary, wanted.elements))
 
 
 def version_named(exchange: Exchange) -> int | None:
@@ -152,12 +125,21 @@ async def found(
     return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
 
 
+async def resolved_id(exchange: Exchange, resource_type: str, fhir_id: str) -> str:
+    """See `own_ids.ledger_id`."""
+    if not is_own(fhir_id):
+        return fhir_id
+    await exchange.gateway.readiness.whole()
+    return await exchange.in_thread(lambda: ledger_id(exchange.gateway, resource_type, fhir_id))
+
+
 async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> bytes:
     """The record that `Type/id` denotes. A Patient may be identified by their pseudonym.
 
     Raises `FhirProblem` (404) if the id is not that of a record, or the record has another type.
     """
     catalogue = exchange.gateway.catalogue
+    fhir_id = await resolved_id(exchange, resource_type, fhir_id)
     record = to_record(fhir_id)
     if record is None:
         owner = to_pseudonym(fhir_id) if resource_type == "Patient" else None
@@ -216,123 +198,3 @@ def unknown_parameter() -> FhirProblem:
         "http.query",
         code="not-supported",
     )
-
-
-# History
-
-
-async def history(exchange: Exchange) -> Resource:
-    """`GET Type/id/_history`: all versions, newest first."""
-    resource_type, fhir_id = named(exchange)
-    since_ms = _since(exchange)
-    if resource_type in LEDGER_TYPES:
-        kept = await ledger_resources.read(exchange, resource_type, fhir_id)
-        entries = [_version_entry(exchange, kept.resource, kept.version, kept.updated_ms)]
-        return _bundle(exchange, entries)
-    record = await record_named(exchange, resource_type, fhir_id)
-    versions = await exchange.in_thread(lambda: _versions(exchange, record))
-    if not versions:
-        raise unknown()
-    return _bundle(exchange, await _opened(exchange, resource_type, record, versions, since_ms))
-
-
-def _since(exchange: Exchange) -> int | None:
-    since_ms: int | None = None
-    for name, value in exchange.query:
-        if name != "_since":
-            raise unknown_parameter()
-        since_ms = to_milliseconds(value)
-        if since_ms is None:
-            raise problem(
-                400, "fhir.wrong_instant", "an instant with its zone expected", "http._since"
-            )
-    return since_ms
-
-
-def _versions(exchange: Exchange, record: bytes) -> tuple[RecordEntry, ...]:
-    with exchange.call.backend.store.snapshot() as state:
-        found = queries.record_versions(state, record, HISTORY_VERSIONS_MAX + 1)
-    if len(found) > HISTORY_VERSIONS_MAX:
-        raise problem(
-            413,
-            "fhir.history_too_long",
-            f"a history of more than {HISTORY_VERSIONS_MAX} versions",
-            "http.id",
-            code="too-costly",
-            fix="read the versions one by one",
-        )
-    return found
-
-
-async def _opened(
-    exchange: Exchange,
-    resource_type: str,
-    record: bytes,
-    versions: Sequence[RecordEntry],
-    since_ms: int | None,
-) -> list[Value]:
-    """Opens the versions. Each is decided and logged; the log entries are sent in one
-    transaction."""
-    wanted = [each for each in versions if since_ms is None or each.timestamp_ms >= since_ms]
-    reader = exchange.gateway.reader
-    whole = [each for each in wanted if not each.retracted]
-    if not whole:
-        # Only those who may read a version may learn that there is a history.
-        whole_before = [each for each in versions if not each.retracted]
-        await reader.open_version(exchange.requester, record, whole_before[-1].version)
-    opened = await asyncio.gather(
-        *(reader.open_version(exchange.requester, record, each.version) for each in whole)
-    )
-    resources = {
-        each.entry.version: await opened_resource(exchange, resource_type, each) for each in opened
-    }
-    return [
-        _version_entry(exchange, resources[each.version], each.version, each.timestamp_ms)
-        if each.version in resources
-        else _deletion(exchange, resource_type, record, each)
-        for each in reversed(wanted)
-    ]
-
-
-def _version_entry(exchange: Exchange, resource: Resource, number: int, updated_ms: int) -> Value:
-    method = _METHODS.get(number, "PUT")
-    name = str(resource["resourceType"])
-    return {
-        "fullUrl": url_of(exchange.base, resource),
-        "resource": resource,
-        "request": {
-            "method": method,
-            "url": name if method == "POST" else f"{name}/{resource['id']}",
-        },
-        "response": {
-            "status": "201" if method == "POST" else "200",
-            "etag": etag(number),
-            "lastModified": instant(updated_ms),
-        },
-    }
-
-
-def _deletion(exchange: Exchange, resource_type: str, record: bytes, entry: RecordEntry) -> Value:
-    url = f"{resource_type}/{record_id(record)}"
-    return {
-        "fullUrl": f"{exchange.base}/{url}",
-        "request": {"method": "DELETE", "url": url},
-        "response": {
-            "status": "204",
-            "etag": etag(entry.version),
-            "lastModified": instant(entry.timestamp_ms),
-        },
-    }
-
-
-def _bundle(exchange: Exchange, entries: list[Value]) -> Resource:
-    url = f"{exchange.base}{exchange.request.path_qs.removeprefix(BASE)}"
-    bundle: Resource = {
-        "resourceType": "Bundle",
-        "type": "history",
-        "total": Number(str(len(entries))),
-        "link": [{"relation": "self", "url": url}],
-    }
-    if entries:
-        bundle["entry"] = entries
-    return bundle

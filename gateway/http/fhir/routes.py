@@ -45,6 +45,7 @@ def _path(name: str, pattern: str, description: str) -> Parameter:
 
 
 _TYPE: Final = _path("type", "^[A-Z][A-Za-z]{1,63}$", "a type of resource")
+_COMPARTMENT: Final = _path("compartment", "^Patient$", "the kind of compartment")
 _ID: Final = _path("id", r"^[A-Za-z0-9\-.]{1,64}$", "the resource's id")
 _VERSION: Final = _path("version", "^[1-9][0-9]{0,9}$", "a version of the resource")
 
@@ -75,7 +76,9 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
     answers: tuple[Answer, ...] = (_FOUND,),
     body: tuple[Media, ...] = (),
 ) -> Route:
-    parameters = tuple(each for each in (_TYPE, _ID, _VERSION) if f"{{{each.name}}}" in path)
+    parameters = tuple(
+        each for each in (_COMPARTMENT, _TYPE, _ID, _VERSION) if f"{{{each.name}}}" in path
+    )
     return Route(
         method,
         BASE + path,

@@ -6,16 +6,21 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from client.fhir_json import Number, Value
-from gateway.fhir.outcome import Issue, outcome
+from gateway.fhir.identity import ID
+from gateway.fhir.outcome import Issue, outcome, problem
 from gateway.fhir.search.index import Position
 from gateway.fhir.search.paging import open_position, seal_position
-from gateway.fhir.search.query import PAGE, Query, parse_query
+from gateway.fhir.search.parameters import find_parameter
+from gateway.fhir.search.query import PAGE, Query
+from gateway.fhir.search.several_types import combined
 from gateway.fhir.search.summary import cut
+from gateway.fhir.supported import SUPPORTED
 from gateway.http.fhir import ledger_resources, refusals
 from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.http.fhir.finding import Page, check_scopes, find
 from gateway.http.fhir.joining import joined
 from gateway.http.fhir.ledger_resources import LEDGER_TYPES
+from gateway.http.fhir.own_ids import parse_search
 from gateway.http.fhir.patient_searches import log_search
 from gateway.http.fhir.reads import check_interaction, known_type
 from gateway.http.fhir.resources import presented, url_of
@@ -23,6 +28,7 @@ from gateway.records.reading import Opened
 from ledger.decision import Decision
 
 PAGE_KEY: Final = b"pages"
+_NOT_BY_PATIENT: Final = {"Patient": "_id", "Group": "member"}
 _ACCURATE: Final = ("_total", "accurate")
 _TOTAL_METHOD: Final = ("_totalMethod", "count")
 """How fhirpy asks for an accurate total."""
@@ -31,27 +37,74 @@ _TOTAL_METHOD: Final = ("_totalMethod", "count")
 async def of_type(exchange: Exchange) -> Resource:
     """`GET Type?parameters`, and `POST Type/_search`, whose parameters proxies do not log."""
     resource_type = known_type(exchange.call.arguments["type"])
-    return await search(exchange, resource_type, await exchange.form())
+    return await search(exchange, [resource_type], await exchange.form())
+
+
+async def of_system(exchange: Exchange) -> Resource:
+    """`GET ?parameters`: in the types of `_type`, else in all that the token may search."""
+    types, pairs = _without_types(await exchange.form())
+    return await search(exchange, types or searchable_types(exchange), pairs)
+
+
+async def of_compartment(exchange: Exchange) -> Resource:
+    """`GET Patient/id/Type` and `GET Patient/id/*`: a search by `patient`."""
+    arguments, pairs = exchange.call.arguments, await exchange.form()
+    if arguments.get("compartment", "Patient") != "Patient" or not ID.match(arguments["id"]):
+        raise problem(404, "fhir.unknown_compartment", "Patient/[id] expected", "http.url")
+    if "type" in arguments:
+        types = [known_type(arguments["type"])]
+    else:
+        types, pairs = _without_types(pairs)
+        types = types or searchable_types(exchange, "patient")
+    name = _NOT_BY_PATIENT.get(",".join(types), "patient")
+    if not all(find_parameter(each, name) for each in types):
+        text = "this type is not searched in a patient's compartment, or not along with others"
+        raise problem(400, "search.unsupported", text, "http.type", code="not-supported")
+    patient = arguments["id"] if name == "_id" else f"Patient/{arguments['id']}"
+    return await search(exchange, types, [(name, patient), *pairs])
+
+
+def searchable_types(exchange: Exchange, parameter: str = "_id") -> list[str]:
+    """The types of records that have `parameter` and that the token may search. Raises
+    `FhirProblem` (403) if there is none."""
+    types = [
+        name
+        for name, support in SUPPORTED.items()
+        if support.allows("search-type") and name not in LEDGER_TYPES
+        if exchange.may("s", name) and find_parameter(name, parameter)
+    ]
+    if not types:
+        exchange.require("s", "*", "http.url")
+    return types
+
+
+def _without_types(pairs: Sequence[tuple[str, str]]) -> tuple[list[str], list[tuple[str, str]]]:
+    named = (each for name, value in pairs if name == "_type" for each in value.split(","))
+    types = [known_type(each, "http._type") for each in dict.fromkeys(named)]
+    return types, [each for each in pairs if each[0] != "_type"]
+
+
+def _query(exchange: Exchange, types: Sequence[str], pairs: Iterable[tuple[str, str]]) -> Query:
+    if len(types) > 1 and not LEDGER_TYPES.isdisjoint(types):
+        text = f"{', '.join(sorted(LEDGER_TYPES))} are each searched by themselves"
+        raise problem(400, "search.unsupported", text, "http._type", code="not-supported")
+    asked = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
+    queries = []
+    for each in types:
+        check_interaction(each, "search-type", "http.type")
+        queries.append(parse_search(exchange, each, asked, lenient=exchange.prefer.lenient))
+        check_scopes(exchange, queries[-1])
+    return combined(queries)
 
 
 async def search(
-    exchange: Exchange, resource_type: str, pairs: Iterable[tuple[str, str]]
+    exchange: Exchange, types: Sequence[str], pairs: Iterable[tuple[str, str]]
 ) -> Resource:
     """The searchset Bundle of one page."""
-    pairs = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
     now_ms = exchange.gateway.submitter.clock.wall_ms()
-    query = parse_query(
-        resource_type,
-        pairs,
-        now_ms,
-        lenient=exchange.prefer.lenient,
-        base=exchange.base,
-        zone=exchange.gateway.time_zone,
-    )
-    check_interaction(resource_type, "search-type", "http.type")
-    check_scopes(exchange, query)
+    query = await exchange.in_turn(lambda: _query(exchange, types, pairs))
     position = _position(exchange, query, now_ms)
-    if resource_type in LEDGER_TYPES:
+    if query.type in LEDGER_TYPES:
         return await _of_ledger(exchange, query, position, now_ms)
     page = await find(exchange, query, position)
     log_search(exchange, query, page.found.at_least)
@@ -154,7 +207,7 @@ def _links(
 def _url(exchange: Exchange, query: Query, page: str | None) -> str:
     """The URL with the parameters that were used, so that the client sees which were ignored."""
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
-    url = f"{exchange.base}/{query.type}"
+    url = exchange.base if query.types else f"{exchange.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
 
 

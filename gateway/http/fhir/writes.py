@@ -20,6 +20,7 @@ from gateway.http.fhir.composing import OVERTAKEN, Composer, StepResult
 from gateway.http.fhir.exchange import Exchange, Resource, answer, version_headers
 from gateway.http.fhir.finding import TRIES_MAX
 from gateway.http.fhir.negotiation import JSON_TYPES, if_match
+from gateway.http.fhir.own_ids import resolve_references, resolve_urls
 from gateway.http.fhir.patching import as_updates
 from gateway.http.fhir.reads import (
     check_interaction,
@@ -94,8 +95,11 @@ async def carry_out(exchange: Exchange, entries: Sequence[Entry]) -> list[StepRe
     """
 
     async def attempt() -> list[StepResult]:
-        ready = await as_updates(exchange, entries)
-        composer = await exchange.in_thread(lambda: Composer(exchange, ready))
+        found = await exchange.in_thread(lambda: resolve_urls(exchange.gateway, entries))
+        ready = await as_updates(exchange, found)
+        composer = await exchange.in_thread(
+            lambda: Composer(exchange, resolve_references(exchange, ready))
+        )
         return await composer.carry_out()
 
     for _ in range(TRIES_MAX - 1):
@@ -157,7 +161,9 @@ def representation(result: StepResult) -> Resource:
     assert result.fhir_id is not None, "and an id"
     assert result.version is not None, "and a version"
     assert result.updated_ms is not None, "and a time"
-    return with_server_elements(result.resource, result.fhir_id, result.version, result.updated_ms)
+    request = result.step.entry.request
+    fhir_id = request.own_id if request and request.own_id else result.fhir_id
+    return with_server_elements(result.resource, fhir_id, result.version, result.updated_ms)
 
 
 async def _existing(exchange: Exchange, result: StepResult) -> web.Response:

@@ -279,7 +279,12 @@ def test_the_statement_says_what_the_tables_say() -> None:
     document = json.loads(canonical(found))
     assert document["fhirVersion"] == "4.0.1"
     [rest] = document["rest"]
-    assert {each["code"] for each in rest["interaction"]} == {"transaction", "batch"}
+    assert {each["code"] for each in rest["interaction"]} == {
+        "transaction",
+        "batch",
+        "search-system",
+        "history-system",
+    }
     resources = {each["type"]: each for each in rest["resource"]}
     assert resources.keys() == SUPPORTED.keys()
     for name, each in resources.items():

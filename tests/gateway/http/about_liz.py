@@ -47,6 +47,7 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
     "DocumentReference": {
         "status": "current",
         "subject": LIZ,
+        "type": {"coding": [{"system": "http://loinc.org", "code": "34133-9"}]},
         "content": [{"attachment": {"title": "x"}}],
     },
     "Encounter": {

@@ -64,7 +64,7 @@ REQUESTS: tuple[tuple[str, str, dict[str, str], int], ...] = (
     ("PATCH", f"/Patient/{'1' * 64}", {}, 415),
     ("PUT", "/Patient", {}, 400),
     ("DELETE", "/Patient", {}, 400),
-    ("GET", "", {}, 405),
+    ("PUT", "", {}, 405),
     ("GET", "/Patient/x/y/z", {}, 404),
     ("POST", "/Patient/$everything", JSON, 405),
     ("GET", "/Patient", {"Purpose-Of-Use": "CURIOSITY"}, 400),

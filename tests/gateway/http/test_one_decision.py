@@ -42,12 +42,25 @@ READING: dict[str, tuple[str, str, Any]] = {
     "postBundle": ("POST", "", "{type}/{id}"),
     "postBundle/search": ("POST", "/", "{type}?_id={id}"),
     "readEverything": ("GET", "/Patient/{owner}/$everything?_type={type}", None),
+    "readEverythingByPost": ("POST", "/Patient/{owner}/$everything?_type={type}", None),
+    "searchSystemByUrl": ("GET", "?_id={id}", None),
+    "searchSystemByForm": ("POST", "/_search", {"_id": "{id}", "_type": "Goal,{type}"}),
+    "searchPatientByUrl": ("GET", "/Patient/{owner}/*?_id={id}", None),
+    "searchPatientByForm": ("POST", "/Patient/{owner}/_search", {"_id": "{id}"}),
+    "searchCompartmentByUrl": ("GET", "/Patient/{owner}/{type}", None),
+    "searchCompartmentByForm": ("POST", "/Patient/{owner}/{type}/_search", {"_id": "{id}"}),
+    "findDocuments": ("GET", "/DocumentReference/$docref?patient={owner}", None),
+    "findDocumentsByPost": ("POST", "/DocumentReference/$docref?patient={owner}", None),
+    "readTypeHistory": ("GET", "/{type}/_history", None),
+    "readSystemHistory": ("GET", "/_history", None),
     "readBinary": ("GET", "/Binary/{id}", None),
     "readBinaryVersion": ("GET", "/Binary/{id}/_history/1", None),
     "readContent": ("GET", "/v1/records/{id}/content?purpose={purpose}", None),
 }
 """How each route is asked for one resource: the method, the path, and a form or the URL of an entry
 in a batch."""
+LISTING = {"readTypeHistory", "readSystemHistory"}
+"""These name no patient, so they are for services only."""
 NOT_READING = {
     *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
     *("deleteResource", "recognisePatient", "listDuplicates", "mergePatients", "separatePatients"),
@@ -102,6 +115,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
     found = []
     for each in statement["rest"][0]["resource"]:
         kind, codes = each["type"], {one["code"] for one in each["interaction"]}
+        codes.discard("history-type")  # asked for one type, below
         if kind in ADMINISTRATIVE_TYPES | LEDGER_TYPES:
             continue
         assert kind in ABOUT_LIZ or kind == "Binary", f"about_liz has no {kind}"
@@ -109,7 +123,9 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
         routes = [ROUTE_OF[code] for code in sorted(codes - WRITING)]
         found += [(kind, ids[kind], route) for route in routes]
     once = READING.keys() - ROUTE_OF.values() - {"readBinary", "readBinaryVersion"}
-    found += [("Observation", ids["Observation"], route) for route in sorted(once)]
+    for route in sorted(once):
+        kind = "DocumentReference" if route.startswith("findDocuments") else "Observation"
+        found.append((kind, ids[kind], route))
     return [*found, ("Binary", ids["Binary"], "readBinary")]
 
 
@@ -125,6 +141,7 @@ async def test_whoever_asks_gets_the_ledgers_decision_and_is_logged_first(table:
                 names = {"type": kind, "id": fhir_id, "owner": table.liz.hex()}
                 reply = await asked(person, route, purpose, **names)
                 permitted = table.is_permitted(person, record, purpose)
+                permitted &= route not in LISTING or person.kind == "service"
                 assert (MARK in reply.body.decode()) == permitted, (where, reply.status, reply.body)
                 assert table.is_logged(person, record, purpose) == permitted, where
                 if permitted:
@@ -190,11 +207,12 @@ async def test_without_a_quorum_each_read_is_in_the_local_log_before_it_is_answe
 ) -> None:
     world = table.world
     log, state = world.a.gateway.local_log, world.solo.store.state
-    reader = next(each for each in table.people if each.name == "hospital-a-clinician")
+    people = {each.name: each for each in table.people}
     asking = await rows(table)
     world.a.solo.is_ready = False
     try:
         for kind, fhir_id, route in asking:
+            reader = people["hospital-a-service" if route in LISTING else "hospital-a-clinician"]
             before = len(log.pending(patient_queries.local_log(state, "hospital-a")))
             names = {"type": kind, "id": fhir_id, "owner": table.liz.hex()}
             reply = await asked(reader, route, "TREAT", **names)

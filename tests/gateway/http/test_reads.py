@@ -18,7 +18,7 @@ async def test_versions_and_history(world: World) -> None:
     assert later.document["total"] == 0
     for missing in ("3", "0", "x"):
         assert (await world.a.get(f"{path}/_history/{missing}")).status == 404
-    assert (await world.a.get("/Patient/_history")).status == 405
+    assert (await world.a.get("/Consent/_history")).status == 405
 
 
 async def test_who_has_it_already_is_told_so_and_logged(world: World) -> None:

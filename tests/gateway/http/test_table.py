@@ -16,6 +16,17 @@ NEEDS = {
     "createBinary": "c",
     "readBinary": "r",
     "readEverything": "rs",
+    "readEverythingByPost": "rs",
+    "findDocuments": "s",
+    "findDocumentsByPost": "s",
+    "searchSystemByUrl": "",
+    "searchSystemByForm": "",
+    "searchPatientByUrl": "",
+    "searchPatientByForm": "",
+    "searchCompartmentByUrl": "s",
+    "searchCompartmentByForm": "s",
+    "readSystemHistory": "",
+    "readTypeHistory": "s",
     "searchByUrl": "s",
     "searchByForm": "s",
     "validateResource": "r",
@@ -41,7 +52,7 @@ async def test_nobody_else_comes_in(world: World) -> None:
     for route in FHIR_ROUTES:
         if NEEDS[route.name] is None:
             continue
-        path = route.path.removeprefix("/fhir/R4")
+        path = route.path.removeprefix("/fhir/R4").replace("{compartment}", "Patient")
         for name, value in (("type", "Patient"), ("id", "1" * 64), ("version", "1")):
             path = path.replace(f"{{{name}}}", value)
         unauthenticated = await world.a.ask(route.method, path, who=None)
@@ -54,7 +65,7 @@ async def test_nobody_else_comes_in(world: World) -> None:
 async def test_a_privacy_officer_reads_audit_events_and_nothing_else(world: World) -> None:
     open_to_them = set()
     for route in FHIR_ROUTES:
-        path = route.path.removeprefix("/fhir/R4")
+        path = route.path.removeprefix("/fhir/R4").replace("{compartment}", "Patient")
         for kind in ("Patient", "AuditEvent"):
             named = path.replace("{type}", kind).replace("{id}", "1" * 64).replace("{version}", "1")
             reply = await world.a.ask(route.method, named, who="auditor")
@@ -66,6 +77,8 @@ async def test_a_privacy_officer_reads_audit_events_and_nothing_else(world: Worl
         ("getFhirSmartConfiguration", ""),
         *((name, "AuditEvent") for name in ("searchByUrl", "searchByForm", "validateResource")),
         *((name, "AuditEvent") for name in ("readResource", "readHistory", "readVersion")),
+        *((name, "AuditEvent") for name in ("searchCompartmentByUrl", "searchCompartmentByForm")),
+        ("readTypeHistory", "AuditEvent"),
     }
     entry = {"request": {"method": "GET", "url": "Patient"}}
     batch = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}

@@ -1,0 +1,116 @@
+"""Histories, searches in several types, and the operations that list a patient's records."""
+
+from typing import Any
+
+import pytest
+
+from gateway.http.fhir import patient_searches
+from tests.gateway.http.about_liz import ABOUT_LIZ
+from tests.gateway.http.http_world import World, observation, patient, transaction
+
+
+async def entries(world: World, url: str | None, **request: Any) -> list[Any]:
+    """Of all pages, as the service gets them."""
+    found = []
+    while url is not None:
+        reply = await world.a.get(url, who="service", **request)
+        assert reply.status == 200, reply.body
+        found += reply.document.get("entry", [])
+        url = reply.link("next")
+    return found
+
+
+async def test_histories_have_pages_with_every_version(world: World) -> None:
+    liz = (await world.a.post("/Patient", patient("Liz"))).document
+    path = f"/Patient/{liz['id']}"
+    second = (await world.a.put(path, {**liz, "active": True})).document["meta"]["lastUpdated"]
+    await world.a.delete(path)
+    for url in (f"{path}/_history", "/Patient/_history", "/_history"):
+        for query, methods in (
+            ("_count=1", ["DELETE", "PUT", "POST"]),
+            (f"_since={second}", ["DELETE", "PUT"]),
+            (f"_at={second}", ["PUT"]),
+        ):
+            found = await entries(world, f"{url}?{query}")
+            assert [each["request"]["method"] for each in found] == methods, (url, query)
+        for wrong in ("_count=x", "_since=2020", "_at=x", "_page=x", "name=liz"):
+            assert (await world.a.get(f"{url}?{wrong}", who="service")).status == 400
+    assert (await world.b.get(f"{path}/_history?_count=1")).status == 403
+
+
+async def test_lists_keep_to_scopes_and_people_name_a_patient(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz = (await world.liz())[0].hex()
+    await world.a.post("", transaction(patient("Ann"), observation()))
+    scope = "system/Observation.rs"
+    for url, everything, observations in (
+        ("/_history", 4, 2),
+        ("", 4, 2),
+        (f"/Patient/{liz}/*", 1, 1),
+    ):
+        assert len(await entries(world, f"{url}?_count=3")) == everything
+        found = await entries(world, url, scope=scope)
+        assert [each["resource"]["resourceType"] for each in found] == [
+            "Observation"
+        ] * observations
+    for url in ("?_type=Observation,Patient", "/Patient/_history", f"/Patient/{liz}/Goal"):
+        assert (await world.a.get(url, who="service", scope=scope)).reason == "auth.scope"
+        entry = {"request": {"method": "GET", "url": url}}
+        bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
+        assert (await world.a.post("", bundle, who="service", scope=scope)).reason == "auth.scope"
+    monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 1)
+    for url, reason in (
+        ("", "search.no_person"),
+        ("/_history", "search.no_person"),
+        ("/Patient/_history", "search.no_person"),
+        ("?_type=Organization,Patient", "search.no_person"),
+        ("?_type=RelatedPerson,Patient&name=anna", "search.many_patients"),
+        ("?_type=Goal,Observation&patient.name=anna", "search.unsupported"),
+        ("?_type=Goal,Consent", "search.unsupported"),
+        ("?_type=Observation,Patient&code=x", "search.unknown_parameter"),
+        (f"/Patient/{liz}/Organization", "search.unsupported"),
+        (f"/Patient/{liz},x/Observation", "fhir.unknown_compartment"),
+    ):
+        assert (await world.a.get(url)).reason == reason, url
+
+
+async def test_operations_select_by_the_dates_of_care(world: World) -> None:
+    years = ("2018", "2019", "2020")
+    allergy = {"resourceType": "AllergyIntolerance", **ABOUT_LIZ["AllergyIntolerance"]}
+    document = {"resourceType": "DocumentReference", **ABOUT_LIZ["DocumentReference"]}
+    bundle = transaction(
+        patient("Liz"),
+        {**allergy, "recordedDate": "2001"},
+        *(observation(effectiveDateTime=each) for each in years),
+        *(
+            {
+                **document,
+                "date": f"{each}-06-01T00:00:00Z",
+                "context": {"period": {"start": each, "end": each}},
+            }
+            for each in years
+        ),
+    )
+    written = (await world.a.post("", bundle)).document["entry"]
+    ids = [each["response"]["location"].split("/")[1] for each in written]
+    everything, docref = f"/Patient/{ids[0]}/$everything", "/DocumentReference/$docref"
+    period = {"start": "2019-02-01", "end": "2019-03-01"}
+    for url, values, expected in (
+        (everything, {**period, "_count": "3"}, [0, 1, 3, 6]),
+        (everything, {"start": "2019", "_type": "Observation"}, [3, 4]),
+        (docref, {"patient": ids[0]}, [7]),
+        (docref, {"patient": ids[0], **period}, [6]),
+        (docref, {"patient": ids[0], "type": "urn:x|y"}, []),
+    ):
+        parameters = [{"name": name, "valueString": value} for name, value in values.items()]
+        first = await world.a.post(
+            url, {"resourceType": "Parameters", "parameter": parameters}, who="service"
+        )
+        assert first.document.get("total") == len(expected), first.body
+        found = first.document.get("entry", []) + await entries(world, first.link("next"))
+        assert sorted(ids.index(each["resource"]["id"]) for each in found) == expected
+    for url in (everything, docref):
+        for wrong in (7, [7], [{"name": "start"}], [{"name": "start", "valueDate": "x"}]):
+            reply = await world.a.post(url, {"resourceType": "Parameters", "parameter": wrong})
+            assert reply.status == 400
