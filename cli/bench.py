@@ -25,12 +25,25 @@ from cli.output import json_option, print_document, say, table
     type=click.IntRange(20_000),
     help="Also measure with this many items on the chain; 1,000,000 take some minutes.",
 )
+@click.option(
+    "--resources-to",
+    type=click.IntRange(1_000),
+    help="Measure only the gateway's database, with this many FHIR resources.",
+)
 @json_option
-def bench(*, scale: float, grow_to: int | None, items_to: int | None) -> None:
+def bench(
+    *, scale: float, grow_to: int | None, items_to: int | None, resources_to: int | None
+) -> None:
     """Measure the performance of a new network of four nodes on this machine."""
     from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
+    from testnet.bench.resources import measure_resources  # noqa: PLC0415
 
-    report = asyncio.run(measure(scale, grow_to, items_to, say))
+    if resources_to is None:
+        report = asyncio.run(measure(scale, grow_to, items_to, say))
+    elif grow_to is None and items_to is None:
+        report = measure_resources(resources_to, say)
+    else:
+        raise click.UsageError("--resources-to starts no network: run it by itself.")
     rows = [
         (
             each["name"],

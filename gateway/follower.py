@@ -12,10 +12,10 @@ what the consumers do.
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from chain.block import BLOCK
 from chain.transaction import BODY, SIGNED
@@ -25,7 +25,7 @@ from gateway.failures import Failures, Place
 from gateway.submitter import NoQuorum
 from ledger.actions import Action, decode_action, kind_of
 from node.backend import Backend, Busy, FreshBlock
-from node.containment import failing, in_short
+from node.containment import failing, in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 QUEUED_BLOCKS_MAX: Final = 64
@@ -74,6 +74,15 @@ class BlockConsumer(Protocol):
         ...
 
 
+@runtime_checkable
+class BatchConsumer(Protocol):
+    """A `BlockConsumer` to which heights and times of actions mean nothing. Blocks that have queued
+    up come as one, with the height of the first, so that they share a transaction."""
+
+    batch_actions: int
+    """Blocks are joined as long as they have at most this many actions together."""
+
+
 class CursorStore(Protocol):
     """Stores the consumers' cursors durably."""
 
@@ -91,6 +100,7 @@ class _ConsumerState:
 
     def __init__(self, consumer: BlockConsumer) -> None:
         self.consumer = consumer
+        self.batch_actions = consumer.batch_actions if isinstance(consumer, BatchConsumer) else 0
         self.queue: asyncio.Queue[FollowedBlock] = asyncio.Queue(QUEUED_BLOCKS_MAX)
         self.busy = False
         self.offered = 0
@@ -100,6 +110,18 @@ class _ConsumerState:
     @property
     def seen(self) -> int:
         return self.done if self.busy or self.queue.qsize() else self.offered
+
+    def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
+        """`first`, and for a `BatchConsumer` the blocks that are queued behind it."""
+        batch, size = [first], len(first.actions)
+        for _ in range(self.queue.qsize() if self.batch_actions else 0):
+            block = self.queue.get_nowait()
+            if size + len(block.actions) > self.batch_actions:
+                yield batch
+                batch, size = [], 0
+            batch.append(block)
+            size += len(block.actions)
+        yield batch
 
 
 class BlockReader:
@@ -250,8 +272,11 @@ class Follower:
                 pass
             else:
                 state.busy = True
-                await self._consume(state.consumer, block)
-                state.done = block.height
+                for batch in state.batches(block):
+                    if len(batch) == 1 or not await _consumed_together(state.consumer, batch):
+                        for each in batch:
+                            await self._consume(state.consumer, each)
+                    state.done = batch[-1].height
                 state.busy = False
             if failure is not None and failure[0] <= asyncio.get_running_loop().time():
                 await self._retry(state.consumer, failure[1], failure[2])
@@ -320,6 +345,19 @@ class Follower:
                 _LOG.info("%s waits at height %d: %s", consumer.name, block.height, later.code)
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
+
+
+async def _consumed_together(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:
+    """False if that fails: only block by block can an action be set aside under its place."""
+    actions = (each for block in blocks for each in block.actions)
+    wanted = tuple(each for each in actions if type(each.action) in consumer.kinds)
+    try:
+        await consumer.consume(blocks[0]._replace(actions=wanted))
+    except Exception as error:
+        if is_local(error):
+            raise
+        return False
+    return True
 
 
 def _wants(consumer: BlockConsumer, block: FollowedBlock) -> bool:

@@ -26,7 +26,7 @@ from gateway.fhir.search.criteria import (
 from gateway.fhir.search.parameters import ID, LAST_UPDATED, TYPES, Parameter
 from gateway.fhir.search.ranges import implied, nearby
 from gateway.fhir.search.references import OWNER_HEX, RECORD_HEX
-from gateway.index.statements import Statements, all_of, any_of, exists, one_of
+from gateway.index.statements import PARTS_OF_TABLE, Statements, all_of, any_of, exists, one_of
 from gateway.index.tables import LAST_CHARACTER, first_id, places, sortable, storable
 from ledger.ids import OWNER_BYTES
 
@@ -112,6 +112,7 @@ class Conditions:
         alternatives = lookup.alternatives
         if lookup.param is not None:
             alternatives = [f"v.param + 0 = {lookup.param} AND {any_of(alternatives)}"]
+        self._sql.spend(PARTS_OF_TABLE * len(alternatives))
         fits = any_of(
             exists(f"{lookup.table} v", f"v.id = {number} AND {each}") for each in alternatives
         )
@@ -145,6 +146,7 @@ class Conditions:
                 return None
 
     def _list(self, table: str, condition: str, *, ordered: bool) -> Source:
+        self._sql.spend(PARTS_OF_TABLE)
         select = f"SELECT v.id FROM {table} v WHERE {condition}"
         return Source(f"{select} AND {self._sql.sees('v')}", select, ordered)
 

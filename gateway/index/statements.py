@@ -19,7 +19,8 @@ from gateway.index.index import Index
 PARTS_MAX: Final = 20_000
 """The size of the statements of one query, in values; neither engine can be interrupted at once
 while it parses."""
-_PARTS_OF_TABLE: Final = 10
+PARTS_OF_TABLE: Final = 10
+"""What a subquery counts."""
 _BOUND: Final = re.compile(r"\$(\d+)")
 
 
@@ -70,7 +71,7 @@ class Statements:
 
     def alias(self) -> str:
         """A new name for a table."""
-        self.spend(_PARTS_OF_TABLE)
+        self.spend(PARTS_OF_TABLE)
         return f"t{self._parts}"
 
     def spend(self, parts: int) -> None:

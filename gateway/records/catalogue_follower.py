@@ -30,9 +30,10 @@ Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
 
 class CatalogueUpdater:
-    """A `gateway.follower.BlockConsumer`."""
+    """A `gateway.follower.BlockConsumer` and `BatchConsumer`."""
 
     name = CURSOR
+    batch_actions = AT_ONCE_RECORDS
     kinds: frozenset[type[Action]] = frozenset({RecordPut, RecordAmend, RecordRetract})
 
     def __init__(self, catalogue: Catalogue, backend: Backend, member: str) -> None:
@@ -41,6 +42,9 @@ class CatalogueUpdater:
         self._backend = backend
         self._member = member
         self._organizations: dict[bytes, str] = {}
+        tip = backend.store.tip()
+        self._backlog = 0 if tip is None else tip.header.height
+        """Blocks up to this height are indexed without pauses: the index may be empty."""
 
     def wants(self, block: FollowedBlock) -> bool:
         """True for blocks with records."""
@@ -59,7 +63,7 @@ class CatalogueUpdater:
             part = records[start : start + AT_ONCE_RECORDS]
             started_s = loop.time()
             await self._catalogue.index(part, block.height - 1)
-            if len(records) > AT_ONCE_RECORDS:
+            if len(records) > AT_ONCE_RECORDS and block.height > self._backlog:
                 await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
 
     def _may_concern_us(self, sender: bytes, change: Change) -> bool:

@@ -203,3 +203,30 @@ async def test_one_that_lags_leaves_out_nothing(world: World) -> None:
         await world.revoke(await world.grant())
         await soon(lambda: len(listener.seen) == 2)
     assert listener.kinds_seen == [ConsentGrant, ConsentRevoke]
+
+
+@dataclass
+class BatchListener(Listener):
+    batch_actions: int = 2
+
+
+@pytest.mark.parametrize(("hindrances", "sizes"), [([], [2, 1]), ([ValueError()], [1, 1, 1])])
+async def test_queued_blocks_come_together_and_one_by_one_if_that_fails(
+    world: World, hindrances: list[Exception], sizes: list[int]
+) -> None:
+    await world.register(TEXT)
+    heights = []
+    for _ in range(3):
+        await world.grant()
+        heights.append(world.height())
+    listener = BatchListener(hindrances=list(hindrances))
+    follower = Follower(world.solo, world.a.vault, [listener], failures_of(world.a))
+    (state,) = follower._states
+    for height in heights:
+        state.queue.put_nowait(follower._blocks.read(height))
+    serving = asyncio.create_task(follower._serve(state))
+    await soon(lambda: state.done == heights[-1])
+    serving.cancel()
+    await asyncio.gather(serving, return_exceptions=True)
+    assert [len(each.actions) for each in listener.seen] == sizes
+    assert listener.seen[0].height == heights[0], "a cursor must not pass what is not done"

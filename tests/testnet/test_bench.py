@@ -2,7 +2,10 @@
 
 from threading import active_count
 
+import pytest
+
 from testnet.bench.machine import VerificationMeter
+from testnet.bench.resources import measure_resources
 
 
 def test_a_meter_has_measured_however_soon_it_ends_and_leaves_no_thread() -> None:
@@ -11,3 +14,13 @@ def test_a_meter_has_measured_however_soon_it_ends_and_leaves_no_thread() -> Non
         assert active_count() == threads + 1
     assert active_count() == threads
     assert meter.us > 0
+
+
+@pytest.mark.long
+def test_the_measured_searches_find_what_the_reader_may_see() -> None:
+    report = measure_resources(21 * 68, lambda _: None)
+    names = [each["name"] for each in report["figures"]]
+    assert f"all Observations, exact total ({20 * 37})" in names, "one patient has not consented"
+    empty = [each for each in names if each.endswith("(0)")]
+    assert empty == ["status:not=final, where all are final (0)"]
+    assert sum(each["aim"] == 50 for each in report["figures"]) == 8

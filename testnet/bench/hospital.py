@@ -1,0 +1,171 @@
+"""An invented hospital's catalogue, in an encrypted SQLite database.
+
+Resources go through `Catalogue.add` and searches through `Catalogue.view`, as in a node, and the
+ledger's own function decides the permissions. Only the chain is left out: the few entries of the
+state that these read are made up for each batch.
+"""
+
+from collections.abc import Iterator
+from contextlib import nullcontext
+from datetime import date, timedelta
+from hashlib import sha256
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from typing import Final, cast
+
+from chain.keys import EncryptionKey, Suite
+from client.fhir_json import Number, Value
+from gateway.database.engines import open_database
+from gateway.keys.keyring import Keyring
+from gateway.keys.vault import Vault
+from gateway.records.catalogue import Catalogue, CatalogueItem
+from gateway.records.permissions import Requester
+from gateway.submitter import Submitter
+from ledger.ids import new_consent_id, organization_owner
+from ledger.schema.consent import (
+    CONSENT,
+    CONSENTS,
+    ConsentEntry,
+    ConsentsEntry,
+    consent_key,
+    consents_in_force_key,
+)
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
+from ledger.schema.record import RECORD, RecordContent, RecordEntry, record_key
+
+PATIENT_RESOURCES: Final = 68
+READER: Final = Requester(b"r" * 16, "TREAT")
+NOW_MS: Final = 1_800_000_000_000
+LOINC: Final = "http://loinc.org"
+NUMBERS: Final = "urn:example:mrn"
+_START_MS: Final = 1_700_000_000_000
+_OURS, _THEIRS = "hospital-a", "hospital-b"
+_CATEGORY: Final = b"c" * 16
+_ENCOUNTERS: Final = 8
+_FINDINGS: Final = ("Observation",) * 37 + ("Condition", "Procedure") * 11
+_CODES: Final = 13
+
+
+def pseudonym(number: int) -> bytes:
+    """Of the patient with this number."""
+    return sha256(b"patient %d" % number).digest()[:16]
+
+
+def written_ms(number: int) -> int:
+    """When the records of this patient were written."""
+    return _START_MS + 1_000 * number
+
+
+def records_of(number: int) -> list[CatalogueItem]:
+    """The `PATIENT_RESOURCES` of a patient. Another hospital wrote those of every tenth."""
+    random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
+    records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
+    author = organization_owner(_THEIRS if number % 10 == 9 else _OURS)
+    return [
+        CatalogueItem(record, 1, _CATEGORY, author, written_ms(number), resource)
+        for record, resource in zip(records, _resources(number, records, random), strict=True)
+    ]
+
+
+def _resources(number: int, records: list[bytes], random: Random) -> Iterator[dict[str, Value]]:
+    def day(from_year: int) -> str:
+        return str(date(from_year, 1, 1) + timedelta(random.randrange(8_000)))
+
+    def coded(system: str) -> Value:
+        code = random.randrange(_CODES)
+        return {"coding": [{"system": system, "code": f"{code}-0", "display": f"Finding {code}"}]}
+
+    yield {
+        "resourceType": "Patient",
+        "identifier": [{"system": NUMBERS, "value": str(number)}],
+        "name": [{"family": f"Family{number % 600:03}son", "given": [f"Given{number % 97}"]}],
+        "gender": random.choice(("female", "male")),
+        "birthDate": day(1960),
+        "address": [{"line": [f"{number} Main Street"], "city": f"Town {number % 50}"}],
+    }
+    subject: Value = {"reference": f"Patient/{records[0].hex()}"}
+    days = [day(2000) for _ in range(_ENCOUNTERS)]
+    for each in days:
+        yield {
+            "resourceType": "Encounter",
+            "status": "finished",
+            "type": [coded("http://snomed.info/sct")],
+            "subject": subject,
+            "period": {"start": f"{each}T08:00:00Z", "end": f"{each}T10:00:00Z"},
+        }
+    for resource_type in _FINDINGS:
+        visit = random.randrange(_ENCOUNTERS)
+        at = f"{days[visit]}T09:00:00Z"
+        finding: dict[str, Value] = {
+            "resourceType": resource_type,
+            "code": coded(LOINC),
+            "subject": subject,
+            "encounter": {"reference": f"Encounter/{records[1 + visit].hex()}"},
+        }
+        if resource_type == "Observation":
+            value: Value = {"value": Number(f"{random.uniform(1, 200):.1f}"), "unit": "mg"}
+            yield finding | {"status": "final", "effectiveDateTime": at, "valueQuantity": value}
+        elif resource_type == "Procedure":
+            yield finding | {"status": "completed", "performedDateTime": at}
+        else:
+            yield finding | {"onsetDateTime": at}
+
+
+class _State(dict[bytes, bytes]):
+    def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        keys = sorted(key for key in self if key.startswith(prefix) and key > after)
+        return ((key, self[key]) for key in keys)
+
+
+class Hospital:
+    """Opens the database in `folder`. `READER` sees 95 % of it: half of the other hospital's
+    patients have given their consent."""
+
+    def __init__(self, folder: Path) -> None:
+        key = EncryptionKey(Suite.X25519.value, b"e" * 32)
+        reader = PrincipalEntry(_OURS, "service", (ValidKey(b"k" * 32, None),), key)
+        self._staff = {principal_key(READER.principal): PRINCIPAL.encode(reader)}
+        self._state = _State(self._staff)
+        store = SimpleNamespace(
+            snapshot=lambda: nullcontext(self._state),
+            tip=lambda: SimpleNamespace(header=SimpleNamespace(height=0)),
+        )
+        without_chain = SimpleNamespace(
+            member=_OURS,
+            owner=organization_owner(_OURS),
+            network=SimpleNamespace(chain_id="bench"),
+            backend=SimpleNamespace(store=store, attachments=None),
+            next_block_ms=lambda: NOW_MS,
+        )
+        submitter = cast("Submitter", without_chain)
+        self._vault = Vault(open_database(folder, b"k" * 32), submitter.owner)
+        self.catalogue = Catalogue(submitter, self._vault, Keyring(submitter, self._vault))
+
+    def admit(self, numbers: range) -> None:
+        """Adds the records of these patients, in one transaction."""
+        self._state = _State(self._staff)
+        items: list[CatalogueItem] = []
+        content = RecordContent(_CATEGORY, 0, bytes(32), bytes(32))
+        for number in numbers:
+            own = records_of(number)
+            author = _OURS if own[0].author == organization_owner(_OURS) else _THEIRS
+            entry = RecordEntry(1, author, READER.principal, bytes(32), written_ms(number), content)
+            keys = (record_key(each.record) for each in own)
+            self._state.update(dict.fromkeys(keys, RECORD.encode(entry)))
+            if number % 20 == 9:
+                self._consent(pseudonym(number))
+            items += own
+        self.catalogue.add(items)
+
+    def _consent(self, patient: bytes) -> None:
+        grantee = organization_owner(_OURS)
+        consent = new_consent_id(patient, grantee, bytes(16))
+        entry = ConsentEntry("permit", ("TREAT",), (), None, 0, None, patient, 0, None, None)
+        self._state[consent_key(consent)] = CONSENT.encode(entry)
+        in_force = CONSENTS.encode(ConsentsEntry((consent,)))
+        self._state[consents_in_force_key(patient, grantee)] = in_force
+
+    def close(self) -> None:
+        """Closes the database."""
+        self._vault.close()

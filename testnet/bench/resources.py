@@ -1,0 +1,139 @@
+"""The gateway's database with many resources: time to open it, memory, and searches."""
+
+import os
+import tempfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import closing
+from datetime import UTC, datetime
+from multiprocessing import get_context
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from gateway.database import TooCostly
+from gateway.fhir.search.query import decode_pairs, parse_query
+from testnet.bench.hospital import (
+    LOINC,
+    NOW_MS,
+    NUMBERS,
+    PATIENT_RESOURCES,
+    READER,
+    Hospital,
+    pseudonym,
+    written_ms,
+)
+from testnet.bench.machine import resident_mb
+from testnet.bench.main import Figure, Say
+
+OPEN_MS: Final = 1_000.0
+MEMORY_MB: Final = 150.0
+QUICK_MS: Final = 50.0
+SLOW_MS: Final = 1_000.0
+BATCH_PATIENTS: Final = 60
+ROUNDS: Final = 3
+
+
+class _Run(NamedTuple):
+    open_ms: float
+    resident_mb: float
+    searches: list[Figure]
+
+
+def measure_resources(count: int, say: Say) -> dict[str, Any]:
+    """The report for a database with at least `count` resources. Blocks."""
+    patients = -(-count // PATIENT_RESOURCES)
+    count = patients * PATIENT_RESOURCES
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as place:
+        folder = Path(place)
+        empty = _in_new_process(folder, patients)
+        before_mb, started_s = resident_mb(os.getpid()), time.process_time()
+        writing_mb = _fill(folder, patients, say) - before_mb
+        taken_us = (time.process_time() - started_s) * 1e6 / count
+        size = sum(each.stat().st_size for each in folder.iterdir())
+        say("searching")
+        full = _in_new_process(folder, patients)
+    searching_mb = full.resident_mb - empty.resident_mb
+    figures = [
+        Figure("processor time to index a resource", taken_us, "µs"),
+        Figure("disk", size / count, "B/resource"),
+        Figure("opening, until the first answer", full.open_ms, "ms", OPEN_MS, at_most=True),
+        Figure("more memory than when empty, writing", writing_mb, "MB", MEMORY_MB, at_most=True),
+        Figure(
+            "more memory than when empty, searching", searching_mb, "MB", MEMORY_MB, at_most=True
+        ),
+        *full.searches,
+    ]
+    return {"resources": count, "figures": [each.document() for each in figures]}
+
+
+def _fill(folder: Path, patients: int, say: Say) -> float:
+    """Returns the most memory that the process had after a batch, in MB."""
+    most_mb = 0.0
+    with closing(Hospital(folder)) as hospital:
+        for batch, start in enumerate(range(0, patients, BATCH_PATIENTS)):
+            if batch % 25 == 0:
+                say(f"indexing: {start * PATIENT_RESOURCES:,} resources so far")
+            hospital.admit(range(start, min(start + BATCH_PATIENTS, patients)))
+            most_mb = max(most_mb, resident_mb(os.getpid()))
+    return most_mb
+
+
+def _in_new_process(folder: Path, patients: int) -> _Run:
+    with ProcessPoolExecutor(1, get_context("spawn")) as pool:
+        return pool.submit(_run, folder, patients).result()
+
+
+def _run(folder: Path, patients: int) -> _Run:
+    started_s = time.perf_counter()
+    with closing(Hospital(folder)) as hospital:
+        _search(hospital, "Patient?_total=none")
+        open_ms = (time.perf_counter() - started_s) * 1_000
+        figures, most_mb = [], 0.0
+        for name, url, aim_ms in _searches(patients):
+            taken_ms, found = min(_search(hospital, url) for _ in range(ROUNDS))
+            aim = None if found == "too-costly" and aim_ms == SLOW_MS else aim_ms
+            figures.append(Figure(f"{name} ({found})", taken_ms, "ms", aim, at_most=True))
+            most_mb = max(most_mb, resident_mb(os.getpid()))
+    return _Run(open_ms, most_mb, figures)
+
+
+def _searches(patients: int) -> Iterator[tuple[str, str, float]]:
+    """Name, URL, and the aim in milliseconds of processor time."""
+    code = f"code={LOINC}|7-0"
+    lately = datetime.fromtimestamp(written_ms(patients * 99 // 100) / 1_000, UTC)
+    for name, url in {
+        "one patient, one code, by date": (
+            f"Observation?patient={pseudonym(1).hex()}&{code}&_sort=-date"
+        ),
+        "family name begins with": "Patient?family=family001",
+        "identifier": f"Patient?identifier={NUMBERS}|1",
+        "a code, all patients": f"Observation?{code}",
+        "_has": f"Patient?_has:Observation:patient:{code}",
+        "code:not": f"Observation?code:not={LOINC}|7-0",
+        "specimen:missing": "Observation?specimen:missing=true",
+        "_lastUpdated, the last 1 %": f"Observation?_lastUpdated=ge{lately:%Y-%m-%dT%H:%M:%SZ}",
+    }.items():
+        yield f"{name}: a page", f"{url}&_total=none", QUICK_MS
+        yield f"{name}: counted up to 10,000", url, SLOW_MS
+    for name, url in {
+        "_include": f"Observation?{code}&_include=Observation:patient",
+        "_revinclude": "Patient?_revinclude=Condition:patient",
+        "a code, all patients, by date": f"Observation?{code}&_sort=-date",
+        "status:not=final, where all are final": "Observation?status:not=final",
+        "all Observations, exact total": "Observation?_total=accurate",
+    }.items():
+        yield name, url, SLOW_MS
+
+
+def _search(hospital: Hospital, url: str) -> tuple[float, str]:
+    """The processor time in milliseconds, and what was found."""
+    resource_type, _, text = url.partition("?")
+    started_s = time.process_time()
+    try:
+        with hospital.catalogue.view(READER) as view:
+            page = view.find(parse_query(resource_type, decode_pairs(text), NOW_MS))
+        found = f"{page.at_least:,}{'+' if page.total is None else ''}"
+    except TooCostly:
+        found = "too-costly"
+    return (time.process_time() - started_s) * 1_000, found

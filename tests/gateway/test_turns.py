@@ -1,0 +1,31 @@
+"""No caller keeps others from searching."""
+
+import asyncio
+from contextlib import closing
+from threading import Event
+
+from gateway.turns import CALLER_THREADS_MAX, THREADS, Turns
+from tests.gateway.following import soon
+from tests.gateway.gateway_world import SOON_S
+
+
+async def test_a_caller_gets_no_more_threads_by_asking_often_or_hanging_up() -> None:
+    released, started = Event(), list[None]()
+
+    def slow() -> None:
+        started.append(None)
+        released.wait()
+
+    with closing(Turns()) as turns:
+        greedy = [asyncio.create_task(turns.run(b"greedy", slow)) for _ in range(3 * THREADS)]
+        try:
+            await soon(lambda: len(started) >= CALLER_THREADS_MAX)
+            for each in greedy[:THREADS]:
+                each.cancel()
+            for _ in range(3):
+                assert await asyncio.wait_for(turns.run(b"other", lambda: 7), SOON_S) == 7
+            assert len(started) == CALLER_THREADS_MAX
+        finally:
+            released.set()
+            await asyncio.gather(*greedy, return_exceptions=True)
+    assert len(started) == CALLER_THREADS_MAX + 2 * THREADS
