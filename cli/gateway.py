@@ -35,8 +35,8 @@ def gateway() -> None:
 @json_option
 def reindex(options: ConnectionOptions) -> None:
     """Rebuild the indexes from the chain: records that the organisation wrote, records owned by
-    organisations, and EPCIS events. Records that others wrote about patients are indexed again when
-    somebody next reads them, which logs an access."""
+    organisations, and EPCIS events. Records that others wrote about patients stay as they are
+    indexed: opening them again would be an access."""
 
     async def ask() -> dict[str, Any]:
         async with resolve(options).connect() as (api, _):

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
+from gateway.database import DatabaseProblem
 from node.workers import ThreadWorkers
 
 THREADS: Final = 4
@@ -24,10 +25,11 @@ class Turns:
     def __init__(self) -> None:
         self._workers = ThreadWorkers(THREADS)
         self._places = WeakValueDictionary[bytes, asyncio.Semaphore]()
+        self._closed = False
 
-    async def run(self, caller: bytes, work: Callable[[], T]) -> T:
-        """The result of `work()`; its exceptions pass through."""
-        places = self._places.setdefault(caller, asyncio.Semaphore(CALLER_THREADS_MAX))
+    async def run(self, caller: bytes, work: Callable[[], T], share: int = CALLER_THREADS_MAX) -> T:
+        """The result of `work()`; its exceptions pass through. `share` is in threads."""
+        places = self._places.setdefault(caller, asyncio.Semaphore(share))
         await places.acquire()
 
         def release(done: asyncio.Task[T]) -> None:
@@ -36,11 +38,17 @@ class Turns:
                 done.exception()  # Nobody asks for it if the caller has hung up.
 
         # A caller who hangs up keeps their place for as long as the thread works.
-        running = asyncio.create_task(self._workers.run(work))
+        running = asyncio.create_task(self._in_thread(work))
         running.add_done_callback(release)
         await asyncio.wait([running])
         return running.result()
 
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        if self._closed:
+            raise DatabaseProblem("database.closed")
+        return await self._workers.run(work)
+
     def close(self) -> None:
-        """Waits for what runs."""
+        """Waits for what runs; later searches raise `DatabaseProblem`."""
+        self._closed = True
         self._workers.close()

@@ -86,23 +86,6 @@ class Search:
         )
         return tuple(record for (record,) in found)
 
-    def referenced(self, records: Iterable[bytes]) -> tuple[bytes, ...]:
-        """The visible records to which `records` refer, except those among them: at most
-        `INCLUDED_MAX`."""
-        sql = self._statements()
-        page = [
-            _Resource(*row)
-            for record in records
-            for row in sql.all(
-                f"SELECT id, record, type FROM resource r WHERE record = {sql.bind(record)}"
-                f" AND has IS NOT NULL AND {sql.sees('r')}"
-            )
-        ]
-        types = dict.fromkeys(each.type for each in page)
-        return _included(sql, page, [Include(each, None, "", iterate=False) for each in types], ())[
-            0
-        ]
-
     def history(
         self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None
     ) -> History:

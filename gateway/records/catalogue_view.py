@@ -68,10 +68,6 @@ class View:
         self._known |= self._index.known(self._rows, records)
         return records
 
-    def referenced(self, records: Iterable[bytes]) -> tuple[bytes, ...]:
-        """See `Search.referenced`."""
-        return self._search().referenced(records)
-
     def missing(self, owner: bytes) -> tuple[bytes, ...]:
         """Records of `owner` that the requester may see and whose current version is not in the
         catalogue.

@@ -28,7 +28,9 @@ async def matching(
         with exchange.gateway.catalogue.view(exchange.requester) as view:
             return {each: _matches(exchange, view, query) for each, query in queries.items()}
 
-    return await exchange.in_turn(look) if conditions else {}
+    # Other conditional writes wait for this one, so it must not wait behind its caller's searches.
+    turn = b"conditions " + exchange.requester.principal
+    return await exchange.gateway.search_turns.run(turn, look, share=1) if conditions else {}
 
 
 def _query(exchange: Exchange, lookup: Lookup) -> Query:

@@ -6,6 +6,7 @@ request starts again, so that a page never reveals what its reader may no longer
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from gateway.fhir.identity import to_pseudonym, to_record
@@ -21,7 +22,7 @@ from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.http.fhir import patient_searches
 from gateway.http.fhir.exchange import Exchange
-from gateway.records.catalogue import catalogue_item
+from gateway.records.catalogue import BATCH_RECORDS_MAX, catalogue_item
 from gateway.records.reading import Opened
 from gateway.refusals import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
 from ledger.decision import Decision
@@ -128,17 +129,21 @@ async def index_opened(exchange: Exchange, opened: Sequence[Opened]) -> bool:
     """Adds opened records to the catalogue; False if it has all of these versions already."""
     catalogue = exchange.gateway.catalogue
 
-    def work() -> bool:
-        known = catalogue.known([each.record for each in opened])
+    def work(part: Sequence[Opened]) -> bool:
+        known = catalogue.known([each.record for each in part])
         items = [
             catalogue_item(each.record, each.entry, each.content)
-            for each in opened
+            for each in part
             if each.record not in known or known[each.record].version != each.entry.version
         ]
         catalogue.add(items)
         return bool(items)
 
-    return bool(opened) and await exchange.in_thread(work)
+    # In parts, so that writes get the database and the threads in between.
+    added = False
+    for start in range(0, len(opened), BATCH_RECORDS_MAX):
+        added |= await exchange.in_thread(partial(work, opened[start : start + BATCH_RECORDS_MAX]))
+    return added
 
 
 async def find(exchange: Exchange, query: Query, position: Position | None) -> Page:

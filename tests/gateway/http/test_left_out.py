@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from client.wallet import recipient
 from gateway.records import reading
+from gateway.records.catalogue_follower import CatalogueUpdater
 from tests.gateway.http.http_world import Reply, World, observation
 
 LISTS = (
@@ -43,7 +44,8 @@ async def test_the_others_are_listed_with_a_warning(
     wrong = replace(key, secret=bytes(32))
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
     if fault == "too large":
-        await world.a.stop()  # nothing indexes it, as with a record of another hospital
+        # Nothing indexes it, as with a record of another hospital.
+        monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
         monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 10_000)
         content += b" " * 10_000
     first = builder.put(content, wrong if fault == "another key" else key, pseudonym + bytes(16))

@@ -1,6 +1,6 @@
 """An index in a database, with a transaction for each call and permissions as functions."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
 
@@ -76,7 +76,3 @@ class Stored:
     ) -> tuple[bytes, ...]:
         with self.search(sees) as search:
             return search.compartment(owner, since_ms, types)
-
-    def referenced(self, records: Iterable[bytes], sees: Sees) -> tuple[bytes, ...]:
-        with self.search(sees) as search:
-            return search.referenced(records)

@@ -309,8 +309,6 @@ def test_everything_of_a_patient(archive: Archive) -> None:
     some = archive.index.compartment(LIZ, everyone, types=("Condition", "Encounter"))
     assert set(archive.names(some)) == {"asthma", "visit"}
     assert archive.index.compartment(LIZ, everyone, since_ms=NOW_MS + 1) == ()
-    records = archive.index.compartment(LIZ, everyone)
-    assert set(archive.names(archive.index.referenced(records, everyone))) == {"who", "clinic"}
     general = Sees(lambda owner, category, author: category == GENERAL)
     assert "weight" not in archive.names(archive.index.compartment(LIZ, general))
 

@@ -217,10 +217,7 @@ def _answers(index: Stored, resource_type: str, text: str, visible: Sees) -> lis
 
 def _all_answers(index: Stored, asked: list[tuple[str, str]], sees: Sees) -> list[object]:
     found: list[object] = [(each, _answers(index, *each, sees)) for each in asked]
-    for owner in OWNERS:
-        mine = index.compartment(owner, sees, NOW_MS + 2)
-        found += [mine, index.referenced(mine, sees)]
-    return found
+    return found + [index.compartment(owner, sees, NOW_MS + 2) for owner in OWNERS]
 
 
 def _latest(data: list[Listing]) -> list[Listing]:

@@ -1,0 +1,121 @@
+"""The catalogue of a running gateway: time limits, replaced versions, and what others write."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from threading import Event
+from typing import Any
+
+import pytest
+
+from client.wallet import recipient
+from gateway.database import DatabaseProblem, cursors
+from gateway.index.matches import Matches
+from gateway.records import catalogue
+from gateway.records.catalogue_follower import CatalogueUpdater
+from gateway.turns import THREADS
+from tests.gateway.gateway_world import Hospitals
+from tests.gateway.http.http_world import World, observation, patient, served
+
+
+@pytest.fixture
+async def world(hospitals: Hospitals, tmp_path: Path, engine: str) -> AsyncIterator[World]:
+    async with served(hospitals, tmp_path, engine=engine) as world:
+        yield world
+
+
+async def put_directly(world: World, pseudonym: bytes, *contents: bytes) -> list[bytes]:
+    """Hospital A writes without its gateway, which would check the contents."""
+    builder = world.builder(world.a.staff["service"])
+    recipients = (recipient(world.wallet(pseudonym)), world.a.gateway.submitter.recipient)
+    key = builder.open_category(pseudonym, recipients)
+    records = [builder.put(each, key) for each in contents]
+    await world.finish(builder)
+    return records
+
+
+async def test_an_endless_search_is_stopped(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    endless = "WITH RECURSIVE n (id) AS (SELECT 1 UNION ALL SELECT id FROM n) SELECT id FROM n"
+    with monkeypatch.context() as patch:
+        patch.setattr(Matches, "select", endless)
+        patch.setattr(catalogue, "SEARCH_S_MAX", 0.1)
+        reply = await world.a.get("/Observation?_summary=count", who="service")
+    assert (reply.status, reply.reason) == (400, "search.too_costly")
+    assert reply.issue["code"] == "too-costly"
+    assert (await world.a.get("/Observation", who="service")).document["total"] == 0
+
+
+async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(world: World) -> None:
+    released, turns = Event(), world.a.gateway.search_turns
+    caller = world.a.staff["service"].principal
+    slow = [asyncio.create_task(turns.run(caller, released.wait)) for _ in range(THREADS)]
+    try:
+        headers = {"If-None-Exist": "identifier=1"}
+        reply = await world.a.post("/Patient", patient("Conn"), who="service", headers=headers)
+    finally:
+        released.set()
+        await asyncio.gather(*slow)
+    assert reply.status == 201
+
+
+async def test_a_replaced_version_counts_in_no_search_while_the_index_lags(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pseudonym, wallet = await world.liz()
+    await world.grant(wallet)
+    monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
+
+    async def counted() -> Any:
+        return (await world.b.get("/Observation?_summary=count", who="service")).document["total"]
+
+    for method in ("PUT", "DELETE"):
+        (found,) = (await world.b.get(f"/Observation?patient={pseudonym.hex()}")).resources
+        assert await counted() == 1
+        path, amended = f"/Observation/{found['id']}", found | {"status": "amended"}
+        reply = await (world.a.put(path, amended) if method == "PUT" else world.a.delete(path))
+        assert reply.status in {200, 204}, reply.body
+        assert await counted() == 0
+
+
+async def test_no_content_stops_the_index(world: World) -> None:
+    pseudonym, _ = await world.liz()
+    records = await put_directly(
+        world,
+        pseudonym,
+        b"not JSON",
+        rb'{"resourceType":"Obser\u0000vation"}',
+        b'{"resourceType":"%s"}' % (b"X" * 70_000),
+        rb'{"resourceType":"Observation","valueString":"\ud800"}',
+        rb'{"resourceType":"Observation","id":"\u0000","valueString":"\u0000"}',
+        b'{"resourceType":"Observation","valueQuantity":{"value":1e9999}}',
+    )
+    await world.settled()
+    known = await asyncio.to_thread(world.a.gateway.catalogue.known, records)
+    assert [known[each].type for each in records] == [""] * 4 + ["Observation"] * 2
+    for query, total in (("value-string=%00", 1), ("_id=%00", 0), ("code:text=%00", 0)):
+        reply = await world.a.get(f"/Observation?{query}&_summary=count", who="service")
+        assert (reply.status, reply.document["total"]) == (200, total)
+
+
+async def test_rows_and_cursor_change_together(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pseudonym, _ = await world.liz()
+    monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
+    content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
+    records, ours = await put_directly(world, pseudonym, content), world.a.gateway.catalogue
+
+    def stored() -> tuple[list[bytes], bool]:
+        return list(ours.known(records)), ours.cursor(catalogue.CURSOR) == 1_000
+
+    def full(*_: object) -> None:
+        raise DatabaseProblem("database.full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(cursors, "advance", full)
+        with pytest.raises(DatabaseProblem):
+            await ours.index(records, 1_000)
+    assert await asyncio.to_thread(stored) == ([], False)
+    await ours.index(records, 1_000)
+    assert await asyncio.to_thread(stored) == (records, True)
