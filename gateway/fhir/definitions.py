@@ -1,10 +1,9 @@
 """What elements each type has: read from the models of fhir.resources, loaded type by type.
 
 Its package R4B (4.3.0) is the nearest that there is to R4 (4.0.1). For the types that the gateway
-takes, the two differ in two places (compared element by element with the definitions of 4.0.1):
-`Extension.value[x]` has CodeableReference and RatioRange in R4B only, Meta in R4 only, and the
-subject of an Observation or a DiagnosticReport has more targets in R4B. Types that R4B defined anew
-(Evidence, MedicinalProduct…, SubscriptionStatus and others) are not taken at all.
+takes, the differences are corrected here: `Extension.value[x]` has CodeableReference and RatioRange
+in R4B only and Meta in R4 only, and some references have more targets in R4B. `tests/hl7` compares
+the result with HL7's definitions of R4, element by element.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,6 +24,15 @@ _R4_SUBJECTS: Final = ("Patient", "Group", "Device", "Location")
 _R4_TARGETS: Final[Mapping[tuple[str, str], tuple[str, ...]]] = MappingProxyType(
     {
         ("DiagnosticReport", "subject"): _R4_SUBJECTS,
+        ("GroupMember", "entity"): (
+            "Patient",
+            "Practitioner",
+            "PractitionerRole",
+            "Device",
+            "Medication",
+            "Substance",
+            "Group",
+        ),
         ("Observation", "subject"): _R4_SUBJECTS,
     }
 )

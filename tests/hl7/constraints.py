@@ -32,12 +32,18 @@ def constraints(element: Json) -> Iterator[Json]:
             yield each | {"expression": expression}
 
 
+def for_fhirpathpy(constraint: Json, path: str) -> Json:
+    """What `fhirpathpy.evaluate` takes. It lacks hasValue(), which differs from exists() only for
+    a primitive that has nothing but extensions."""
+    text = constraint["expression"].replace(f"{path}.", "").replace("hasValue()", "exists()")
+    return {"base": path, "expression": text}
+
+
 def invariants(package: Package, path: str) -> Iterator[Json]:
     """Those of a type or backbone element, and those that it puts on datatypes in it."""
     if path.startswith("Bundle"):
         return  # never stored: `gateway.fhir.bundles` checks what it needs to carry one out
-    parent, _, own = path.rpartition(".")
-    for each in constraints(package.children(parent)[own]):
+    for each in constraints(package.element(path)):
         yield _invariant(each, _compile(package, each, path), _AT_FAULT.get(each["key"], ""))
     for name, element in package.children(path).items():
         for member, kind, of in package.members(element):

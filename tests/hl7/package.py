@@ -66,6 +66,21 @@ class Package:
             inline = element["path"] in self._children
             yield name + suffix, element["path"] if inline else each["code"], each
 
+    def element(self, path: str) -> Json:
+        """The ElementDefinition of a type or backbone element itself."""
+        parent, _, name = path.rpartition(".")
+        return self.children(parent)[name]
+
+    def objects(self, path: str, found: Json) -> Iterator[tuple[str, Json]]:
+        """`found`, which is of the type `path`, and the objects in it, each with its type."""
+        yield path, found
+        for element in self.children(path).values():
+            for member, kind, _ in self.members(element):
+                inner = found.get(member)
+                for each in inner if isinstance(inner, list) else [inner]:
+                    if isinstance(each, dict) and kind != "Resource":
+                        yield from self.objects(kind, each)
+
     def reachable(self) -> list[str]:
         """Every complex type and backbone element that the gateway may have to validate."""
         found, waiting = set(), [*KNOWN_TYPES, "Bundle"]

@@ -1,7 +1,8 @@
 """What the index keeps of a resource: a compact record, canonical MessagePack.
 
 It contains clinical content and names, so on disk it is stored encrypted only. Each map goes
-from a parameter's name to the values that the resource has for it.
+from a parameter's name to the values that the resource has for it; the names of derived
+parameters (`parameters.qualified`) are among them.
 """
 
 from typing import Final, TypeAlias

@@ -1,0 +1,152 @@
+"""The gateway against what HL7 has published: definitions, search parameters and examples."""
+
+import json
+from functools import cache
+from itertools import product
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import fhirpathpy
+import pytest
+from fhirpathpy.models import models
+
+from gateway.fhir.definitions import type_definition
+from gateway.fhir.invariants import broken
+from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.validation import parse_resource
+from tests.gateway.fhir.minimal import faults
+from tests.gateway.fhir.search.archive import value
+from tests.gateway.gateway_world import Hospitals
+from tests.gateway.http.http_world import served
+from tests.hl7.constraints import constraints, for_fhirpathpy
+from tests.hl7.generate import FILE, generate
+from tests.hl7.package import Package, fetch, last, type_name
+from tests.hl7.parameters import US_CORE
+
+pytestmark = pytest.mark.long
+
+LEFT_OUT = {
+    "_content": "needs a full-text index, which would be a second copy of every record",
+    "_text": "the same, for narratives",
+    "_query": "the gateway has no named queries",
+    "near": "needs a spatial index; Location has address-city and address-postalcode",
+}
+REFUSED_EXAMPLES = {
+    "Communication-fm-solicited": {"fhir.unknown_type"},  # contains a CommunicationRequest
+    "MedicationRequest-medrx0301": {"fhir.wrong_target"},  # a Practitioner as the dispenser
+    "Observation-clinical-gender": {"fhir.wrong_target"},  # an Encounter as the performer
+}
+
+
+@pytest.fixture(scope="module")
+def package() -> Package:
+    return fetch()
+
+
+def test_the_committed_definitions_are_the_generated_ones(package: Package) -> None:
+    assert FILE.read_text("utf-8").splitlines() == generate(package).splitlines()
+
+
+def test_another_package_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "other.tgz").write_bytes(b"other")
+    with pytest.raises(ValueError, match="pinned hash"):
+        Package(tmp_path / "other.tgz")
+
+
+async def test_the_capability_statement_has_every_parameter_of_r4(
+    package: Package, tmp_path: Path
+) -> None:
+    async with served(Hospitals(), tmp_path) as world:
+        statement = (await world.a.get("/metadata", who=None)).document
+    announced = {
+        (each["type"], one["name"], one["type"])
+        for each in statement["rest"][0]["resource"]
+        for one in each.get("searchParam", ())
+    }
+    published = {
+        (kind, each["code"], each["type"])
+        for each, kind in product(package.all("SearchParameter"), SUPPORTED.keys() - {"Binary"})
+        if {kind, "Resource", "DomainResource"} & set(each["base"])
+    }
+    assert {name for _, name, _ in published - announced} == LEFT_OUT.keys()
+    assert announced - published == {each[:3] for each in US_CORE}
+    page = (Path(__file__).parents[2] / "docs" / "fhir.md").read_text()
+    assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []
+
+
+def test_the_validator_knows_the_elements_of_r4(package: Package) -> None:
+    """It reads them from fhir.resources, which has R4B."""
+    different = set()
+    for path in package.reachable():
+        published = {
+            (
+                member,
+                element["max"] != "1",
+                bool(element["min"]) and member == name,
+                frozenset(map(last, of.get("targetProfile", ()))) - {"Resource"}
+                if kind == "Reference"
+                else frozenset(),
+            )
+            for name, element in package.children(path).items()
+            for member, kind, of in package.members(element)
+        }
+        ours = {
+            (
+                each.name,
+                each.many,
+                each.required,
+                frozenset(each.targets if each.kind == "Reference" else ()),
+            )
+            for each in type_definition(type_name(path)).elements.values()
+        }
+        different |= {(path, *each) for each in published ^ ours}
+    assert not different, different
+
+
+def test_the_examples_are_valid(package: Package) -> None:
+    assert len(package.examples) > 400
+    refused = {
+        name: {reason for reason, _ in found}
+        for name, raw in package.examples.items()
+        if (found := faults(parse_resource(raw)))
+    }
+    assert refused == REFUSED_EXAMPLES
+
+
+def test_invariants_decide_as_fhirpathpy_does(
+    package: Package, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On objects that are mixed from the members of HL7's examples."""
+    monkeypatch.setattr(fhirpathpy, "parse", cache(fhirpathpy.parse))
+    members: dict[str, dict[str, list[Any]]] = {}
+    for _, raw in sorted(package.examples.items()):
+        example = json.loads(raw)
+        for path, found in package.objects(example["resourceType"], example):
+            for name, member in found.items():
+                members.setdefault(path, {}).setdefault(name, []).append(member)
+    random, seen_broken, different = Random(0), set(), {}
+    for path, known in members.items():
+        for rule in constraints(package.element(path)):
+            text = rule["expression"]
+            if "<=" in text or "when in" in text:
+                continue  # FHIRPath leaves cases of these open; see test_invariants.py
+            expression = for_fhirpathpy(rule, path)
+            used = [
+                present
+                for name, element in package.children(path).items()
+                if name in text
+                and (present := [one for one, _, _ in package.members(element) if one in known])
+            ]
+            for _ in range(24):
+                names = [random.choice(each) for each in used if random.random() < 0.6]
+                mixed = {name: random.choice(known[name]) for name in names}
+                reasons = {each.reason for each in broken(type_name(path), value(mixed), path)}
+                is_broken = f"fhir.{rule['key']}" in reasons
+                if is_broken != (
+                    fhirpathpy.evaluate(mixed, expression, {}, models["r4"]) == [False]
+                ):
+                    different[rule["key"]] = mixed
+                seen_broken |= reasons
+    assert different == {}
+    assert len(seen_broken) > 40
