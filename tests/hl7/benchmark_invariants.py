@@ -31,6 +31,7 @@ def main() -> None:
         for each in plain
         for path, found in package.objects(each["resourceType"], each)
         for rule in constraints(package.element(path))
+        if rule["key"] != "rng-2"  # fhirpathpy cannot compare these quantities
     ]
 
     def report(name: str, work: Callable[[], object]) -> None:

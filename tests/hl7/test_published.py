@@ -138,7 +138,7 @@ def test_invariants_decide_as_fhirpathpy_does(
                 if name in text
                 and (present := [one for one, _, _ in package.members(element) if one in known])
             ]
-            for _ in range(24):
+            for _ in range(min(100, 4 ** len(used))):
                 names = [random.choice(each) for each in used if random.random() < 0.6]
                 mixed = {name: random.choice(known[name]) for name in names}
                 reasons = {each.reason for each in broken(type_name(path), value(mixed), path)}

@@ -91,8 +91,3 @@ class Definitions(Struct, frozen=True):
 
 TEXT: Final = files(__name__).joinpath("definitions.json").read_bytes()
 R4: Final = json.decode(TEXT, type=Definitions)
-
-
-def resource(name: str) -> ResourceType:
-    """The definitions of a type in `gateway.fhir.supported.SUPPORTED`; `KeyError` for others."""
-    return R4.resources[name]

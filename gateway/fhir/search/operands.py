@@ -68,6 +68,8 @@ class OperandReader:
                 return _number
             case "reference":
                 return lambda name, text: self._reference(name, text, resource_type)
+            case "composite":
+                raise AssertionError("the parts of a composite are read, each by its own kind")
 
     def _date(self, name: str, text: str) -> Operand:
         prefix, rest = _prefix(text)
