@@ -114,6 +114,10 @@ def test_the_examples_are_valid(package: Package) -> None:
     assert refused == REFUSED_EXAMPLES
 
 
+_STAND_INS = {"boolean": True, "decimal": 1, "positiveInt": 1, "dateTime": "2020"}
+"""For elements that no example has. Of the others, all that matters is whether they exist."""
+
+
 def test_invariants_decide_as_fhirpathpy_does(
     package: Package, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,14 +137,16 @@ def test_invariants_decide_as_fhirpathpy_does(
                 continue  # FHIRPath leaves cases of these open; see test_invariants.py
             expression = for_fhirpathpy(rule, path)
             used = [
-                present
+                [
+                    (member, one)
+                    for member, kind, _ in package.members(element)
+                    for one in known.get(member) or [_STAND_INS.get(kind, "a")]
+                ]
                 for name, element in package.children(path).items()
                 if name in text
-                and (present := [one for one, _, _ in package.members(element) if one in known])
             ]
-            for _ in range(min(100, 4 ** len(used))):
-                names = [random.choice(each) for each in used if random.random() < 0.6]
-                mixed = {name: random.choice(known[name]) for name in names}
+            for _ in range(30):
+                mixed = dict(random.choice(each) for each in used if random.random() < 0.6)
                 reasons = {each.reason for each in broken(type_name(path), value(mixed), path)}
                 is_broken = f"fhir.{rule['key']}" in reasons
                 if is_broken != (
