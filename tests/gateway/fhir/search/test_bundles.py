@@ -50,12 +50,14 @@ def loaded(fhir: Path, database: Database) -> Loaded:
 
 
 def _load(made: Loaded, path: Path, owner: bytes) -> None:
+    listings = []
     for resource in read_bundle(path.read_bytes()).resources:
         record = owner + sha256(resource.content).digest()[:16]
         entry = extract_bytes(resource.value)
-        made.index.add(Listing(record, 1, GENERAL, HOSPITAL_A, NOW_MS, entry))
+        listings.append(Listing(record, 1, GENERAL, HOSPITAL_A, NOW_MS, entry))
         made.entries[record] = extract(resource.value)
         made.records[f"{path.stem}/{resource.id}"] = record
+    made.index.add(*listings)
 
 
 def _instant(at_ms: int) -> str:
@@ -74,6 +76,8 @@ def _escaped(text: str) -> str:
 
 def _queries(entry: Entry, parameter: Parameter) -> Iterator[str]:
     """A query for each value of `entry`, with each modifier and prefix."""
+    if parameter.kind == "composite":
+        return  # It has no values of its own.
     yield from _token_queries(entry, parameter.name)
     yield from _string_queries(entry, parameter)
     yield from _range_queries(entry, parameter.name)
@@ -95,6 +99,11 @@ def _token_queries(entry: Entry, name: str) -> Iterator[str]:
 
 def _string_queries(entry: Entry, parameter: Parameter) -> Iterator[str]:
     name = parameter.name
+    if parameter.phonetic:
+        # The entry has the sounds; clients send names.
+        for text in entry.strings.get("family", entry.strings.get("name", ()))[:1]:
+            yield f"{name}={_escaped(text)}"
+        return
     for text in entry.strings.get(name, ()):
         yield f"{name}={_escaped(text)}"
         if parameter.kind == "string":

@@ -1,7 +1,8 @@
 """Searches use the intended index, whatever the engine believes about its tables."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from typing import Any, cast
 
 import pytest
@@ -14,6 +15,7 @@ from gateway.index.search import Search
 from gateway.index.statements import Visible
 from gateway.records import visibility
 from testnet.bench.hospital import LOINC, pseudonym, records_of
+from tests.databases import new_database
 from tests.gateway.fhir.search.archive import query_of
 from tests.gateway.fhir.search.stored import Stored
 
@@ -58,12 +60,18 @@ class Explaining:
 
 
 @pytest.fixture(scope="module", params=[0, 12], ids=["empty", "full"])
-def stored(request: pytest.FixtureRequest, database: Database) -> Stored:
+def stored(request: pytest.FixtureRequest, database: Database) -> Iterator[Stored]:
+    # A database of its own: what another test left behind would change the estimates.
+    with closing(new_database(database.engine)) as own:
+        yield filled(own, request.param)
+
+
+def filled(database: Database, patients: int) -> Stored:
     database.declare(visibility.SCHEMA)
     made = Stored(database)
     listings = [
         Listing(it.record, 1, it.category, it.author, it.updated_ms, extract_bytes(it.resource))
-        for number in range(request.param)
+        for number in range(patients)
         for it in records_of(number)
         if it.resource is not None
     ]
