@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
-from gateway.database.errors import DatabaseProblem, TooCostly
+from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 from gateway.database.keys import Keys
 from gateway.database.schema import Engine, Schema
 
@@ -187,16 +187,20 @@ class Database(ABC):
             raise DatabaseProblem("database.unreachable")
         if self._prepared == len(self._schemas):
             return
-        with self._write_lock:
+        with self._write_lock, self._watched():
             schemas = tuple(self._schemas.values())
-            with self._transaction(writes=True) as rows:
-                instance = self._create(rows, schemas)
+            try:
+                with self._transaction(writes=True) as rows:
+                    instance = self._create(rows, schemas)
+            except StatementError as error:
+                raise DatabaseProblem("database.foreign") from error
             self._instance, self._prepared = instance, len(schemas)
 
     def _create(self, rows: Rows, schemas: Sequence[Schema]) -> int:
         """Creates the tables that are missing; returns the random number of this database."""
         rows.run("CREATE TABLE IF NOT EXISTS medlock (name text PRIMARY KEY, value bigint)")
-        found: dict[str, int] = {row[0]: row[1] for row in rows.all("SELECT * FROM medlock")}
+        stored = rows.all("SELECT name, value FROM medlock")
+        found: dict[str, int] = {row[0]: row[1] for row in stored}
         new = {"key check": self.keys.number("key check"), "instance": secrets.randbits(63)}
         if found and found.get("key check") != new["key check"]:
             raise DatabaseProblem("database.wrong_key")

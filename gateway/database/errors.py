@@ -35,6 +35,10 @@ PROBLEMS: Final = {
         "would not be encrypted",
         "uninstall apsw, reinstall apsw-sqlite3mc, delete gateway/gateway.db, and restart the node",
     ),
+    "database.foreign": (
+        "has other tables or another format than expected",
+        f"give the gateway an empty database of its own, or {_REBUILD}",
+    ),
     "database.not_utf8": ("does not use UTF-8", "create it with `createdb --encoding UTF8`"),
     "database.closed": ("is closed because the node is stopping", "start the node again"),
 }

@@ -19,7 +19,6 @@ from gateway.fhir.search.text import fold
 NUMBERS_MAX: Final = 64
 NUMBER_CHARACTERS_MAX: Final = 512
 FAMILIES_MAX: Final = 16
-_TEXT_HEAD_BYTES: Final = 5
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
@@ -47,11 +46,6 @@ class Demographics(Redacted, frozen=True):
         if len(self.birth_date) < len("1970-01-01") or not self.sex:
             return ()
         return tuple(f"{each}|{self.birth_date}|{self.sex}" for each in self.families)
-
-    def size(self) -> int:
-        """The most bytes that it takes in a file."""
-        texts = (*self.numbers, *self.former, *self.families, self.birth_date, self.sex)
-        return sum(len(each.encode()) + _TEXT_HEAD_BYTES for each in texts)
 
 
 def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | None:

@@ -8,6 +8,9 @@ from client.category import CategoryName
 from client.errors import NotForUs
 from client.wallet import recipient
 from gateway import follower
+from gateway.database import Database
+from gateway.follower import FollowedBlock
+from gateway.keys import expiry
 from ledger import patient_queries, queries
 from ledger.schema.care import EmergencyClose, EmergencyOpen, EmergencyReview
 from ledger.schema.consent import ConsentRevoke
@@ -195,6 +198,28 @@ async def test_after_a_restart_the_ends_of_consents_are_known_again(consumers: C
         world.clock.now_s += DAY_MS / 1_000
         await world.put(TEXT)
         await soon(lambda: epoch(consumers) == 1)
+
+
+async def test_an_end_that_fails_hinders_no_other_and_outlasts_a_restart(
+    world: World, database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(expiry, "PAGE_ENDS", 2)
+    rotated, broken = [], {1, 2}
+
+    async def rotate(names: list[CategoryName]) -> None:
+        if any(name.owner[0] in broken for name in names):
+            raise ValueError
+        rotated.extend(name.owner[0] for name in names)
+
+    first, restarted = (expiry.ConsentExpiry(world.a.submitter, database, rotate) for _ in range(2))
+    first._keep([expiry.ConsentEnd(n, bytes([n]) * 16, bytes(16)) for n in (0, 1, 2, 3, 4, 99)])
+    with pytest.raises(ValueError):
+        await first.consume(FollowedBlock(1, 10, ()))
+    assert rotated == [0, 3, 4]
+    assert [first.wants(FollowedBlock(2, at_ms, ())) for at_ms in (98, 99)] == [False, True]
+    broken.clear()
+    await restarted.consume(FollowedBlock(2, 11, ()))
+    assert rotated == [0, 3, 4, 1, 2]
 
 
 async def test_an_emergency_rotates_the_summary_when_it_is_closed_or_reviewed(

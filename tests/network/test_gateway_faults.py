@@ -3,6 +3,7 @@ nobody logged nobody opens, and what has to wait says why."""
 
 import asyncio
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -319,7 +320,8 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
 
     network.kill_and_wait(A)
     setting = f'[gateway]\ndatabase = "{server().new_url()}"'
-    settings.write_text(usual.replace("[gateway]", setting))
+    changed = re.sub(r"(?m)^patient_systems = .*", 'patient_systems = ["urn:hospital-a"]', usual)
+    settings.write_text(changed.replace("[gateway]", setting))
     try:
         network.up()
         assert await is_whole()

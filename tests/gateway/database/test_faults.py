@@ -81,6 +81,24 @@ def test_a_changed_bit_in_any_page_is_noticed(tmp_path: Path) -> None:
         assert path.read_bytes() == changed
 
 
+def test_a_changed_header_or_a_cut_file_is_refused(tmp_path: Path) -> None:
+    fill("sqlite", tmp_path)
+    path = tmp_path / sqlite.DATABASE_FILE
+    whole = path.read_bytes()
+    changed = [whole[:at] + bytes([whole[at] ^ 16]) + whole[at + 1 :] for at in range(15, 25)]
+    for content in (*changed, whole[:100], whole[:PAGE_BYTES], whole[:-100]):
+        path.write_bytes(content)
+        with closing(new_database("sqlite", tmp_path)) as database, pytest.raises(DatabaseProblem):
+            values(database).items()
+
+
+def test_the_tables_of_another_program_are_left_alone(database: Database) -> None:
+    with database.writing() as rows:
+        rows.run("CREATE TABLE item (price bigint)")
+    with refused(database, "foreign"):
+        values(database).items()
+
+
 def test_a_key_that_sqlite_ignores_is_noticed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

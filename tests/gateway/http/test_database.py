@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import threading
+import traceback
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from pathlib import Path
@@ -20,7 +21,7 @@ from ledger import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.databases import leave_unencrypted
-from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
+from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
 from tests.gateway.following import soon
 from tests.gateway.gateway_world import Hospitals
 from tests.gateway.http.http_world import (
@@ -187,6 +188,42 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
         assert await EpcisClient(world.a).ids("") == [event_id(1)]
         assert (await created(world.a, patient("Liz"), 200))[:16] == liz
         assert (await created(world.a, patient("Gone", "2")))[:16] != erased
+
+
+async def test_a_database_that_comes_and_goes_ends_no_task(world: World) -> None:
+    """Each chain of calls that leads to a transaction fails the first time."""
+    begin, seen = Database._begin, set()
+    ours, epcis = world.a.gateway.database, EpcisClient(world.a)
+
+    def refuse_once(database: Database, *, writes: bool) -> Any:
+        place = tuple((frame.f_code, line) for frame, line in traceback.walk_stack(None))
+        if database is ours and place not in seen:
+            seen.add(place)
+            raise DatabaseProblem("database.unreachable")
+        return begin(database, writes=writes)
+
+    async def retried(ask: Any, *arguments: Any) -> Any:
+        async with asyncio.timeout(WAIT_S):
+            while (reply := await ask(*arguments)).status == 503:  # noqa: ASYNC110 - as a client
+                await asyncio.sleep(0.02)
+        assert reply.status < 300, reply.body
+        return reply
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Database, "_begin", refuse_once)
+        liz = (await retried(world.a.post, "/Patient", patient("Liz"))).document["id"]
+        await retried(world.a.post, "/Observation", observation(f"Patient/{liz}"))
+        await retried(epcis.post, "/capture", document(event(1)))
+        wallet = world.wallet(bytes.fromhex(liz)[:16])
+        consent = await world.grant(wallet, valid_until_ms=world.clock.now_ms + 86_400_000)
+        await retried(world.b.get, f"/Patient/{liz}")
+        await world.revoke(wallet, consent)
+        for search in ("/Patient?family=Liz", f"/Observation?patient={liz}"):
+            assert len((await retried(world.a.get, search)).resources) == 1
+        await erase(world, wallet.principal)
+        await soon(lambda: world.a.gateway.document()["epcis"]["events"] == 1, WAIT_S)
+        await recovered(world)
+    assert not world.a.following.done()
 
 
 def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
