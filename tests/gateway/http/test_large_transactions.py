@@ -1,0 +1,76 @@
+"""The work for a transaction grows in proportion to its entries, and its blocks not at all."""
+
+import threading
+from collections import Counter
+from pathlib import Path
+from types import FrameType
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from gateway.fhir.names import CATEGORY
+from gateway.records import writing
+from tests.gateway.gateway_world import Hospitals
+from tests.gateway.http.http_world import World, observation, patient, served, transaction
+
+NO_WALLETS = {"Prefer": "no-demo-wallet"}
+COUNTED = ("gateway.fhir.", "gateway.http.fhir.", "gateway.records.known_patients")
+
+
+def admissions(count: int) -> Any:
+    """For each of `count` people a conditional Patient, an Observation and a Location."""
+    bundle = transaction(
+        *(patient(f"Of{count}", str(each)) for each in range(count)),
+        *(observation(f"urn:uuid:00000000-0000-4000-8000-{each:012}") for each in range(count)),
+        *({"resourceType": "Location", "name": f"Bed {each}"} for each in range(count)),
+    )
+    for each, entry in enumerate(bundle["entry"][:count]):
+        entry["request"]["ifNoneExist"] = f"identifier=urn:hospital-a|Of{count}-{each}"
+    return bundle
+
+
+@pytest.mark.long
+async def test_no_function_runs_for_each_pair_of_entries(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
+    calls: list[str] = []
+
+    def note(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_globals.get("__name__", "").startswith(COUNTED):
+            calls.append(frame.f_code.co_qualname)
+
+    counts = {}
+    threading.setprofile(note)
+    try:
+        async with served(hospitals, tmp_path) as world:
+            for count in (2, 20, 80):
+                calls.clear()
+                reply = await world.a.post("", admissions(count), who="service", headers=NO_WALLETS)
+                assert reply.status == 200, reply.body
+                await world.settled()
+                counts[count] = Counter(calls)
+    finally:
+        threading.setprofile(None)
+    assert counts[20]["PatientEntries.assign"] >= 20
+    # In proportion it is 4 times as many, for each pair 16 times.
+    assert not [name for name, many in counts[80].items() if many > 8 * counts[20][name] + 500]
+
+
+async def test_categories_are_opened_and_attachments_announced_together(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(writing, "OPENED_AT_ONCE_MAX", 15)
+    reply = await world.a.post("", transaction(*(patient("Many", str(each)) for each in range(20))))
+    assert reply.status == 200, reply.body
+    summary = {"tag": [{"system": CATEGORY, "code": "emergency-summary"}]}
+    more = {"meta": summary, "note": [{"text": "x" * 14_000}]}
+    places = [each["response"]["location"] for each in reply.document["entry"]]
+    bundle = transaction(*(observation(each.partition("/_history")[0], **more) for each in places))
+    await world.settled()
+    submit, announce = Mock(wraps=world.a.solo.submit), Mock()
+    monkeypatch.setattr(world.a.solo, "submit", submit)
+    monkeypatch.setattr(world.a.solo, "announce", announce)
+    reply = await world.a.post("", bundle, who="service")
+    assert reply.status == 200, reply.body
+    assert (submit.call_count, announce.call_count) == (3, 1)

@@ -1,0 +1,124 @@
+"""FHIR transactions of 1,000 entries and a backlog of events, on the nodes of a new network."""
+
+import asyncio
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gateway.fhir.bundles import ENTRIES_MAX
+from node.operator.founding import NEW_NETWORK
+from testnet.bench.machine import processor_s
+from testnet.creation import PATIENT_SYSTEMS
+from tests.gateway.epcis.epcis_client import document, event, event_id, receiving
+from tests.gateway.http.http_world import observation, patient, synthea, transaction
+from tests.network.gateways import A, Gateways
+from tests.network.world import Testnet, until
+
+pytestmark = [
+    pytest.mark.network,
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore:Sending a large body directly:ResourceWarning"),
+]
+
+
+@pytest.fixture(scope="module")
+def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
+    network = Testnet(tmp_path_factory.mktemp("transactions") / "testnet")
+    network.up("--set", "gateway.epcis_policy=recording", "--set", "gateway.epcis_hosts=127.0.0.1")
+    yield Gateways(network)
+    network.down()
+
+
+async def count(gateways: Gateways, kind: str) -> int:
+    return int((await gateways.get(A, f"/{kind}?_summary=count")).document["total"])
+
+
+async def in_one_block(gateways: Gateways, bundle: Any) -> None:
+    reply = await gateways.post(A, "", bundle)
+    assert reply.status == 200, reply.body
+    responses = [each["response"] for each in reply.document["entry"]]
+    assert [each["status"][:3] for each in responses] == ["201"] * ENTRIES_MAX
+    assert len({each["lastModified"] for each in responses}) == 1
+    await gateways.network.agreement()
+
+
+async def test_each_entry_may_be_a_new_patient_with_a_condition(gateways: Gateways) -> None:
+    bundle = transaction(*(patient("Many", str(each)) for each in range(ENTRIES_MAX)))
+    for entry in bundle["entry"]:
+        (number,) = entry["resource"]["identifier"]
+        number["system"] = PATIENT_SYSTEMS[0]
+        entry["request"]["ifNoneExist"] = f"identifier={number['system']}|{number['value']}"
+    before = await count(gateways, "Patient")
+    await in_one_block(gateways, bundle)
+    assert await count(gateways, "Patient") == before + ENTRIES_MAX
+
+
+async def test_a_long_history_is_written_whole_or_not_at_all(
+    gateways: Gateways, fhir: Path
+) -> None:
+    for shared in ("hospitalInformation.json", "practitionerInformation.json"):
+        await gateways.loaded(A, synthea(shared) | {"type": "transaction"})
+    bundle = json.loads((fhir / "Liz_Conn.json").read_bytes())
+    copies = [
+        {
+            "request": each["request"],
+            "resource": {name: value for name, value in each["resource"].items() if name != "id"},
+        }
+        for each in bundle["entry"][1:]
+    ]
+    entries = (bundle["entry"] + copies * 20)[:ENTRIES_MAX]
+    (wrong,) = transaction(observation(f"Patient/{'0' * 32}"))["entry"]
+    before = await count(gateways, "Observation")
+    refused = await gateways.post(A, "", bundle | {"entry": [*entries[:-1], wrong]})
+    assert (refused.status, refused.reason) == (422, "reference.unknown")
+    assert await count(gateways, "Observation") == before
+    await in_one_block(gateways, bundle | {"entry": entries})
+
+
+async def test_there_is_no_step_where_attachments_stop_travelling_inline(
+    gateways: Gateways,
+) -> None:
+    pids = [each["pid"] for each in gateways.network.nodes().values()]
+    subject = f"Patient/{(await gateways.created(A, patient('Notes'))).hex()}"
+    count = 200
+    limit = NEW_NETWORK.inline_attachment_bytes_max // count
+
+    async def cost_s(characters: int) -> float:
+        before_s = sum(map(processor_s, pids))
+        noted = observation(subject, note=[{"text": "x" * characters}])
+        await gateways.loaded(A, transaction(*[noted] * count))
+        await gateways.network.agreement()
+        return sum(map(processor_s, pids)) - before_s
+
+    rounds = [(await cost_s(limit // 3), await cost_s(limit)) for _ in range(3)]
+    below_s, above_s = map(min, zip(*rounds, strict=True))
+    assert above_s < 2.5 * below_s, rounds
+
+
+async def test_a_subscriber_hears_every_event_although_the_node_is_killed(
+    gateways: Gateways,
+) -> None:
+    network = gateways.network
+
+    async def post(path: str, body: Any) -> None:
+        url, headers = f"{network.base(A)}/epcis{path}", {"Content-Type": "application/json"}
+        reply = await gateways.ask(A, "POST", url, data=json.dumps(body), headers=headers)
+        assert reply.status in {201, 202}, reply.body
+
+    async with receiving() as receiver:
+
+        async def heard(number: int) -> bool:
+            return event_id(number) in receiver.ids
+
+        await post("/queries", {"name": "all", "query": {}})
+        since = {"initialRecordTime": "2000-01-01T00:00:00Z"}
+        await post("/queries/all/subscriptions", {"dest": receiver.url, "stream": True, **since})
+        for number in range(12):
+            await post("/capture", document(event(number)))
+        network.kill_and_wait(A)
+        await asyncio.to_thread(network.up)
+        await until(lambda: heard(11))
+    assert list(dict.fromkeys(receiver.ids)) == list(map(event_id, range(12)))
