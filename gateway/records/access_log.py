@@ -30,6 +30,8 @@ WAITING_MAX: Final = 4_096
 BATCH_WEIGHT_SHARE: Final = 2
 """A batch takes at most this fraction (one part in so many) of a transaction's weight, which leaves
 the rest of a block to other transactions."""
+BATCH_WEIGHT_MAX: Final = 1_024
+"""However large transactions may be: every other reader waits for the batch that is under way."""
 _FRAME_BYTES: Final = 1_024
 """The size of a transaction without its actions."""
 
@@ -133,7 +135,7 @@ class AccessLogger:
 
     def _take(self) -> list[_Entry]:
         parameters = self._submitter.parameters()
-        weight = parameters.transaction_weight_max // BATCH_WEIGHT_SHARE
+        weight = min(parameters.transaction_weight_max // BATCH_WEIGHT_SHARE, BATCH_WEIGHT_MAX)
         size = parameters.transaction_bytes_max - _FRAME_BYTES
         batch: list[_Entry] = []
         self._waiting = _in_turn(self._waiting)

@@ -17,6 +17,7 @@ from chain.transaction import APPROVALS_MAX
 from client.assertion import make_assertion
 from client.builder import CATEGORY_BYTES
 from client.wire import ASSERTION_TYPE, CONTENT_TYPE, DISCOVERY_PATH, SUBMISSION, Submission
+from gateway.records.access_log import WAITING_MAX
 from gateway.supply.captures import JOB_BYTES_MIN
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
@@ -252,15 +253,14 @@ async def subscriptions(callers: Callers, table: Table) -> None:
 
 
 async def searches(callers: Callers, _: Table) -> None:
-    """Each search opens all patients, so each logs as many accesses."""
+    """Each search opens all patients, so each logs as many accesses. They come in bursts of twice
+    a caller's share: a steady stream is logged as fast as it is answered, and fills nothing."""
     form = {"_id": ",".join(callers.patients), "_count": str(PATIENTS)}
-
-    async def search() -> None:
-        while True:
-            url = callers.network.base(AT) + "/fhir/R4/Patient/_search"
-            await callers.gateways.ask(AT, "POST", url, GREEDY, data=form)
-
-    await for_ever(search() for _ in range(AT_ONCE))
+    url = callers.network.base(AT) + "/fhir/R4/Patient/_search"
+    while True:
+        async with asyncio.TaskGroup() as burst:
+            for _search in range(WAITING_MAX // PATIENTS):
+                burst.create_task(callers.gateways.ask(AT, "POST", url, GREEDY, data=form))
 
 
 # What others ask for: `number` is another one each time.
