@@ -87,6 +87,11 @@ def test_the_files_own_names_for_its_patient_are_understood() -> None:
         assert read(bundle(PATIENT, observation(name))).patient is not None
 
 
+def test_a_file_with_a_list_of_several_patients_is_refused() -> None:
+    items = [{"item": {"reference": f"Patient/{each}"}} for each in "12"]
+    assert refused({"resourceType": "List", "entry": items}) == ("bundle.several_patients", "entry")
+
+
 def test_organisations_and_practitioners_belong_to_no_patient() -> None:
     found = read(bundle({"resourceType": "Organization"}, {"resourceType": "Practitioner"}))
     assert (found.patient, found.subject, found.who()) == (None, None, None)

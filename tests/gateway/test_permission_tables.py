@@ -112,8 +112,7 @@ class Hospital(World):
         assert target is not None
         assert target.recorded_ms is not None
         key = (target.patient, target.category, target.author)
-        # The first or the last id of its millisecond.
-        number = target.recorded_ms << ID_SHIFT | record[-1] % 2 * ((1 << ID_SHIFT) - 1)
+        number = target.recorded_ms << ID_SHIFT | record[-1]
         with self.database.writing() as rows:
             group = self.visibility.groups(rows, [key])[key]
             row = (number, record, b"".join(key), group)
@@ -229,6 +228,15 @@ def test_the_tables_agree_with_the_ledger(
         if step % 7 == 0:
             hospital.restart()
         hospital.check()
+
+
+def test_a_data_period_has_its_first_millisecond_and_not_its_end(hospital: Hospital) -> None:
+    hospital.consent("hospital-a", "permit", data_period=Period(START_MS, START_MS + 1))
+    low, high, theirs = START_MS << ID_SHIFT, (START_MS + 1) << ID_SHIFT, hospital.records[1]
+    for number in (low - 1, low, high - 1, high):
+        with hospital.database.writing() as rows:
+            rows.run("UPDATE resource SET id = ? WHERE record = ?", (number, theirs))
+        assert (theirs in hospital.found()[0]) == (low <= number < high)
 
 
 def test_own_records_need_no_rows_unless_a_denial_touches_them(hospital: Hospital) -> None:
