@@ -172,7 +172,7 @@ async def test_an_unusable_key_harms_its_owner_only(
         )
         assert anna.principal.hex() not in str(gateway.document())
     async with running(world) as gateway:
-        assert len(gateway.failures) > 0, "a restart forgets nothing"
+        await soon(lambda: len(gateway.failures) > 0)  # a restart forgets nothing
         set_encryption_key(world.solo, anna.principal, usable)
         await soon(lambda: not len(gateway.failures))
         assert epoch(anna.principal) == 2
