@@ -11,6 +11,7 @@ from typing import Final
 
 from client.fhir_json import Number, Value
 from gateway.fhir.identity import etag, instant, record_id
+from gateway.fhir.outcome import outcome as operation_outcome
 from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
 from gateway.http.fhir import patient_searches, refusals
@@ -110,7 +111,7 @@ async def of_many(exchange: Exchange) -> Resource:
     wanted, position = _Wanted.of(inputs), inputs.position()
 
     def look() -> tuple[list[Version], Position | None]:
-        with exchange.gateway.catalogue.view(exchange.requester) as view:
+        with exchange.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position, patients=patients)
         with exchange.call.backend.store.snapshot() as state:
             page = [
@@ -148,6 +149,15 @@ def _bundle(
     entries: list[Value] = [
         entry for each in page if (entry := _entry(exchange, each, outcomes.get(each)))
     ]
+    if warnings := list(exchange.left_out.warnings()):
+        # Every entry of a history has a request and a response (bdl-3, bdl-4).
+        request: Resource = {"method": "GET", "url": exchange.path[1:]}
+        entries.append(
+            {
+                "request": request,
+                "response": {"status": "200", "outcome": operation_outcome(warnings)},
+            }
+        )
     bundle: Resource = {"resourceType": "Bundle", "type": "history"}
     return {**bundle, "entry": entries} if entries else bundle
 

@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from gateway.http.fhir import patient_searches
+from gateway.records import reading, visibility
+from gateway.records.visibility import Sight
 from tests.gateway.http.about_liz import ABOUT_LIZ
 from tests.gateway.http.http_world import World, observation, patient, transaction
 
@@ -114,3 +116,35 @@ async def test_operations_select_by_the_dates_of_care(world: World) -> None:
         for wrong in (7, [7], [{"name": "start"}], [{"name": "start", "valueDate": "x"}]):
             reply = await world.a.post(url, {"resourceType": "Parameters", "parameter": wrong})
             assert reply.status == 400
+
+
+async def test_a_history_says_what_it_lacks(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    await world.liz()
+    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 0)
+    monkeypatch.setattr(visibility, "Sight", lambda purpose, *_: Sight(purpose, incomplete=True))
+    found = await entries(world, "/Patient/_history")
+    codes = [each["response"]["outcome"]["issue"][0]["code"] for each in found]
+    assert codes == ["too-costly", "incomplete"]
+
+
+async def test_odd_urls_in_a_batch_are_answered_or_refused(world: World) -> None:
+    liz = f"Patient/{(await world.liz())[0].hex()}"
+    urls = (
+        *("/", "?_type=", "?_sort=_id&_include=*", "$x", "Patient/$everything", "Patient//x"),
+        *("_history?_since=0001-01-01T00:00:00Z&_at=9999", "_history?_page=%ff", "Patient?_id=%00"),
+        *(
+            f"{liz}/{each}"
+            for each in ("Binary", "Group", "Patient", "Consent", "*?_type=Group,Goal")
+        ),
+        *(f"{liz}/$everything?start=0001&end=9999", f"?_type=Goal,Observation&subject={liz}"),
+    )
+    asked = [{"request": {"method": "GET", "url": each}} for each in urls]
+    reply = await world.a.post(
+        "", {"resourceType": "Bundle", "type": "batch", "entry": asked}, who="service"
+    )
+    assert {each["response"]["status"][:3] for each in reply.document["entry"]} == {
+        "200",
+        "400",
+        "404",
+    }
+    assert reply.document["entry"][-1]["resource"]["total"] == 1
