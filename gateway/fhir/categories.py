@@ -11,7 +11,7 @@ from gateway.fhir.names import CATEGORY
 from gateway.fhir.outcome import problem
 from gateway.fhir.ownership import attachment_urls
 from gateway.fhir.planning import Step
-from gateway.fhir.references import relative
+from gateway.fhir.references import references, relative
 from ledger.ids import emergency_summary, owner_of
 
 EMERGENCY_SUMMARY: Final = "emergency-summary"
@@ -38,6 +38,7 @@ def categories(
     `written` are its creates and updates by record; `stored` gives the category of an existing
     record. A Binary without a tag follows the resource that its securityContext names, or else
     those that have it as an attachment. Raises `FhirProblem` (422) if their categories differ.
+    A Medication without a tag follows those that refer to it, if they have one category.
     """
     found = {
         record: tagged_category(owner_of(record), step.resource or {})
@@ -70,7 +71,15 @@ def categories(
                 fix="name one of them as its securityContext",
             )
         found[binary] = next(iter(followed), None)
-    return found
+    drugs: dict[bytes, set[bytes | None]] = {
+        each: set() for each in found if written[each].type == "Medication" and found[each] is None
+    }
+    for record, step in written.items() if drugs else ():
+        for _, text in references(step.resource):
+            drug = _record(text)
+            if drug is not None and drug in drugs and owner_of(drug) == owner_of(record):
+                drugs[drug].add(found[record] if record in found else stored(record))
+    return found | {drug: each.pop() for drug, each in drugs.items() if len(each) == 1}
 
 
 def _record(reference: object) -> bytes | None:

@@ -133,7 +133,12 @@ class Index:
                 resource_type, digits = entry.type, has(entry)
                 new["entries"].append((number, self._pack(listing.entry)))
                 resource = Indexed(
-                    listing.record, listing.author, listing.id, entry, self._organization
+                    listing.record,
+                    listing.author,
+                    listing.id,
+                    entry,
+                    self._organization,
+                    listing.public,
                 )
                 for table, found in rows_of(keys, resource).items():
                     last = (group,) if table in LISTS else ()

@@ -71,7 +71,7 @@ class Search:
     def compartment(
         self, owner: bytes, since_ms: int | None = None, types: Sequence[str] = ()
     ) -> tuple[bytes, ...]:
-        """Every visible record of a patient, the Patient first, then the newest first.
+        """Every visible record of a patient, hospitals' Patients first, then the newest first.
 
         `since_ms` excludes older versions; `types` (none for all) other types.
         """
@@ -79,10 +79,10 @@ class Search:
         low, high = map(sql.bind, records_of(owner))
         found = sql.all(
             f"SELECT record FROM resource r WHERE record BETWEEN {low} AND {high}"
-            f" AND author <> {sql.bind(owner)} AND has IS NOT NULL AND {sql.sees('r')}"
+            f" AND public = 0 AND has IS NOT NULL AND {sql.sees('r')}"
             f" AND id + 0 >= {first_id(since_ms or 0)}"
             + (f" AND type {sql.among(set(types))}" if types else "")
-            + " ORDER BY type <> 'Patient', id DESC"
+            + f" ORDER BY type <> 'Patient' OR author = {sql.bind(owner)}, id DESC"
         )
         return tuple(record for (record,) in found)
 

@@ -167,6 +167,7 @@ class Indexed(NamedTuple):
     entry: Entry
     organization: bytes
     """Whose index this is."""
+    public: bool
 
 
 def first_id(at_ms: int) -> int:
@@ -263,11 +264,12 @@ def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
 
 def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
     """Every name by which others may refer to `resource`."""
-    record, author, fhir_id, entry, _ = resource
+    record, author, fhir_id, entry, *_ = resource
     owner = record[:OWNER_BYTES]
     yield keys.literal(entry.type, fhir_id or record.hex())
     if fhir_id:
         yield keys.fhir_id(fhir_id)
+    # Who a patient is, a hospital says: a self-report does not answer to the pseudonym.
     if entry.type == "Patient" and owner != author:
         yield keys.literal(entry.type, owner.hex())
         yield keys.compartment(owner)
@@ -282,7 +284,7 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
     An id that an author chose means that author's resources, of the same patient or of their own; a
     UUID may also mean ours. So no other member captures a reference by choosing the same id.
     """
-    record, author, _, entry, organization = resource
+    record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]
     for parameter, references in entry.references.items():
         param = keys.parameter(entry.type, parameter)
@@ -294,7 +296,7 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
                 yield param, keys.chosen(resource_type, own_id, author, author)
                 if not resource_type:
                     yield param, keys.chosen("", own_id, owner, organization)
-    if owner != author:
+    if not public:
         for parameter in _compartment_parameters(entry.type):
             yield keys.parameter(entry.type, parameter), keys.compartment(owner)
 

@@ -17,17 +17,20 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import InvalidMessage
 from client.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
+from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.ownership import SHAREABLE_TYPES
-from gateway.fhir.search.entry import Entry
-from gateway.fhir.search.extract import extract_bytes
+from gateway.fhir.search.entry import ENTRY, Entry
+from gateway.fhir.search.extract import extract
 from gateway.fhir.search.index import Listing
-from gateway.fhir.search.parameters import TABLE_EDITION
+from gateway.fhir.search.parameters import TABLE_EDITION, parameters_of
 from gateway.fhir.search.ranges import zone_edition
 from gateway.index.index import Earlier, Index, Known
 from gateway.index.search import SEARCH_S_MAX
@@ -42,7 +45,8 @@ from gateway.refusals import ReadRefused, Unavailable
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.decision import author_of
-from ledger.ids import owner_of
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.persons import same_person
 from ledger.schema.record import RECORD_PREFIX, RecordEntry, record_key
 from ledger.scopes import is_erased, is_record_erased, scope_of
 from ledger.state import DecodedState, decoded
@@ -111,7 +115,7 @@ class Catalogue:
         self._database = vault.database
         self._index = Index(self._database, submitter.owner)
         self._is_prepared = False
-        self.visibility = Visibility(self._database, submitter, self._index.regroup, self._outdate)
+        self.visibility = Visibility(self._database, submitter, self._index.regroup, self._replaced)
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = asyncio.Lock()
@@ -226,12 +230,30 @@ class Catalogue:
                 cursors.advance(rows, CURSOR, height)
 
     def _entry(self, item: CatalogueItem) -> bytes | None:
-        return None if item.resource is None else extract_bytes(item.resource, self._time_zone)
+        if item.resource is None:
+            return None
+        entry = extract(item.resource, self._time_zone)
+        state = decoded(self._backend.store.state)
+        return ENTRY.encode(_about_owner(state, entry, owner_of(item.record)))
 
     def _keep_person(self, item: CatalogueItem) -> None:
         person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
         if person is not None or item.version > 1:
             self._vault.keep_person(item.record, item.version, item.category, item.author, person)
+
+    def _replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """`_outdate`, except for updates that this gateway is about to index and acknowledge:
+        between the two versions, a search would find neither."""
+
+        def is_being_updated(record: bytes) -> bool:
+            if record not in self._being_written:
+                return False
+            entry = queries.record(self._backend.store.state, record)
+            known = self._index.known(rows, [record]).get(record)
+            content = None if entry is None else entry.content
+            return content is not None and known is not None and content.category == known.category
+
+        self._outdate(rows, [each for each in records if not is_being_updated(each)])
 
     def _outdate(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Withdraws the versions that the ledger has replaced: the next one may be in a category
@@ -370,6 +392,26 @@ def _is_current(state: DecodedState, item: CatalogueItem) -> bool:
         and not is_erased(scope_of(state, owner_of(item.record)), item.category)
         and not is_record_erased(state, item.record)
     )
+
+
+def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
+    """`entry` without subjects who are other patients than `owner`. An author can seal any subject,
+    and would otherwise add to the lists of somebody who never consented to it."""
+
+    def is_another(resource_type: str, name: str) -> bool:
+        named = to_record(name) or to_pseudonym(name)
+        if resource_type not in {"", "Patient"} or named is None or named.startswith(owner):
+            return False
+        patient = named[:OWNER_BYTES]
+        # An id that an author chose can look like one of ours.
+        is_known = queries.principal(state, patient) is not None
+        return is_known and patient not in same_person(state, owner)
+
+    references, parameters = dict(entry.references), parameters_of(entry.type)
+    for name, found in entry.references.items():
+        if name in parameters and parameters[name].compartment:
+            references[name] = tuple(each for each in found if not is_another(*each))
+    return replace(entry, references=references)
 
 
 def _listing(state: DecodedState, item: CatalogueItem, entry: bytes | None) -> Listing:

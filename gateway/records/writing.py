@@ -14,7 +14,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from chain.errors import Rejected
 from client.builder import TransactionBuilder
 from client.category import CategoryKey, CategoryName, Recipient
-from client.wallet import Wallet, card, new_wallet
+from client.wallet import Wallet, card, new_wallet, recipient
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import current_name, current_names, is_past
 from gateway.keys.rotation import KeyRotator
@@ -67,7 +67,10 @@ class Draft:
     def __init__(self, builder: TransactionBuilder, keys: dict[Destination, CategoryKey]) -> None:
         self.builder = builder
         self._keys = keys
+        self._new: dict[bytes, tuple[Recipient, ...]] = {}
+        """The readers of each new patient's categories."""
         self.fresh: list[CategoryKey] = []
+        """The keys of the new patients' general categories."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
         """Registers a new patient with a general category, which can be written to at once."""
@@ -76,11 +79,16 @@ class Draft:
             key = self.builder.register_without_keys(patient.principal, author)
         else:
             key = self.builder.register_patient(card(wallet), wallet.signing_key, author)
+        theirs = Recipient(patient.principal, None) if wallet is None else recipient(wallet)
+        self._new[patient.principal] = (theirs, author)
         self.fresh.append(key)
         self._keys[Destination(patient.principal)] = key
 
     def key(self, destination: Destination) -> CategoryKey:
         """The key for `destination`, which was passed to `write` or belongs to a new patient."""
+        if destination not in self._keys:
+            owner, category, _ = destination
+            self._keys[destination] = self.builder.open_category(owner, self._new[owner], category)
         return self._keys[destination]
 
     def put(self, destination: Destination, content: bytes, record: bytes | None = None) -> bytes:
@@ -216,8 +224,7 @@ class RecordWriter:
         timeout_s: float = COMMIT_S,
     ) -> Written[T]:
         """Commits one transaction: registers `patients`, then adds what `compose`, called in a
-        thread, asks for, with the keys of `destinations` and of the new patients' general
-        categories.
+        thread, asks for, with the keys of `destinations` and of the new patients' categories.
 
         Calls `compose` again if an epoch ended meanwhile. Raises `Rejected`, `InvalidMessage`,
         `Busy` and `NoQuorum`; after a `NoQuorum` with `submitted`, the transaction may still be

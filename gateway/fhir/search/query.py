@@ -5,7 +5,7 @@ more than was asked for (FHIR R4 §3.1.1.3, Prefer: handling).
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
 from hashlib import sha256
@@ -22,10 +22,12 @@ from gateway.fhir.search.criteria import (
     Include,
     Missing,
     Modifier,
+    Operand,
+    ReferenceOperand,
     SortKey,
     depth,
 )
-from gateway.fhir.search.operands import OperandReader, split
+from gateway.fhir.search.operands import OperandReader, alternatives, split
 from gateway.fhir.search.parameters import (
     ID,
     LAST_UPDATED,
@@ -55,6 +57,8 @@ PAGE: Final = "_page"
 Summary: TypeAlias = Literal["true", "text", "data", "count", "false"]
 Total: TypeAlias = Literal["none", "estimate", "accurate"]
 Pairs: TypeAlias = tuple[tuple[str, str], ...]
+IdOf: TypeAlias = Callable[[str, str], str]
+"""The id of the resource of a type that has a second name; else the name itself."""
 
 _SUMMARIES: Final = ("true", "text", "data", "count", "false")
 _TOTALS: Final = ("none", "estimate", "accurate")
@@ -127,6 +131,7 @@ def parse_query(
     lenient: bool = False,
     base: str | None = None,
     zone: tzinfo = UTC,
+    id_of: IdOf = lambda _, name: name,
 ) -> Query:
     """The query for resources of `resource_type`; raises `SearchProblem`.
 
@@ -138,11 +143,16 @@ def parse_query(
         raise SearchProblem(
             "search.too_many_parameters", "", f"at most {PARAMETERS_MAX}", "too-costly"
         )
-    return _Parser(resource_type, OperandReader(now_ms, base, zone), lenient).read(pairs)
+    return _Parser(resource_type, OperandReader(now_ms, base, zone), id_of, lenient=lenient).read(
+        pairs
+    )
 
 
 class _Parser:
-    def __init__(self, resource_type: str, operands: OperandReader, lenient: bool) -> None:  # noqa: FBT001
+    def __init__(
+        self, resource_type: str, operands: OperandReader, id_of: IdOf, *, lenient: bool
+    ) -> None:
+        self._id_of = id_of
         self._type = resource_type
         self._operands = operands
         self._lenient = lenient
@@ -204,6 +214,9 @@ class _Parser:
     def _comparison(
         self, resource_type: str, parameter: Parameter, modifier: str, value: str, whole: str
     ) -> Criterion:
+        if parameter is ID:
+            names = alternatives(whole, value)
+            value = ",".join(self._id_of(resource_type, each) for each in names)
         if parameter.identifier and modifier == "of-type":
             return of_type(parameter, whole, value)
         if not parameter.pairs and (not parameter.phonetic or modifier == "missing"):
@@ -263,11 +276,21 @@ class _Parser:
         if modifier and (parameter is ID or modifier not in _MODIFIERS[parameter.kind]):
             raise _unsupported(whole, "this parameter has no such modifier here")
         checked = cast("Modifier", modifier)
-        return Filter(
-            parameter,
-            checked,
-            self._operands.read(whole, parameter.kind, checked, target, value),
-        )
+        written = self._operands.read(whole, parameter.kind, checked, target, value)
+        meant = (one for each in written for one in self._meant(parameter, each))
+        return Filter(parameter, checked, tuple(meant))
+
+    def _meant(self, parameter: Parameter, operand: Operand) -> list[Operand]:
+        """A reference by a second name as references by id. Without a type it can mean several."""
+        if not isinstance(operand, ReferenceOperand):
+            return [operand]
+        any_of = ("Patient",) if parameter.compartment else reference_types(parameter)
+        found: list[Operand] = [
+            ReferenceOperand(each, fhir_id)
+            for each in ((operand.type,) if operand.type else any_of)
+            if (fhir_id := self._id_of(each, operand.name)) != operand.name
+        ]
+        return found or [operand]
 
     def _query(
         self, criteria: tuple[Criterion, ...], results: dict[str, list[tuple[str, str]]]

@@ -35,6 +35,11 @@ def _criterion(criteria: Sequence[Criterion]) -> Criterion:
     first = criteria[0]
     if not isinstance(first, Filter | Missing):
         raise _not_common(first.parameter.name)
+    if isinstance(first, Filter):
+        # A name that a client chose stands for another id in each type.
+        operands = (one for each in criteria if isinstance(each, Filter) for one in each.operands)
+        others = dict.fromkeys(each for each in operands if each not in first.operands)
+        first = replace(first, operands=(*first.operands, *others))
     return replace(first, parameter=_parameter([each.parameter for each in criteria]))
 
 

@@ -15,7 +15,7 @@ from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.query import COUNT_MAX, PAGE
 from gateway.fhir.supported import SUPPORTED
 from gateway.http.fhir.exchange import Exchange, Resource
-from gateway.http.fhir.finding import TRIES_MAX, index_opened, read_page
+from gateway.http.fhir.finding import TRIES_MAX, index_opened, pseudonyms, read_page
 from gateway.http.fhir.inputs import Inputs
 from gateway.http.fhir.limits import EVERYTHING_RECORDS_MAX
 from gateway.http.fhir.own_ids import parse_search
@@ -28,7 +28,6 @@ from gateway.records.reading import Opened
 from gateway.refusals import Denied, TooLarge, Unavailable, Unknown
 from ledger.ids import owner_of
 from ledger.persons import same_person
-from ledger.state import decoded
 
 _PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
 _CARE_DATES: Final = (
@@ -107,7 +106,7 @@ async def _page(exchange: Exchange, asked: _Parameters, position: Position | Non
 async def _opened(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
     """Opens all that the caller may see, with one log entry for each category and author, and adds
     it to the catalogue. Of a person with several pseudonyms, what the caller may see of each."""
-    persons = await exchange.in_thread(lambda: _same_person(exchange, owner))
+    persons = await pseudonyms(exchange, [owner])
     opened: list[Opened] = []
     denied: list[Denied] = []
     for each in persons:
@@ -154,10 +153,6 @@ def _outside(exchange: Exchange, view: View, asked: _Parameters) -> Iterator[byt
             while found.next is not None:
                 found = view.find(query, found.next)
                 yield from found.matches
-
-
-def _same_person(exchange: Exchange, owner: bytes) -> tuple[bytes, ...]:
-    return same_person(decoded(exchange.call.backend.store.state), owner)
 
 
 def _may_read(exchange: Exchange, resource_type: str | None) -> bool:

@@ -27,6 +27,8 @@ from gateway.records.reading import Opened
 from gateway.refusals import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
 from ledger.decision import Decision
 from ledger.ids import owner_of
+from ledger.persons import same_person
+from ledger.state import decoded
 
 TRIES_MAX: Final = 3
 """How often a request starts again because its basis has changed."""
@@ -91,6 +93,16 @@ def check_scopes(exchange: Exchange, query: Query) -> None:
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):
             exchange.require("s", resource_type, f"http.{parameter.name}")
+
+
+async def pseudonyms(exchange: Exchange, owners: Sequence[bytes]) -> tuple[bytes, ...]:
+    """`owners`, and the patients who were merged with them."""
+
+    def look() -> tuple[bytes, ...]:
+        state = decoded(exchange.call.backend.store.state)
+        return tuple(dict.fromkeys(each for owner in owners for each in same_person(state, owner)))
+
+    return await exchange.in_thread(look) if owners else ()
 
 
 async def open_missing(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
@@ -169,7 +181,7 @@ async def _opened_for(
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
-    for owner in scope.owners:
+    for owner in await pseudonyms(exchange, scope.owners):
         try:
             opened |= await open_missing(exchange, owner)
         except Denied as denied:

@@ -10,20 +10,23 @@ import hmac
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache, partial
+from typing import Final
 
 from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import ID, record_id, to_pseudonym, to_record
 from gateway.fhir.outcome import problem
 from gateway.fhir.references import references, relative
 from gateway.fhir.rewriting import Target, Use, rewrite
-from gateway.fhir.search.parameters import find_parameter
+from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.search.query import Query, parse_query
-from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway
 from gateway.http.fhir.exchange import Exchange
 from gateway.index.tables import SUFFIX_BYTES
 from ledger import queries
 from ledger.ids import new_record_id
+
+_LOOKUPS_MAX: Final = 1_024
+"""Pairs of a type and a name in one search."""
 
 
 def is_own(fhir_id: str) -> bool:
@@ -126,36 +129,23 @@ def parse_search(
     *,
     lenient: bool = False,
 ) -> Query:
-    """As `parse_query`, with the ledger's ids in `_id` and in references. Blocks."""
+    """As `parse_query`, with the ledger's ids in the criteria. Links keep the names: the id behind
+    a name would tell a patient's pseudonym to somebody who finds nothing. Blocks."""
     gateway = exchange.gateway
-    parse = partial(
-        parse_query,
+    look_up = cache(partial(ledger_id, gateway))
+
+    def id_of(kind: str, name: str) -> str:
+        if look_up.cache_info().currsize > _LOOKUPS_MAX:
+            cause = "too many names together: write them as Type/name, or divide the search"
+            raise SearchProblem("search.too_complex", "query", cause, "too-costly")
+        return look_up(kind, name) if is_own(name) else name
+
+    return parse_query(
         resource_type,
-        now_ms=gateway.submitter.clock.wall_ms(),
+        pairs,
+        gateway.submitter.clock.wall_ms(),
         lenient=lenient,
         base=exchange.base,
         zone=gateway.time_zone,
+        id_of=id_of,
     )
-    query = parse(pairs)  # first, since it limits the number of values
-
-    def resolved(name: str, value: str) -> str:
-        stem, _, modifier = name.partition(":")
-        parameter = find_parameter(resource_type, stem)
-        if name == "_id":
-            return ledger_id(gateway, resource_type, value)
-        if parameter is None or parameter.kind != "reference" or name in query.ignored:
-            return value
-        if modifier:
-            return ledger_id(gateway, modifier, value) if modifier in SUPPORTED else value
-        if (local := relative(value, exchange.base)) is not None:
-            found = ledger_id(gateway, *local[:2])
-            return value if found == local[1] else f"{local[0]}/{found}"
-        # Without a type, a name could mean several resources.
-        types = ("Patient",) if parameter.compartment else parameter.targets
-        return ledger_id(gateway, types[0], value) if len(types) == 1 else value
-
-    known = [
-        (name, ",".join(resolved(name, each) for each in values.split(",")))
-        for name, values in pairs
-    ]
-    return query if known == list(pairs) else parse(known)

@@ -48,7 +48,8 @@ _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _ASKING: Final = ("_has:", ID.name)
 """Parameters with an underscore that select what is found."""
-_DAY_MS: Final = 86_400_000
+_DAY_MS_MAX: Final = 2 * 86_400_000
+"""A day is longer than 24 hours when clocks are set back."""
 _LETTERS_MIN: Final = 2
 NAMED_PATIENTS_MAX: Final = 50
 """Details that fit more patients name none of them: `name=mr` fits nearly everybody."""
@@ -201,7 +202,11 @@ def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> boo
             return _filter_names(state, resource_type, criterion)
         case Chain():
             leading = _leading(criterion)
-            return bool(leading) and all(_names(state, *each) for each in leading)
+            # From one ward or pump, references lead back to any number of patients.
+            return bool(leading) and all(
+                target not in SHAREABLE_TYPES and _names(state, target, inner)
+                for target, inner in leading
+            )
         case Has(type=source, criterion=inner):
             return _names(state, source, inner)
         case _:
@@ -224,8 +229,8 @@ def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bo
 
 
 def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operand) -> bool:
-    """True if a reference leads to a patient, or to a record about one. A Practitioner does not,
-    even if they came with a patient's records: they treat others, too."""
+    """True if a reference leads to a patient, or to a record about one. A Practitioner or a Device
+    does not, even if it came with a patient's records: it may serve others, too."""
     if not isinstance(operand, ReferenceOperand):
         return False
     # Without a type, whose record it is means the patient.
@@ -235,7 +240,7 @@ def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operan
     owner = to_pseudonym(operand.name) if record is None else owner_of(record)
     return (
         bool(types)
-        and ADMINISTRATIVE_TYPES.isdisjoint(types)
+        and SHAREABLE_TYPES.isdisjoint(types)
         and owner is not None
         and queries.organization_of_owner(state, owner) is None
     )
@@ -249,6 +254,6 @@ def _is_narrow(operand: Operand) -> bool:
             return bool(operand.code)
         case DateOperand():
             width_ms = operand.range.high - operand.range.low
-            return operand.prefix == "eq" and width_ms <= _DAY_MS
+            return operand.prefix == "eq" and width_ms <= _DAY_MS_MAX
         case _:
             return False

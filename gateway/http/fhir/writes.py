@@ -168,9 +168,10 @@ def representation(result: StepResult) -> Resource:
 
 async def _existing(exchange: Exchange, result: StepResult) -> web.Response:
     """A conditional create that found a match: 200, with the existing resource (FHIR R4
-    §3.1.0.8.1)."""
+    §3.1.0.8.1) if the token could get it by a read or a search."""
     assert result.fhir_id is not None, "it was found"
-    if exchange.prefer.back == "minimal":
+    may_see = any(exchange.may(each, result.step.type) for each in "rs")
+    if exchange.prefer.back == "minimal" or not may_see:
         url = f"{exchange.base}/{result.step.type}/{result.fhir_id}"
         return web.Response(status=200, headers={"Location": url})
     record = await record_named(exchange, result.step.type, result.fhir_id)

@@ -64,7 +64,8 @@ class Archive:
         self._names[record] = name
         before = self.index.version(record) or 0
         entry = extract_bytes(value({"resourceType": resource_type, **elements}))
-        listing = Listing(record, before + 1, category, author, at_ms, entry, record_id)
+        public = record.startswith(author)
+        listing = Listing(record, before + 1, category, author, at_ms, entry, record_id, public)
         self.listings[name] = listing
         self.index.add(listing)
         return record_id or record.hex()

@@ -100,6 +100,7 @@ def listings(draw: st.DrawFn) -> Listing:
         author,
         NOW_MS + draw(st.integers(0, 5)),
         extract_bytes(value(draw(resources()))),
+        public=record.startswith(author),
     )
 
 

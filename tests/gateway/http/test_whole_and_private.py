@@ -1,0 +1,159 @@
+"""A patient's lists have all that is theirs and nothing else, and only those who may get them."""
+
+import json
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from client.wallet import Wallet, recipient
+from gateway.fhir.names import CATEGORY
+from gateway.fhir.search.query import Query
+from gateway.records.permissions import Requester
+from ledger import patient_queries
+from ledger.ids import emergency_summary
+from ledger.schema.person import PatientMerge
+from tests.gateway.http.http_world import Hospital, World, observation, patient
+from tests.gateway.http.test_subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
+
+
+async def listed(hospital: Hospital, url: str) -> set[str]:
+    reply = await hospital.get(url)
+    assert reply.status == 200, reply.body
+    return {each["id"] for each in reply.resources}
+
+
+def category(world: World, reference: str) -> bytes:
+    target = patient_queries.target(world.solo.store.state, bytes.fromhex(reference[-64:]))
+    assert target is not None
+    return target.category
+
+
+async def self_report(world: World, wallet: Wallet, resource: Any) -> str:
+    """The patient writes `resource` and lets hospital B read it; returns its id."""
+    builder = world.builder(wallet)
+    readers = recipient(wallet), world.b.gateway.submitter.recipient
+    key = builder.open_category(wallet.principal, readers)
+    record = builder.put(json.dumps(resource).encode(), key)
+    await world.finish(builder)
+    await world.grant(wallet)
+    return record.hex()
+
+
+async def test_self_reports_are_listed_and_do_not_replace_the_patient(world: World) -> None:
+    pseudonym, wallet = await world.liz()
+    liz = f"Patient/{pseudonym.hex()}"
+    weight = await self_report(world, wallet, about("Observation", None))
+    await self_report(world, wallet, patient("Other"))
+    for url in (f"/{liz}/$everything", f"/Observation?patient={liz}"):
+        assert weight in await listed(world.b, url), url
+    assert (await world.b.get(f"/{liz}")).document["name"][0]["family"] == "Liz"
+
+
+async def test_a_forged_subject_puts_nothing_into_another_patients_lists(world: World) -> None:
+    _, wallet = await world.liz()
+    (bob,) = await write(world, patient("Bob"))
+    await world.grant(world.wallet(bytes.fromhex(owner(bob))))
+    for subject in (bob, f"Patient/{owner(bob)}"):
+        forged = await self_report(world, wallet, observation(subject))
+        assert (await world.b.get(f"/Observation/{forged}")).status == 200
+    for query in (f"patient={bob}", f"subject={owner(bob)}", "patient.family=Bob"):
+        assert await listed(world.b, f"/Observation?{query}") == set(), query
+
+
+async def test_another_hospital_finds_the_records_of_a_merged_patient(world: World) -> None:
+    old, wallet = await world.liz()
+    (new,) = await write(world, patient("Liz", "2"))
+    await world.grant(wallet)
+    await world.submit(
+        world.a.staff["service"],
+        PatientMerge(old, bytes.fromhex(owner(new)), world.a.staff["service"].principal),
+    )
+    assert len(await listed(world.b, f"/Observation?patient={new}")) == 1
+
+
+async def test_a_resource_is_found_while_it_is_updated(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz = (await world.a.post("/Patient", patient("Liz"))).document
+    catalogue, totals = world.a.gateway.catalogue, []
+    add = catalogue.add
+
+    def search_first(*arguments: Any) -> None:
+        with catalogue.view(Requester(world.a.staff["service"].principal, "TREAT")) as view:
+            totals.append(view.find(Query("Patient", ())).total)
+        add(*arguments)
+
+    monkeypatch.setattr(catalogue, "add", search_first)
+    assert (await world.a.put(f"/Patient/{liz['id']}", liz | {"active": True})).status == 200
+    assert set(totals) == {1}
+
+
+async def test_a_token_that_only_creates_reads_no_known_patient(world: World) -> None:
+    await write(world, patient("Liz", address=[{"city": "Refuge"}]))
+    again = await world.a.post("/Patient", patient("Liz"), scope="system/Patient.c")
+    assert (again.status, again.body) == (200, b"")
+
+
+async def test_what_patients_share_names_none_of_them(world: World) -> None:
+    pump = about("Device", None, identifier=[{"value": "pump"}])
+    device, ward = await write(world, pump, {"resourceType": "Organization", "name": "Ward"})
+    liz, _, scales = await write(
+        world,
+        patient("Liz", managingOrganization=to(ward)),
+        observation(device=to(device)),
+        about("Device", None),
+    )
+    for url in (
+        "/Observation?device.identifier=pump",
+        f"/Observation?device={scales}",
+        "/Patient?_has:Observation:patient:device.identifier=pump",
+        f"/Patient?organization._id={ward[-64:]}",
+    ):
+        assert (await world.a.get(url)).reason == "search.no_person", url
+    assert len(await listed(world.a, f"/Observation?device.identifier=pump&patient={liz}")) == 1
+
+
+async def test_a_birthday_of_25_hours_names_a_patient(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(world.a.gateway, "time_zone", ZoneInfo("Europe/Berlin"))
+    assert await listed(world.a, "/Patient?birthdate=2019-10-27") == set()
+
+
+async def test_a_medication_has_the_category_of_its_prescription(world: World) -> None:
+    order = about("MedicationRequest", to(entry(0)), medicationReference=to(entry(2)), meta=TAGGED)
+    del order["medicationCodeableConcept"]
+    *_, drug = await write(world, patient("Liz"), order, {"resourceType": "Medication"})
+    assert category(world, drug).hex() == SENSITIVE
+
+
+async def test_own_ids_work_in_every_criterion_and_links_do_not_resolve_them(world: World) -> None:
+    made = await world.a.put("/Patient/P", patient("Liz", id="P"))
+    liz = made.headers["Location"].split("/")[-3][:32]
+    await world.a.put("/Encounter/E", about("Encounter", to("Patient/P"), id="E"))
+    weight = observation("Patient/P", id="E", encounter=to("Encounter/E"), focus=[to("Patient/P")])
+    await world.a.put("/Observation/E", weight)
+    for url, count in (
+        ("/Observation?patient=P&encounter=E&focus=P", 1),
+        ("/Observation?patient._id=P", 1),
+        ("/Observation?encounter.subject:Patient=P", 1),
+        ("/Patient?_has:Observation:patient:encounter=Encounter/E", 1),
+        ("?_type=Encounter,Observation&_id=E", 2),
+    ):
+        reply = await world.a.get(url)
+        assert reply.document.get("total") == count, (url, reply.body)
+        assert liz not in str(reply.link("self"))
+    names = ",".join(f"n{each}" for each in range(128))
+    assert (await world.a.get(f"/Observation?focus={names}")).reason == "search.too_complex"
+
+
+async def test_a_new_patient_can_begin_in_the_emergency_summary(world: World) -> None:
+    summary = {"tag": [{"system": CATEGORY, "code": "emergency-summary"}]}
+    keyless = {"Prefer": "no-demo-wallet"}
+    made = await world.a.post("/Patient", patient("Liz", meta=summary), headers=keyless)
+    liz = f"Patient/{made.document['id']}"
+    (weight,) = await write(world, observation(liz))
+    assert len(await listed(world.a, f"/{liz}/$everything")) == 2
+    assert category(world, liz) == emergency_summary(bytes.fromhex(owner(liz)))
+    assert category(world, weight) != category(world, liz)
