@@ -1,6 +1,8 @@
 """A patient's lists have all that is theirs and nothing else, and only those who may get them."""
 
 import json
+from functools import partial
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -9,10 +11,13 @@ import pytest
 from client.wallet import Wallet, recipient
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.search.query import Query
+from gateway.gateway import GatewaySettings
 from gateway.records.permissions import Requester
 from ledger import patient_queries
 from ledger.ids import emergency_summary
 from ledger.schema.person import PatientMerge
+from tests.gateway.gateway_world import Hospitals
+from tests.gateway.http import http_world
 from tests.gateway.http.http_world import Hospital, World, observation, patient
 from tests.gateway.http.test_subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
 
@@ -114,11 +119,17 @@ async def test_what_patients_share_names_none_of_them(world: World) -> None:
     assert len(await listed(world.a, f"/Observation?device.identifier=pump&patient={liz}")) == 1
 
 
-async def test_a_birthday_of_25_hours_names_a_patient(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_a_day_is_the_operators_also_if_it_has_25_hours(
+    hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(world.a.gateway, "time_zone", ZoneInfo("Europe/Berlin"))
-    assert await listed(world.a, "/Patient?birthdate=2019-10-27") == set()
+    west = partial(GatewaySettings, time_zone=ZoneInfo("America/Los_Angeles"))
+    monkeypatch.setattr(http_world, "GatewaySettings", west)
+    async with http_world.served(hospitals, tmp_path) as world:
+        evening = observation(effectiveDateTime="2019-11-08T18:00:00-08:00")
+        await write(world, patient("Liz", birthDate="2019-11-03"), evening)
+        for day, count in (("2019-11-08", 1), ("2019-11-09", 0)):
+            url = f"/Observation?patient.birthdate=2019-11-03&date={day}"
+            assert len(await listed(world.a, url)) == count
 
 
 async def test_a_medication_has_the_category_of_its_prescription(world: World) -> None:
