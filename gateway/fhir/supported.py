@@ -119,6 +119,11 @@ SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
 )
 """Every type below /fhir/R4; others are refused with 404, not-supported."""
 
+LASTING_TYPES: Final = frozenset(
+    {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}
+)
+"""Their date says when something was noted that goes on being true, not when care took place."""
+
 KNOWN_TYPES: Final = frozenset(SUPPORTED) | {
     "Basic",
     "ClinicalImpression",

@@ -13,7 +13,7 @@ from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.search.index import Position
 from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.query import COUNT_MAX, PAGE
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.supported import LASTING_TYPES, SUPPORTED
 from gateway.http.fhir.exchange import Exchange, Resource
 from gateway.http.fhir.finding import TRIES_MAX, index_opened, pseudonyms, read_page
 from gateway.http.fhir.inputs import Inputs
@@ -41,10 +41,6 @@ _CARE_DATES: Final = (
     "created",
 )
 """The first of these parameters that a type has says when the care took place."""
-_LASTING: Final = frozenset(
-    {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}
-)
-"""Their date says when something was noted that goes on being true."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +137,7 @@ def _records(exchange: Exchange, asked: _Parameters) -> tuple[bytes, ...]:
 
 def _outside(exchange: Exchange, view: View, asked: _Parameters) -> Iterator[bytes]:
     """The records of care that ended before `start` or began after `end`."""
-    for each in set(asked.types or SUPPORTED) - _LASTING:
+    for each in set(asked.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)
         if name is not None and "patient" in known:

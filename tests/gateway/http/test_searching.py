@@ -54,7 +54,7 @@ NOT_UNDERSTOOD: tuple[tuple[str, int, str | None], ...] = (
     ("/Observation?_include=Observation", 400, "http._include"),
     ("/Observation?page=made-up", 400, None),
     ("/Imaginary", 404, "http.type"),
-    ("/_history", 405, "http.url"),
+    ("/Consent/_history", 405, "http.type"),
 )
 
 
@@ -108,7 +108,7 @@ async def test_everything_of_a_bundle_is_found_and_comes_in_pages(world: World) 
     assert {each["resourceType"] for each in some.resources} == {"Encounter", "Claim"}
     late = await world.a.get(f"/Patient/{owner}/$everything?_since=2999-01-01T00:00:00Z")
     assert late.document["total"] == 0
-    for query in ("_since=yesterday", "_count=0", "start=2020-01-01", "_type=Imaginary"):
+    for query in ("_since=yesterday", "_count=0", "start=yesterday", "_type=Imaginary"):
         assert (await world.a.get(f"/Patient/{owner}/$everything?{query}")).status in {400, 404}
     encounter = next(each for each in whole.resources if each["resourceType"] == "Encounter")
     along = await world.a.get(f"/Observation?encounter=Encounter/{encounter['id']}&_count=5")
