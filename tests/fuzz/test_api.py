@@ -286,7 +286,9 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
             for each in placeholders(operation.path):
                 path = path.replace(f"{{{each}}}", known[each][attempt % len(known[each])])
             statuses += [status(visit, operation.method, path, body, role) for role in WORKING]
-        if not any(200 <= each < 300 for each in statuses):
+            if any(200 <= each < 300 for each in statuses):
+                break
+        else:
             missing.append((name, set(statuses)))
     assert missing == [], str(missing)
 
