@@ -64,9 +64,9 @@ def _applied(resource: Value, patch: Value) -> Value:
     match patch:
         case list():
             return _json_patch(resource, _operations(patch))
-        case {"resourceType": "Parameters", **members}:
+        case dict() if patch.get("resourceType") == "Parameters":
             work = FhirPathPatch(resource)
-            for each in _operations(members.get("parameter", [])):
+            for each in _operations(patch.get("parameter", [])):
                 work.apply(each)
             return resource
         case dict():
