@@ -18,6 +18,10 @@ IDLE_READERS_MAX: Final = 8
 _CORE: Final = Schema(
     "core", 1, ("CREATE TABLE cursor (name {text} PRIMARY KEY, height bigint NOT NULL)",)
 )
+_COUNT_COMMIT: Final = (
+    "INSERT INTO medlock VALUES ('commits', 1) "
+    "ON CONFLICT (name) DO UPDATE SET value = medlock.value + 1 RETURNING value"
+)
 
 
 class Rows(ABC):
@@ -104,6 +108,8 @@ class Database(ABC):
         self._schemas = {_CORE.name: _CORE}
         self._prepared = 0
         self._instance: int | None = None
+        self._commits = 0
+        """How many transactions are known to have changed the database."""
         self._open = _Open()
         self._write_lock = threading.RLock()
         self._pool_lock = threading.Lock()
@@ -160,10 +166,7 @@ class Database(ABC):
     def probe(self) -> None:
         """Writes a row, to find out whether a problem is over."""
         with self.writing() as rows:
-            rows.run(
-                "INSERT INTO medlock VALUES ('probes', 1) "
-                "ON CONFLICT (name) DO UPDATE SET value = medlock.value + 1"
-            )
+            rows.run(_COUNT_COMMIT)
 
     def document(self) -> dict[str, Any]:
         """For `status`. Does not block."""
@@ -224,7 +227,7 @@ class Database(ABC):
             connection.changed = False
             try:
                 yield connection
-                connection.commit()
+                self._commit(connection)
             except BaseException:
                 with _closed_on_error(connection):
                     connection.rollback()
@@ -232,6 +235,14 @@ class Database(ABC):
                 raise
             self._succeeded(changed=connection.changed)
             self._release(connection, writes=writes)
+
+    def _commit(self, connection: Connection) -> None:
+        # Counting also raises after a failed statement, where PostgreSQL would answer the COMMIT
+        # with a rollback and without an error.
+        commits = connection.value(_COUNT_COMMIT) if connection.changed else None
+        connection.commit()
+        if commits is not None:
+            self._commits = commits
 
     def _begin(self, *, writes: bool) -> Connection:
         with self._pool_lock:
@@ -254,10 +265,15 @@ class Database(ABC):
         finally:
             self._is_connecting = False
         with _closed_on_error(connection):
+            commits = self._commits  # Before the snapshot begins, which then has them all.
             connection.begin(writes=writes)
-            # The consumers know how far they are: they would leave a gap in another database.
-            asked = "SELECT value FROM medlock WHERE name = 'instance'"
-            if self._instance is not None and connection.value(asked) != self._instance:
+            # The consumers know how far they are: they would leave a gap in another database, or
+            # in an older copy of this one.
+            asked = "SELECT value FROM medlock WHERE name = ?"
+            if self._instance is not None and (
+                connection.value(asked, ("instance",)) != self._instance
+                or (connection.value(asked, ("commits",)) or 0) < commits
+            ):
                 raise DatabaseProblem("database.replaced")
         return connection
 

@@ -5,7 +5,6 @@ from typing import Final
 from gateway.database.database import Database
 from gateway.database.schema import Schema
 
-ITEM_BYTES_MAX: Final = 12 << 20
 SCHEMA: Final = Schema(
     "items",
     1,

@@ -6,7 +6,6 @@ from typing import Any, Final
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
-from psycopg.pq import TransactionStatus
 
 from gateway.database.database import Connection
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
@@ -100,9 +99,6 @@ class PostgresqlConnection(Connection):
         self._execute(_BEGIN_WRITING if writes else _BEGIN_READING)
 
     def commit(self) -> None:
-        # PostgreSQL would answer the COMMIT with a rollback, and without an error.
-        if self.changed and self._raw.info.transaction_status == TransactionStatus.INERROR:
-            raise StatementError("a statement of this transaction has failed")
         self._execute("COMMIT")
 
     def rollback(self) -> None:

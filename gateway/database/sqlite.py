@@ -21,6 +21,9 @@ PURGE_WAIT_MS: Final = 10_000
 """How long a purge holds up the writers while it waits for older readers."""
 LOG_PAGES: Final = 4_096
 """The length of the log at which it is moved into the database."""
+LOG_OVERRUN: Final = 16
+"""Readers that overlap keep the log from starting again. Whenever it has grown by this many times
+`LOG_PAGES`, the writer waits for them as a purge does."""
 WRITER_CACHE_KIB: Final = 32_768
 READER_CACHE_KIB: Final = 8_192
 _STEPS: Final = 100_000
@@ -95,6 +98,7 @@ class _FileConnection(_Connection):
     def __init__(self, raw: apsw.Connection) -> None:
         super().__init__(raw)
         self._log_pages = 0
+        self._overruns = 0
         raw.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         raw.set_wal_hook(self._committed)
 
@@ -105,9 +109,21 @@ class _FileConnection(_Connection):
     def begin(self, *, writes: bool) -> None:
         # Not after the commit, which a checkpoint that fails would seem to have undone.
         if self._log_pages >= LOG_PAGES:
-            self.checkpoint("PASSIVE")
-            self._log_pages = 0
+            overruns = self._log_pages // (LOG_OVERRUN * LOG_PAGES)
+            if overruns <= self._overruns:
+                self.checkpoint("PASSIVE")
+            elif self.empty_log(PURGE_WAIT_MS):
+                overruns = 0
+            self._log_pages, self._overruns = 0, overruns
         super().begin(writes=writes)
+
+    def empty_log(self, wait_ms: int) -> bool:
+        """False if another connection was in the way for longer than `wait_ms`."""
+        self.raw.set_busy_timeout(wait_ms)
+        try:
+            return self.checkpoint("TRUNCATE")
+        finally:
+            self.raw.set_busy_timeout(LOCK_WAIT_MS)
 
     def checkpoint(self, mode: str) -> bool:
         """False if another connection was in the way."""
@@ -147,8 +163,7 @@ class SqliteDatabase(Database):
 
     def _empty_log(self, wait_ms: int) -> None:
         with closing(self._connect(writes=True)) as connection:
-            connection.raw.set_busy_timeout(wait_ms)
-            if not connection.checkpoint("TRUNCATE"):
+            if not connection.empty_log(wait_ms):
                 raise DatabaseProblem("database.locked")
 
     def _connect(self, *, writes: bool) -> _FileConnection:

@@ -10,7 +10,6 @@ column's index out of a plan on both engines.
 # ruff: noqa: S608 - only integers and constants become part of statements
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
@@ -172,7 +171,7 @@ class EventIndex:
     ) -> list[str]:
         """A page of a top-level list together with its `standard` members, in order: places as they
         were first written, words without a prefix. Raises `TooCostly`."""
-        with self._searching(QUERY_S_MAX) as rows:
+        with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
                 f"ORDER BY written LIMIT ?) w {'UNION SELECT ? ' * len(standard)}"
@@ -187,7 +186,7 @@ class EventIndex:
         """Those of `names` that an event with a number up to `bound` has in one of `facets`."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
-        with self._searching(None) as rows:
+        with self._database.reading() as rows:
             return {by_key[key][1] for key in _in_use(rows, list(by_key), f"number <= {bound}")}
 
     def find(
@@ -205,22 +204,13 @@ class EventIndex:
         terms = [each.terms for each in query.criteria]
         criteria = [self._keys(each) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
-        with self._searching(QUERY_S_MAX if timed else None) as rows:
+        with self._database.reading(QUERY_S_MAX if timed else None) as rows:
             for statement in _Planner(rows, query, position, bound).statements(criteria):
                 found.update(rows.all(f"{statement} LIMIT {count_max}"))
         return [
             Candidate(Position(key, number), bool(differs))
             for key, number, differs in sorted(found)[:count_max]
         ]
-
-    @contextmanager
-    def _searching(self, limit_s: float | None) -> Iterator[Rows]:
-        with self._database.reading(limit_s) as rows:
-            if self._database.engine == "postgresql":
-                # With a LIMIT, it would bet on finding common terms early in the table.
-                rows.run("SET LOCAL enable_seqscan = off")
-                rows.run("SET LOCAL enable_bitmapscan = off")
-            yield rows
 
     def _keys(self, terms: Iterable[Term]) -> list[int]:
         # Another member may give a very long name to a field with very many values.

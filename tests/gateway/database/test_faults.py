@@ -7,7 +7,7 @@ import time
 import traceback
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -232,3 +232,40 @@ def test_a_file_that_cannot_grow_in_a_checkpoint_loses_nothing(tmp_path: Path) -
         output, errors = process.communicate(timeout=PATIENCE_S)
     assert errors.split()[-1] in {b"database.not_writable", b"database.full"}
     assert written("sqlite", tmp_path) == int(output.split()[-1])
+
+
+def test_a_database_that_is_set_back_meanwhile_is_refused(engine: str, tmp_path: Path) -> None:
+    """As by a switch to a replica that lags: a revocation may be among what it lacks."""
+    with closing(new_database(engine, tmp_path)) as database:
+        values(database).put(*KEPT[0])
+        with database.reading() as rows:
+            earlier = rows.all("SELECT value, name FROM medlock")
+        values(database).put(*KEPT[0])
+        with closing(database._connect(writes=True)) as connection:
+            connection.many("UPDATE medlock SET value = ? WHERE name = ?", earlier)
+        database._disconnect()
+        for use in (database.probe, values(database).items):
+            with refused(database, "replaced"):
+                use()
+    with closing(new_database(engine, tmp_path)) as restarted:
+        assert values(restarted).items() == KEPT
+
+
+def test_readers_that_overlap_do_not_let_the_log_grow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite, "LOG_PAGES", 4)
+    with closing(new_database("sqlite", tmp_path)) as database, ExitStack() as reading:
+        checkpoint = sqlite._FileConnection.checkpoint
+
+        def outlasting_the_reader(connection: sqlite._FileConnection, mode: str) -> bool:
+            if mode != "PASSIVE":
+                reading.close()
+            return checkpoint(connection, mode)
+
+        monkeypatch.setattr(sqlite._FileConnection, "checkpoint", outlasting_the_reader)
+        for _ in range(40):
+            values(database).put(*KEPT[0])
+            reading.close()
+            reading.enter_context(database.reading()).all("SELECT * FROM medlock")
+        assert (tmp_path / f"{sqlite.DATABASE_FILE}-wal").stat().st_size < 80 * PAGE_BYTES
