@@ -243,6 +243,7 @@ class Follower:
             for state in self._states:
                 if height > state.offered:
                     if _wants(state.consumer, block):
+                        state.done = state.seen
                         await state.queue.put(block)
                     state.offered = height
             if any(state.seen - state.durable >= CHECKPOINT_BLOCKS for state in self._states):
@@ -279,7 +280,7 @@ class Follower:
                     state.done = batch[-1].height
                 state.busy = False
             if failure is not None and failure[0] <= asyncio.get_running_loop().time():
-                await self._retry(state.consumer, failure[1], failure[2])
+                await self._retry(state, failure[1], failure[2])
 
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
         """Returns when every action in `block` is processed or set aside."""
@@ -298,7 +299,12 @@ class Follower:
             place = Place(consumer.name, block.height, transaction, position)
             await self._failures.add(place, sender, in_short(error))
 
-    async def _retry(self, consumer: BlockConsumer, place: Place, sender: bytes) -> None:
+    async def _retry(self, state: _ConsumerState, place: Place, sender: bytes) -> None:
+        consumer = state.consumer
+        if place.height > state.seen:
+            # The block comes again in its turn. Out of turn, it could move a cursor past others.
+            await self._failures.remove(place, sender)
+            return
         if place.height > self._tip_height():
             # This node has lost its chain and is still fetching it.
             await self._failures.add(place, sender, "waiting for the block")

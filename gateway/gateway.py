@@ -42,7 +42,7 @@ from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
-from gateway.records.readiness import Readiness
+from gateway.records.readiness import EVENTS_FIRST_LIVE, FIRST_LIVE, Readiness
 from gateway.records.reading import AuditedReader
 from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroducer, StaffNames
 from gateway.records.writing import RecordWriter
@@ -130,8 +130,9 @@ class Gateway:
             ReaderIntroducer(submitter, self.staff_names),
         ]
         """What follows the chain; more may be added before `run`."""
+        self.readiness = self._readiness(CatalogueUpdater.name, FIRST_LIVE)
         self.catalogue_updater = CatalogueUpdater(
-            self.catalogue, submitter.backend, submitter.member
+            self.catalogue, submitter.backend, submitter.member, self.readiness.awaited
         )
         """Has a follower of its own, so that the other consumers do not wait for the index."""
         self.supply = Supply(
@@ -142,8 +143,7 @@ class Gateway:
         url = settings.patient_webhook
         self._webhook = None if url is None else PatientWebhook(submitter, url)
         self._followers: list[Follower] = []
-        indexed = partial(self._height, CatalogueUpdater.name)
-        self.readiness = Readiness(submitter.backend, self.database, indexed)
+        self.events_readiness = self._readiness(self.supply.indexer.name, EVENTS_FIRST_LIVE)
         submitter.backend.tables.add(self.occupancy)
 
     @staticmethod
@@ -211,6 +211,8 @@ class Gateway:
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_recoveries(self.submitter))
             await patiently(backend, self._prepare)
+            tasks.create_task(self.readiness.start())
+            tasks.create_task(self.events_readiness.start())
             for follower in self._followers:
                 tasks.create_task(follower.run())
             tasks.create_task(self.catalogue.visibility.run())
@@ -220,12 +222,15 @@ class Gateway:
         """The first use of the database. The node runs already, and does not depend on it."""
         self.vault.keep_keys(*self.submitter.wallet.category_keys)
         self.catalogue.cursor(CatalogueUpdater.name)  # Empties an index of another edition.
-        self.readiness.load()
 
     async def indexed(self) -> None:
         """Waits until the records in all blocks up to the present tip can be found. Raises `Busy`
         if that takes long."""
         await self.readiness.current()
+
+    def _readiness(self, consumer: str, first_live: str) -> Readiness:
+        indexed = partial(self._height, consumer)
+        return Readiness(self.submitter.backend, self.database, indexed, first_live)
 
     def _height(self, name: str) -> int:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)

@@ -38,8 +38,6 @@ ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
 """Before the name of a facet of things: the classes of what is in it, to find patterns by."""
-LISTED: Final = ("eventType", "bizStep", "disposition", "readPoint", "bizLocation")
-"""Facets of which all values are listed."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
 """Of a sensor report, in its unit."""
 DEPTH_MAX: Final = 32

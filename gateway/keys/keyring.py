@@ -46,6 +46,14 @@ class Keyring:
         """
         return await self._submitter.backend.in_thread(lambda: self.search(name))
 
+    def is_fetched(self, name: CategoryName) -> bool:
+        """False while this node lacks the seals of the epoch. Ask before `find`, whose None is
+        then not final. Blocks."""
+        backend = self._submitter.backend
+        place = (name.owner, name.category, name.author, name.epoch)
+        epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments
+        return epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
+
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
         """Those to whom the epoch was sealed when it was opened; None if that is not known here.
         Blocks."""

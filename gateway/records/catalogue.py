@@ -9,11 +9,11 @@ from the chain. Must not know HTTP.
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from typing import Final
 
@@ -55,6 +55,8 @@ from node.containment import failing, in_short
 
 BATCH_RECORDS_MAX: Final = 128
 """Records that are opened and indexed at once."""
+BATCH_BYTES: Final = 1 << 20
+"""A batch also ends once its contents have this size: parsed, they can be fifty times as large."""
 HISTORY_VERSIONS_MAX: Final = 100
 """Earlier versions of one record that the history of a type lists."""
 CURSOR: Final = "catalogue"
@@ -300,7 +302,7 @@ class Catalogue:
         """Opens and indexes those of `records` that the organisation may index and, unless `anew`,
         that are not in the catalogue yet; withdraws outdated versions. See `add` for `height`.
 
-        Raises `Busy` if a content is not on this node yet.
+        Raises `Busy` if a content or its sealed key is not on this node yet.
         """
         async with self._written:
             await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
@@ -308,10 +310,7 @@ class Catalogue:
             part = records[start : start + BATCH_RECORDS_MAX]
             wanted, outdated = await self._backend.in_thread(partial(self._wanted, part, anew=anew))
             if wanted or outdated:
-                names = dict.fromkeys(name_of(record, entry) for record, entry in wanted)
-                keys = {name: await self._find(name) for name in names}
-                items = await self._backend.in_thread(partial(self._open, wanted, keys))
-                await self._backend.in_thread(partial(self.add, items, outdated, height))
+                await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
 
     async def rebuild(self) -> int:
         """Indexes anew what the organisation may open without a log entry; returns the number of
@@ -330,21 +329,27 @@ class Catalogue:
             found = islice(state.scan(RECORD_PREFIX, start), BATCH_RECORDS_MAX)
             return [key.removeprefix(RECORD_PREFIX) for key, _ in found]
 
-    async def _find(self, name: CategoryName) -> CategoryKey | None:
+    def _key(self, name: CategoryName) -> CategoryKey | None:
+        is_fetched = self._keyring.is_fetched(name)
         try:
-            return await self._keyring.find(name)
+            key = self._keyring.search(name)
         except Tampered as refusal:
             _LOG.warning("records cannot be indexed: %s", refusal.code)
             return None
+        if key is None and not is_fetched:
+            raise Busy("attachment.missing", "this node has not fetched a sealed key yet")
+        return key
 
-    def _open(
-        self,
-        records: Sequence[tuple[bytes, RecordEntry]],
-        keys: Mapping[CategoryName, CategoryKey | None],
-    ) -> list[CatalogueItem]:
+    def _open_and_add(
+        self, records: Sequence[tuple[bytes, RecordEntry]], outdated: Sequence[bytes], height: int
+    ) -> None:
         items: list[CatalogueItem] = []
+        size, key_of = 0, cache(self._key)
         for record, entry in records:
-            key = keys[name_of(record, entry)]
+            if size >= BATCH_BYTES:
+                self.add(items)
+                items, size = [], 0
+            key = key_of(name_of(record, entry))
             if key is None:
                 continue
             try:
@@ -355,7 +360,8 @@ class Catalogue:
                 _LOG.info("a record is not indexed: %s", refusal.code)
                 continue
             items.append(catalogue_item(record, entry, content))
-        return items
+            size += len(content)
+        self.add(items, outdated, height)
 
     def _wanted(
         self, records: Sequence[bytes], *, anew: bool

@@ -6,7 +6,7 @@ thousands of records arrive, indexing takes a small share of the node's time, an
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from gateway.follower import FollowedBlock
@@ -36,15 +36,16 @@ class CatalogueUpdater:
     batch_actions = AT_ONCE_RECORDS
     kinds: frozenset[type[Action]] = frozenset({RecordPut, RecordAmend, RecordRetract})
 
-    def __init__(self, catalogue: Catalogue, backend: Backend, member: str) -> None:
-        """`member` is our organisation."""
+    def __init__(
+        self, catalogue: Catalogue, backend: Backend, member: str, awaited: Callable[[], int]
+    ) -> None:
+        """`member` is our organisation. Blocks up to the height that is `awaited` by requests are
+        indexed without pauses."""
         self._catalogue = catalogue
         self._backend = backend
         self._member = member
         self._organizations: dict[bytes, str] = {}
-        tip = backend.store.tip()
-        self._backlog = 0 if tip is None else tip.header.height
-        """Blocks up to this height are indexed without pauses: the index may be empty."""
+        self._awaited = awaited
 
     def wants(self, block: FollowedBlock) -> bool:
         """True for blocks with records."""
@@ -63,7 +64,7 @@ class CatalogueUpdater:
             part = records[start : start + AT_ONCE_RECORDS]
             started_s = loop.time()
             await self._catalogue.index(part, block.height - 1)
-            if len(records) > AT_ONCE_RECORDS and block.height > self._backlog:
+            if len(records) > AT_ONCE_RECORDS and block.height > self._awaited():
                 await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
 
     def _may_concern_us(self, sender: bytes, change: Change) -> bool:

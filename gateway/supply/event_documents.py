@@ -15,7 +15,6 @@ from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents
 from gateway.refusals import ReadRefused, Unavailable
 from gateway.submitter import Submitter
-from ledger import patient_queries
 from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry, event_key
 from ledger.state import DecodedState, decoded
@@ -98,17 +97,11 @@ class EventDocuments:
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
         """The ledger's entries, and for each of their keys whether its seals have been fetched."""
-        attachments, sealed = self._backend.attachments, {}
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entries = {number: state.read(event_key(number), EVENT) for number in numbers}
-            for name in {document_name(each) for each in entries.values() if each is not None}:
-                place = name.owner, name.category, name.author, name.epoch
-                epoch = patient_queries.epoch(snapshot, *place)
-                sealed[name] = (
-                    epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
-                )
-        return entries, sealed
+        names = {document_name(each) for each in entries.values() if each is not None}
+        return entries, {name: self._keyring.is_fetched(name) for name in names}
 
     async def _key(self, name: CategoryName) -> CategoryKey | None:
         try:

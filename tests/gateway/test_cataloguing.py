@@ -41,7 +41,9 @@ async def test_what_others_write_of_patients_is_left_alone_until_they_change_it(
         7, 7_000, (*sent(world.a, ours), *sent(world.b, theirs, directory, retracted))
     )
     catalogue = RecordingCatalogue()
-    consumer = CatalogueUpdater(cast("Catalogue", catalogue), world.solo, world.a.submitter.member)
+    consumer = CatalogueUpdater(
+        cast("Catalogue", catalogue), world.solo, world.a.submitter.member, lambda: 0
+    )
     assert consumer.wants(block)
     await consumer.consume(block)
     assert catalogue.records == [ours.record, directory.record, theirs.record]

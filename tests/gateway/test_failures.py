@@ -103,3 +103,15 @@ async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(
         is_missing = False
         await soon(lambda: not len(running._failures))
     assert len(listener.seen) == 2
+
+
+async def test_a_consumer_that_starts_again_gets_a_failed_block_in_its_turn(world: World) -> None:
+    """The catalogue moves its cursor up to the block that it is given."""
+    await world.register()
+    await world.grant()
+    await world.grant()
+    listener, last = Listener(), world.height()
+    await failures_of(world.a).add(Place(listener.name, last, 0, 0), b"sender", "ValueError")
+    async with following(world, listener) as running:
+        await soon(lambda: running.heights()[listener.name] == last and not len(running._failures))
+    assert [each.height for each in listener.seen] == [last - 1, last]

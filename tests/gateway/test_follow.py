@@ -230,3 +230,13 @@ async def test_queued_blocks_come_together_and_one_by_one_if_that_fails(
     await asyncio.gather(serving, return_exceptions=True)
     assert [len(each.actions) for each in listener.seen] == sizes
     assert listener.seen[0].height == heights[0], "a cursor must not pass what is not done"
+
+
+async def test_a_consumer_that_gets_work_keeps_its_height(world: World) -> None:
+    """Requests wait for that height."""
+    await world.register(TEXT)
+    listener, before = Listener(held=asyncio.Event()), world.height()
+    async with following(world, listener) as follower:
+        await world.grant()
+        await soon(lambda: follower._states[0].busy)
+        assert follower.heights() == {"listener": before}

@@ -170,6 +170,8 @@ def served(
         negotiated = _epc_format(request), _extensions(request)
         gateway = gateway_of(call)
         await gateway.supply.load()
+        if request.method == "GET":
+            await gateway.events_readiness.whole()
         return await work(Exchange(call, gateway, *negotiated))
 
     return respond

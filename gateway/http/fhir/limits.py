@@ -5,7 +5,6 @@ from typing import Final
 DOCUMENT_BYTES_MAX: Final = 8 << 20
 """A resource or a bundle, as JSON."""
 SEARCH_FORM_BYTES_MAX: Final = 1 << 16
-SEARCH_PARAMETERS_MAX: Final = 64
 EVERYTHING_RECORDS_MAX: Final = 10_000
 """Records that one `$everything` opens; for more, use `_type` or `_since`."""
 LEDGER_SCAN_MAX: Final = 5_000

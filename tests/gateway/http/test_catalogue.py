@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from threading import Event
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +15,11 @@ from gateway.database import DatabaseProblem, cursors
 from gateway.index.matches import Matches
 from gateway.records import catalogue
 from gateway.records.catalogue_follower import CatalogueUpdater
+from gateway.records.contents import name_of
 from gateway.turns import THREADS
+from ledger import patient_queries, queries
+from node.backend import Busy
+from tests.gateway.epcis.test_interruptions import hide
 from tests.gateway.gateway_world import Hospitals
 from tests.gateway.http.http_world import World, observation, patient, served
 
@@ -119,3 +124,36 @@ async def test_rows_and_cursor_change_together(
     assert await asyncio.to_thread(stored) == ([], False)
     await ours.index(records, 1_000)
     assert await asyncio.to_thread(stored) == (records, True)
+
+
+async def test_a_record_whose_key_is_not_fetched_yet_is_not_skipped(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pseudonym, _ = await world.liz()
+    await world.settled()
+    monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
+    records, ours = await put_directly(world, pseudonym, b"{}"), world.a.gateway.catalogue
+    await world.settled()
+    await asyncio.to_thread(world.a.gateway.vault.forget, pseudonym)
+    state = world.solo.store.state
+    name = name_of(records[0], queries.record(state, records[0]))
+    epoch = patient_queries.epoch(state, name.owner, name.category, name.author, name.epoch)
+    with monkeypatch.context() as patch:
+        hide(world, patch, epoch.seals)
+        with pytest.raises(Busy):
+            await ours.index(records)
+    await ours.index(records)
+    assert list(await asyncio.to_thread(ours.known, records)) == records
+
+
+async def test_large_records_are_not_all_in_memory_at_once(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pseudonym, _ = await world.liz()
+    await world.settled()
+    add = Mock(wraps=world.a.gateway.catalogue.add)
+    monkeypatch.setattr(world.a.gateway.catalogue, "add", add)
+    monkeypatch.setattr(catalogue, "BATCH_BYTES", 2_000)
+    await put_directly(world, pseudonym, *[bytes(1_000)] * 5)
+    await world.settled()
+    assert [len(each.args[0]) for each in add.call_args_list] == [2, 2, 1]

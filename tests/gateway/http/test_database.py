@@ -16,6 +16,7 @@ from gateway.database import Database, DatabaseProblem, retry
 from gateway.keys import standby
 from gateway.records import readiness
 from gateway.records.catalogue_follower import CatalogueUpdater
+from gateway.supply.indexing import EventIndexer
 from gateway.supply.supply import EpcisSettings
 from ledger import patient_queries
 from ledger.ids import new_case_id
@@ -188,6 +189,30 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
         assert await EpcisClient(world.a).ids("") == [event_id(1)]
         assert (await created(world.a, patient("Liz"), 200))[:16] == liz
         assert (await created(world.a, patient("Gone", "2")))[:16] != erased
+
+
+async def test_a_node_that_lost_its_chain_too_answers_from_no_partial_index(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.liz()
+    await EpcisClient(world.a).captured(event(1))
+    await world.a.stop()
+    shutil.rmtree(tmp_path / "hospital-a" / "gateway")
+    for consumer in (CatalogueUpdater, EventIndexer):
+        monkeypatch.setattr(consumer, "consume", lambda *_: asyncio.Event().wait())
+    async with AsyncExitStack() as running:
+        with monkeypatch.context() as fetching:
+            fetching.setattr(type(world.solo), "can_commit", lambda _: False)
+            fetching.setattr(readiness.Readiness, "_tip_height", lambda _: 0)
+            world.a = await running.enter_async_context(again(world, tmp_path))
+            await world.a.gateway.readiness.current()
+        monkeypatch.setattr(readiness, "WAIT_S", 0.1)
+        for reply in (
+            await world.a.get("/Patient?given=Anna"),
+            await world.a.post("/Patient", patient("Liz")),
+            await EpcisClient(world.a).get("/events"),
+        ):
+            assert (reply.status, b"still indexing" in reply.body) == (503, True), reply.body
 
 
 async def test_a_database_that_comes_and_goes_ends_no_task(world: World) -> None:
