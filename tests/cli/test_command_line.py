@@ -234,6 +234,17 @@ def test_keys_can_lie_under_the_operators_passphrase(medlock: Terminal, tmp_path
     assert not (a / "keys" / "passphrase").exists()
 
 
+def test_init_warns_of_a_passphrase_beside_the_keys(medlock: Terminal, tmp_path: Path) -> None:
+    directory = Directory(tmp_path / "a")
+    outcome = medlock.run("init", "--org", "a", "--role", "clinic", "--dir", directory.path)
+    beside = directory.keys_path / "passphrase"
+    assert f"Warning: the passphrase is stored beside the keys, in {beside}" in outcome.err
+    moved = beside.rename(tmp_path / "elsewhere")
+    with directory.config_path.open("a") as file:
+        file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
+    assert directory.load_keys(directory.load_config({}, {}).config).member == "a"
+
+
 def test_run_without_genesis_says_what_is_missing(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
     outcome = subprocess.run(
