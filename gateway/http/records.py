@@ -21,9 +21,11 @@ from gateway.http.fhir.resources import CARE_PLANS_MAX, reference_in
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from gateway.refusals import ReadRefused
+from ledger.decision import Actor, is_suspended
 from ledger.patient_queries import care_plans_of
 from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import note_key
+from ledger.state import decoded
 from node.api.access import Access, Scope, fhir
 from node.api.calls import Call
 from node.api.fhir_scopes import ANY_TYPE, FhirNeed
@@ -79,10 +81,13 @@ async def _opened(call: Call) -> Opened:
 
 
 async def note(call: Call) -> web.Response:
-    """The text of a sealed note about a patient."""
+    """The text of a sealed note about a patient. Suspended readers get none."""
     submitter = gateway_of(call).submitter
     patient, digest = call.arguments["owner"], call.arguments["hash"]
     if not call.may(Scope.LEDGER_AUDIT) and not await _answers_own_plan(call, patient, digest):
+        raise not_found("note", "path.hash")
+    reader = Actor(call.authenticated.principal, call.authenticated.member)
+    if await ask(call, lambda state: is_suspended(decoded(state), reader)):
         raise not_found("note", "path.hash")
 
     def opened() -> str | None:

@@ -1,7 +1,7 @@
 """Answers queries about events: the index finds candidates, and their opened documents decide.
 
 An event is in the index because its key is sealed to the organisation, so no further permission is
-needed. Must not know HTTP.
+needed, unless the organisation is suspended. Must not know HTTP.
 """
 
 import asyncio
@@ -24,6 +24,8 @@ from gateway.submitter import Submitter
 from gateway.supply.event_documents import Committed, EventDocuments, Opened
 from gateway.supply.event_index import Candidate, EventIndex, Position
 from gateway.turns import Turns
+from ledger.authority import is_organization_suspended
+from ledger.state import decoded
 from node.backend import Busy
 
 OPENED_AT_ONCE: Final = 64
@@ -51,6 +53,14 @@ class Events:
         self._backend = submitter.backend
         self._documents = documents
         self._index = index
+
+    async def is_suspended(self) -> bool:
+        """True while the other members have suspended the organisation, which then gets no
+        answers to queries."""
+        store, member = self._backend.store, self._submitter.member
+        return await self._backend.in_thread(
+            lambda: is_organization_suspended(decoded(store.state), member)
+        )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
         """The events and error declarations on the chain with that eventID that can be opened.
@@ -109,13 +119,17 @@ class Events:
         self, caller: bytes, query: Query, sent: int, bound: int, events_max: int
     ) -> Page:
         """A subscriber's next page after the event `sent`, in the order of the chain. Skips
-        nothing: it waits for the database, and for events that this node has to fetch again."""
+        nothing: it waits for the database, for events that this node has to fetch again, and for
+        the end of a suspension."""
         # A stretch of the chain bounds the work: a time limit could fail at every attempt.
         end = min(bound, sent + LOOKED_AT_MAX)
         query = replace(query, order_by=None)
         # A caller's own requests do not queue behind their subscriptions.
         turn = b"subscriber " + caller
         while True:
+            if await self.is_suspended():
+                await asyncio.sleep(RETRY_S)
+                continue
             try:
                 page = await self.page(
                     turn, query, Position(0, sent), end, events_max, complete=True

@@ -5,9 +5,11 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from gateway.epcis.problem import EpcisProblem
 from gateway.http.epcis import captures, discovery, events, lists, queries, tokens
 from gateway.http.epcis.exchange import BASE, JSON_TYPES, Exchange, served
 from gateway.http.epcis.lists import TOP_LEVEL, TopLevel
+from ledger.codes import REJECTIONS
 from node.api.access import Access, Scope, scoped
 from node.api.parameters import Parameter
 from node.api.routing import Answer, Media, Route
@@ -66,6 +68,17 @@ _SAID: Final = {
 }
 
 
+def _unless_suspended(work: Work) -> Work:
+    async def checked(exchange: Exchange) -> web.StreamResponse:
+        if await exchange.gateway.supply.events.is_suspended():
+            code = "organization.suspended"
+            cause = "the other members have suspended this organisation"
+            raise EpcisProblem(403, "SecurityException", code, cause, fix=REJECTIONS[code].fix)
+        return await work(exchange)
+
+    return checked
+
+
 def _route(  # noqa: PLR0913, PLR0917 - one line of a table
     method: str,
     path: str,
@@ -81,7 +94,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
         BASE + path,
         name,
         summary,
-        served(work),
+        served(_unless_suspended(work) if (method, access) == ("GET", _QUERY) else work),
         access,
         answers,
         _parameters(path),

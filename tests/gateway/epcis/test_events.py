@@ -1,9 +1,11 @@
 """Events as they arrive, across restarts and at another hospital, and discrepancies that are
 reported."""
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -12,8 +14,11 @@ from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.epcis.vocabulary import BIZ_STEPS
 from client.event_capture import EventToCapture, add_event
+from gateway.epcis.query import Query
 from gateway.records.writing import Destination
+from gateway.supply import events
 from ledger.ids import event_category
+from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from tests.gateway.epcis.epcis_client import (
     NAMESPACE,
     EpcisClient,
@@ -26,6 +31,8 @@ from tests.gateway.epcis.epcis_client import (
     next_link,
     some,
 )
+from tests.gateway.following import soon
+from tests.gateway.http.test_confidentiality import vote
 
 SECRET = "blood-of-anna"
 
@@ -47,6 +54,30 @@ async def test_the_whole_consortium_reads(world: World) -> None:
     assert sorted(await neighbour.ids("")) == [event_id(1), event_id(2), event_id(3)]
     for each in ("inspecting", "packing", "storing"):
         assert events_in(await neighbour.get(f"/bizSteps/{each}/events"))
+
+
+async def test_a_suspended_member_gets_events_only_after_its_return(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await vote(world, OrganizationSuspend("hospital-b"))
+    await EpcisClient(world.a).captured(event(1))
+    await world.settled()
+    neighbour = EpcisClient(world.b)
+    for path in ("/events", f"/events/{encoded(event_id(1))}", "/epcs", "/readPoints"):
+        refused = await neighbour.get(path)
+        assert (refused.status, refused.document.get("code")) == (403, "organization.suspended")
+
+    theirs = world.b.gateway.supply.events
+    asked = AsyncMock(wraps=theirs.is_suspended)
+    monkeypatch.setattr(theirs, "is_suspended", asked)
+    monkeypatch.setattr(events, "RETRY_S", 0.01)
+    async with asyncio.TaskGroup() as tasks:
+        subscriber = tasks.create_task(theirs.news(b"caller", Query(()), 0, 1, 10))
+        await soon(lambda: subscriber.done() or asked.await_count > 1)
+        assert not subscriber.done()
+        await vote(world, OrganizationReinstate("hospital-b"))
+    assert len(subscriber.result().events) == 1
+    assert await neighbour.ids("") == [event_id(1)]
 
 
 async def test_what_differs_from_the_ledger_is_flagged(
