@@ -25,6 +25,7 @@ from client.event_capture import (
     add_event,
     event_key,
     readers_category,
+    readers_of,
     standalone,
 )
 from client.reading import RecordReader
@@ -150,12 +151,19 @@ async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(world:
     assert event_key(done.id, other) != done.key, "only who holds the key makes the same"
 
 
+def test_the_manufacturer_is_a_party_to_events_about_its_products() -> None:
+    event = observed(epcList=["https://id.gs1.org/01/09521141012345/21/1"])
+    makers = {"09521141012345": "manufacturer", "04012345666663": "competitor"}
+    assert readers_of(event, "hospital-a", {}, makers) == ("hospital-a", "manufacturer")
+
+
 async def test_the_facts_and_the_readers_of_an_event_are_open_whoever_it_is_for(
     world: World,
 ) -> None:
     await world.captured(observed(), "parties", "hospital-a", "wholesaler")
     entry = world.entry(1)
     assert (entry.organization, entry.kind, entry.step) == ("hospital-a", "object", "commissioning")
+    assert entry.event_time_ms == observed().event_time_ms
     stored = b"".join(world.ledger.attachments.values())
     assert {each for each in ALL if organization_owner(each) in stored} == {
         "hospital-a",

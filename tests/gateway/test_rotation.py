@@ -63,6 +63,8 @@ async def test_a_revocation_rotates_at_once_and_what_follows_is_closed(
         await consumers.settled()
     name = world.name(written.outcome)
     assert name == at(consumers, 1)
+    earlier = opens(world, world.anna, world.name(record))
+    assert opens(world, world.anna, name).secret != earlier.secret
     assert epochs(world) == [0]
     assert await world.b.keyring.find(name) is None
     with pytest.raises(NotForUs):

@@ -13,6 +13,7 @@ from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
 from gateway.records.staff_names import ReaderIntroducer, StaffNames, read_names
 from ledger import patient_queries
+from ledger.schema.consent import ProxyRevoke
 from tests.gateway.following import Consumers, log, soon
 from tests.gateway.gateway_world import World
 
@@ -44,9 +45,12 @@ def name_for(world: World, reader: Wallet, reading: Wallet) -> str:
 async def test_a_reader_is_named_to_the_patient_once(world: World, staff: Path) -> None:
     (record,) = await world.register(b"{}")
     guardian = new_wallet("proxy", None, world.hospitals.random)
-    builder = world.builder(world.anna)
-    builder.appoint_proxy(card(guardian), guardian.signing_key, ProxyScope(("consent",)), new=True)
-    assert (await world.finish(builder)).ok
+    former = new_wallet("proxy", None, world.hospitals.random)
+    for proxy in (guardian, former):
+        builder = world.builder(world.anna)
+        builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
+        assert (await world.finish(builder)).ok
+    assert (await world.submit(world.anna, ProxyRevoke(world.anna.principal, former.principal))).ok
     consent = await world.grant()
     consumers = Consumers(world, world.b)
     introducer = ReaderIntroducer(world.b.submitter, names_in(staff))
@@ -67,8 +71,9 @@ async def test_a_reader_is_named_to_the_patient_once(world: World, staff: Path) 
         assert world.height() == before + 1, "the patient knows them already"
     for reader in (world.anna, guardian):
         assert name_for(world, reader, world.b.clinician) == NAME
-    with pytest.raises(NotForUs):
-        name_for(world, world.hospitals.staff["hospital-a"]["service"], world.b.clinician)
+    for other in (former, world.hospitals.staff["hospital-a"]["service"]):
+        with pytest.raises(NotForUs):
+            name_for(world, other, world.b.clinician)
 
 
 async def test_nobody_is_named_without_a_name_or_by_another_organisation(

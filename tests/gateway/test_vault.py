@@ -208,3 +208,4 @@ def test_the_vaults_key_lies_under_the_nodes_passphrase(tmp_path: Path) -> None:
         open_vault(tmp_path, passphrase, OURS, chance)
     assert missing.value.code == "E009"
     assert not (keys / VAULT_KEY).exists()
+    assert open_vault_key(keys, passphrase, chance, may_make=True) != key

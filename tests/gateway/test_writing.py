@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from chain.errors import Rejected
+from client.errors import NotForUs
 from client.files import write_whole
 from client.wallet import load_wallet
 from gateway.records.writing import Destination
@@ -107,6 +108,26 @@ async def test_another_hospitals_patient_is_written_about_in_the_general_categor
         assert name.author == world.b.submitter.owner
     found = queries.categories_of(world.solo.store.state, world.anna.principal, 10)
     assert len(found) == 2
+
+
+async def test_a_new_category_opens_for_its_patient_and_its_author_only(world: World) -> None:
+    await world.register(TEXT)
+    key = await Consumers(world, world.b).writer.key_for(world.anna.principal)
+    for wallet in (world.anna, world.b.submitter.wallet):
+        assert opens(world, wallet, key.name) == key
+    for member in ("hospital-a", "wholesaler"):
+        with pytest.raises(NotForUs):
+            opens(world, world.hospitals.staff[member]["service"], key.name)
+
+
+async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> None:
+    """The same request in the same state gives another id each time."""
+    submitter = consumers.hospital.submitter
+    ids = [consumers.writer.new_patient(demo_wallet=each).principal for each in (False, True) * 2]
+    for _ in range(2):
+        key = submitter.builder().register_without_keys(ids[0], submitter.recipient)
+        ids.append(key.name.category)
+    assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 6
 
 
 async def test_where_the_general_category_cannot_be_told_a_new_one_is_opened(

@@ -65,6 +65,7 @@ def logs(world: World) -> list[bytes]:
 
 
 def test_each_basis_counts_for_whom_it_is(world: World) -> None:
+    world.register("bert")
     for reader, claim in (
         ("doctor-a", access("1", RECORD, actor="doctor-a", basis="author")),
         ("anna", access("2", RECORD, actor="anna", basis="patient")),
@@ -76,6 +77,7 @@ def test_each_basis_counts_for_whom_it_is(world: World) -> None:
         ("doctor-b", access("5", RECORD, basis="author")),
         ("doctor-a", access("6", record_of("anna", "dizzy"), actor="doctor-a", basis="author")),
         ("doctor-b", access("7", RECORD, basis="patient")),
+        ("bert", access("7", RECORD, actor="bert", basis="patient")),
         ("anna", access("8", RECORD, actor="anna", basis="proxy")),
         ("anna", access("9", RECORD, actor="anna", basis="author")),
         ("doctor-b", access("10", RECORD, basis="emergency", cited=record_of("anna", "e"))),

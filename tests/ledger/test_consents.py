@@ -56,6 +56,7 @@ def world() -> World:
 
 def test_a_reader_of_another_hospital_asks_is_permitted_reads_and_is_revoked(world: World) -> None:
     nothing = access("a", RECORD, cited=FOR_B)
+    assert not decision(world, "doctor-b", RECORD).permit
     assert decision(world, "doctor-b", RECORD).why == "nothing_permits"
     assert world.submit("doctor-b", nothing) == Result(
         "access.basis_not_in_force", "actions[0].basis"

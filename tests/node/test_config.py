@@ -146,6 +146,10 @@ def test_development_switches_need_a_development_node(tmp_path: Path, switch: st
     assert config.clock_offset_ms == 11_000 or config.p2p_latency_ms == 20
 
 
+def test_only_a_development_node_may_make_patients_wallets(tmp_path: Path) -> None:
+    assert refused(tmp_path, '[gateway]\npatient_wallets = "wallets"').code == "E005"
+
+
 def test_a_development_switch_in_the_environment_is_refused_too(tmp_path: Path) -> None:
     error = refused(tmp_path, "", {"MEDLOCK_CLOCK_OFFSET_MS": "5"})
     assert error.code == "E005"

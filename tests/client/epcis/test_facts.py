@@ -346,6 +346,7 @@ def test_hidden_serial_numbers() -> None:
     assert (name[0], len(name), "2017" in name) == ("~", 23, False)
     assert capture(OBJECT, hidden={"04012345666663": b"k" * 32}).items == capture(OBJECT).items
     assert hidden_serial(b"l" * 32, GTIN, "2017") != name
+    assert capture(TRANSFORMATION, hidden=hidden).outputs == (group,)
     inside = capture(bent(AGGREGATION, parentID=f"{PACK}9"), hidden=hidden)
     assert inside.parent == f"01/{GTIN}/21/{hidden_serial(hidden[GTIN], GTIN, '20179')}"
 

@@ -10,12 +10,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+import apsw
 import pytest
 
 from gateway.database import Database, DatabaseProblem, Schema, sqlite
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
+from gateway.database.keys import Keys
 from gateway.database.overwriting import PAGE_BYTES
 from tests.databases import KEY, PATIENCE_S, new_database, server, url_of
 
@@ -97,6 +99,20 @@ def test_the_tables_of_another_program_are_left_alone(database: Database) -> Non
         rows.run("CREATE TABLE item (price bigint)")
     with refused(database, "foreign"):
         values(database).items()
+
+
+def test_the_file_opens_with_its_own_key_only(tmp_path: Path) -> None:
+    """Asks SQLite itself, since a thief would skip the gateway's check of the key."""
+
+    def tables(key: bytes) -> list[object]:
+        with closing(apsw.Connection(str(tmp_path / sqlite.DATABASE_FILE))) as raw:
+            raw.pragma("key", "raw:" + Keys(key).derive(b"pages").hex())
+            return list(raw.execute("SELECT name FROM sqlite_schema"))
+
+    fill("sqlite", tmp_path)
+    assert tables(KEY)
+    with pytest.raises(apsw.NotADBError):
+        tables(bytes(32))
 
 
 def test_a_key_that_sqlite_ignores_is_noticed(

@@ -75,6 +75,11 @@ async def test_lists_keep_to_scopes_and_people_name_a_patient(
         (f"/Patient/{liz},x/Observation", "fhir.unknown_compartment"),
     ):
         assert (await world.a.get(url)).reason == reason, url
+    # This Practitioner is stored for the patient, so its id has their pseudonym.
+    await world.a.post("", transaction(patient("Eve"), {"resourceType": "Practitioner"}))
+    for who, count in (("service", 1), ("clinician", 0)):
+        reply = await world.a.get("/Practitioner/_history", who=who)
+        assert (reply.status, len(reply.resources)) == (200, count)
 
 
 async def test_operations_select_by_the_dates_of_care(world: World) -> None:

@@ -208,7 +208,8 @@ async def test_no_other_type_chain_or_include_lists_the_patients(world: World) -
 async def test_what_fits_many_patients_names_none_of_them(
     world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 2, raising=False)
+    assert patient_searches.NAMED_PATIENTS_MAX == 50, "as docs/privacy.md promises"
+    monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 2)
     caplog.set_level("INFO", "medlock.gateway")
     for day, family in enumerate(("Ames", "Brook", "Cole"), start=1):
         name = [{"family": family, "prefix": ["Mrs."]}]

@@ -105,6 +105,7 @@ async def test_accesses_page_by_page_in_the_order_of_time(node: Node) -> None:
     assert [each["id"] for each in found] == ids
     entry = from_document(AccessEntry, found[0]["access"])
     assert (entry.actor, entry.basis) == (node.cast.clinician.principal, "author")
+    assert (entry.purpose, entry.records) == ("TREAT", (record,))
 
 
 async def test_a_patient_learns_who_looked(node: Node) -> None:

@@ -11,9 +11,11 @@ import aiohttp
 import pytest
 
 from chain.keys import SigningKey
-from client.wallet import Wallet
+from client.builder import AccessClaim
+from client.wallet import Wallet, card, new_wallet
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.policies import Policies
+from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
 from node.api import events
 from node.api.limits import EVENT_STREAMS_CALLER_MAX
 from tests.node.api.conftest import Node
@@ -182,6 +184,32 @@ async def test_a_patient_hears_at_once_of_broken_glass_and_of_nobody_elses(node:
     async with listening(node, "?after=0") as stream:
         told = [each for each in await stream.take(10) if each.kind == "alert"]
     assert [each.document["subject"] for each in told] == [case, other]
+
+
+async def test_a_patient_hears_at_once_of_a_read_and_of_new_keys(node: Node) -> None:
+    patient, clinician = node.cast.patient, node.cast.clinician
+    registered, (record,) = node.transactions.register(patient, b"content")
+    assert (await node.solo.committed_now(registered)).ok
+    phone = new_wallet("patient", None, node.solo.consortium.random)
+    builder = node.transactions.builder(clinician)
+    builder.log_access(
+        AccessClaim(patient.principal, clinician.principal, "TREAT", "author", records=(record,))
+    )
+    keys = card(phone)
+    builder.add(RecoveryOpen(patient.principal, keys.signing_key, keys.encryption_key))
+    builder.approve_by(patient.principal, phone.signing_key)
+    async with listening(node, wallet=patient) as stream:
+        assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
+        heard = await stream.take(2)
+    assert [each.document.get("kind") for each in heard] == ["access.log", "recovery.open"]
+
+    # This ends the old key's streams. The hospital's software hears of it, to pass it on.
+    builder = node.transactions.builder(patient)
+    builder.add(RecoveryComplete(patient.principal, keys.signing_key))
+    async with listening(node, wallet=node.cast.service) as stream:
+        assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
+        (alert,) = await stream.take(1)
+    assert alert.document.get("kind") == "recovery.complete"
 
 
 async def test_an_alert_is_repeated_if_its_transaction_event_was_not_received(node: Node) -> None:

@@ -15,6 +15,7 @@ from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.problem import SearchProblem
 from gateway.index import matches, search
 from gateway.index.index import Earlier
+from gateway.index.statements import Visible
 from gateway.index.tables import LISTS, Keys, first_id, sortable
 from tests.gateway.fhir.search.archive import (
     BOB,
@@ -144,6 +145,11 @@ def test_history_has_each_visible_version_once(archive: Archive) -> None:
         Version(records["o0"], 2, "Observation", deleted=False),
     )
     assert sorted(archive.names(each.record for each in whole[2:])) == [f"o{n}" for n in range(7)]
+    before_deletion = Visible(lambda table: f"{table}.id < {first_id(NOW_MS + 6)}")
+    for visible in (before_deletion, Visible(lambda _: "1 = 1", patients=False)):
+        with index.database.reading() as rows:
+            history = search.Search(index, rows, visible).history(["Observation"], None, 50, None)
+        assert "o1" not in archive.names(each.record for each in history.versions)
     archive.index.remove_owner(LIZ)
     archive.index.remove_owner(BOB)
     assert not any(archive.index.sizes().values())

@@ -251,6 +251,41 @@ def test_what_is_hidden_influences_nothing(database: Database, way: str) -> None
     run()
 
 
+def test_no_search_leads_through_a_hidden_resource(database: Database, way: str) -> None:
+    """Random resources seldom form a chain. Here they do, and each link is hidden in turn."""
+    person, visit, _ = (each.hex() for each in RECORDS[:3])
+    about = {"subject": {"reference": f"Patient/{person}"}}
+    coded = {"coding": [{"system": "urn:s", "code": "a"}]}
+    during = {"encounter": {"reference": "urn:uuid:e"}}
+    chain = (
+        {"resourceType": "Patient", "name": [{"family": "Conn"}]},
+        {"resourceType": "Encounter", "id": "e", "type": [coded], **about},
+        {"resourceType": "Observation", "code": coded, **about, **during},
+    )
+    data = [
+        Listing(record, 1, GENERAL, HOSPITAL_A, NOW_MS + 2, extract_bytes(value(each)))
+        for record, each in zip(RECORDS, chain, strict=False)
+    ]
+    asked = [
+        ("Patient", f"_id={person}"),
+        ("Patient", "_summary=count"),
+        ("Patient", "_has:Encounter:patient:_has:Observation:encounter:code=a"),
+        ("Patient", "_has:Observation:patient:code=a"),
+        ("Patient", "_revinclude=Observation:subject"),
+        ("Observation", "code=a&_include=*"),
+        ("Observation", f"encounter={visit}"),
+        ("Observation", "encounter.type=a"),
+        ("Observation", "encounter.patient.name=conn"),
+    ]
+    whole = _filled(database, data)
+    assert all(_answers(whole, *each, EVERYTHING)[0].total == 1 for each in asked)
+    for hidden in data:
+        sees = Sees(lambda *_: True, hidden.record.__ne__)
+        answers = _all_answers(_filled(database, data), asked, sees)
+        cleaned = _filled(database, [each for each in data if each is not hidden])
+        assert answers == _all_answers(cleaned, asked, EVERYTHING)
+
+
 def test_lists_and_looking_one_by_one_agree(database: Database) -> None:
     @settings(max_examples=25, deadline=None)
     @given(
