@@ -8,6 +8,7 @@ from urllib.parse import quote, urlencode
 from client.fhir_json import Number, Value
 from gateway.fhir.identity import ID
 from gateway.fhir.outcome import Issue, outcome, problem
+from gateway.fhir.r4 import R4
 from gateway.fhir.search.index import Position
 from gateway.fhir.search.paging import open_position, seal_position
 from gateway.fhir.search.parameters import find_parameter
@@ -28,7 +29,6 @@ from gateway.records.reading import Opened
 from ledger.decision import Decision
 
 PAGE_KEY: Final = b"pages"
-_NOT_BY_PATIENT: Final = {"Patient": "_id", "Group": "member"}
 _ACCURATE: Final = ("_total", "accurate")
 _TOTAL_METHOD: Final = ("_totalMethod", "count")
 """How fhirpy asks for an accurate total."""
@@ -56,12 +56,21 @@ async def of_compartment(exchange: Exchange) -> Resource:
     else:
         types, pairs = _without_types(pairs)
         types = types or searchable_types(exchange, "patient")
-    name = _NOT_BY_PATIENT.get(",".join(types), "patient")
+    name = _patient_parameter(types[0]) if len(types) == 1 else "patient"
     if not all(find_parameter(each, name) for each in types):
         text = "this type is not searched in a patient's compartment, or not along with others"
         raise problem(400, "search.unsupported", text, "http.type", code="not-supported")
     patient = arguments["id"] if name == "_id" else f"Patient/{arguments['id']}"
     return await search(exchange, types, [(name, patient), *pairs])
+
+
+def _patient_parameter(resource_type: str) -> str:
+    """The parameter that says whom a resource is about. For a type without `patient`, it is the
+    one by which R4's patient compartment includes the type."""
+    if resource_type == "Patient":
+        return "_id"
+    including = R4.resources[resource_type].compartment
+    return including[0] if including and not find_parameter(resource_type, "patient") else "patient"
 
 
 def searchable_types(exchange: Exchange, parameter: str = "_id") -> list[str]:

@@ -240,3 +240,14 @@ async def test_what_fits_many_patients_names_none_of_them(
         ("Observation?patient.name=mr&patient.family=cole", 3),
     ):
         assert (await world.a.get(f"/{somebody}")).document["total"] == total, somebody
+
+
+async def test_a_number_of_a_type_names_a_patient_and_a_sound_does_not(world: World) -> None:
+    await written(world, 1)
+    number = "identifier:of-type=http://terminology.hl7.org/CodeSystem/v2-0203|MR|Liz-1"
+    tall = "code-value-quantity=8302-2$gt170"
+    for path in (f"/Patient?{number}", f"/Observation?patient.{number}&{tall}"):
+        assert len((await world.a.get(path)).resources) == 1, path
+    for path in ("/Patient?phonetic=Lis", f"/Observation?{tall}"):
+        assert (await world.a.get(path)).reason == "search.no_person"
+        assert len((await world.a.get(path, who="service")).resources) == 1, path
