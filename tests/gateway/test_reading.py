@@ -75,8 +75,12 @@ async def test_nothing_is_opened_before_the_log_entry_is_committed(world: World)
     await until(lambda: bool(world.solo._pool))
     assert not opened
     world.solo.commit()
-    await opening
+    (read,) = await opening
     assert len(opened) == 1
+    # A reader that does not wait may merely be slow, but cannot know the committed entry's id.
+    assert [patient_queries.access(world.solo.store.state, read.access or b"")] == list(
+        world.accesses()
+    )
 
 
 async def test_a_denial_for_a_period_leaves_the_own_hospital_the_other_records(
