@@ -88,7 +88,7 @@ async def test_a_full_disk_stops_its_node_loudly_until_there_is_room(
         pytest.skip(reason)
     made = Testnet(tmp_path / "net")
     made.make()
-    with small_memory_disk(tmp_path / "full", 1 << 20) as full:
+    with small_memory_disk(tmp_path / "full", 8 << 20) as full:
         shutil.move(made.path / FULL, full / FULL)
         (made.path / FULL).symlink_to(full / FULL)
         with running(made.path) as network:
@@ -98,6 +98,13 @@ async def test_a_full_disk_stops_its_node_loudly_until_there_is_room(
 async def fill(network: Testnet, full: Path, filled_by: str) -> None:
     """The disk of `FULL` fills up; the node ends, says so, and comes back when there is room."""
     pid = network.nodes()[FULL]["pid"]
+    await network.commit(FULL)
+
+    async def has_its_tables() -> bool:
+        heights = (await network.ask(FULL))["gateway"]["attendants"]
+        return min(heights.values(), default=0) > 0
+
+    await until(has_its_tables)  # Else the gateway takes room while the ballast is written.
     ballast = full / "ballast"
     ballast.write_bytes(bytes(shutil.disk_usage(full).free - (64 << 10)))
 
