@@ -13,6 +13,7 @@ import socket as sockets
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache, partial
+from heapq import nsmallest
 from itertools import islice
 from ssl import SSLContext
 from typing import Final, Protocol, cast
@@ -23,6 +24,7 @@ from node.api.access import Party
 from node.api.addresses import Network, forwarded_party, is_trusted, party_of
 from node.api.limits import (
     ANONYMOUS_CONNECTIONS_FEW,
+    ANONYMOUS_HISTORY_S,
     ANONYMOUS_PARTIES_MAX,
     ANONYMOUS_REQUESTS_FREE,
     ANONYMOUS_REQUESTS_S,
@@ -40,6 +42,10 @@ A few are enough to spare those that connect once, at the same cost however many
 _ACCEPTED_AT_ONCE: Final = 4_096
 """Before other work has its turn. Most of a crowd is turned away, which takes microseconds; were
 the port slower than the crowd, an honest caller would wait behind it in the system's queue."""
+_ADMITTED_AT_ONCE: Final = 8
+_HANDSHAKES_AT_ONCE: Final = 2
+"""Before other work has its turn. A TLS handshake takes milliseconds, and a request that is under
+way waits for all of a turn's handshakes at each of its steps."""
 _PEEKED_BYTES: Final = 8_192
 """Enough for the headers of an ordinary request."""
 _party_of: Final = lru_cache(4_096)(party_of)
@@ -124,9 +130,14 @@ class ConnectionLimiter:
         self._anonymous: OrderedDict[Slot, None] = OrderedDict()
         self._callers = FairTable[Party, Slot, Slot](max(1, connections_max - self._anonymous_max))
         self._recent = Recent(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
+        self._history = Recent(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
+        self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
+        """Those that wait for their turn, with the rank of their party."""
         self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
         """For their turn to be answered."""
         self._has_timer = False
+        self._queued: list[tuple[str, sockets.socket]] = []
+        """Accepted connections that wait for a slot, with their parties."""
         self._unstarted: dict[asyncio.Task[None], sockets.socket] = {}
         self._accepting: asyncio.Task[None] | None = None
 
@@ -200,26 +211,34 @@ class ConnectionLimiter:
             self._later()
 
     async def _accept(self, tasks: asyncio.TaskGroup) -> None:
-        while True:
-            await readable(self._socket)
-            try:
-                ending = self._accept_waiting(tasks)
-            except OSError as error:
-                _LOG.warning("cannot accept: %s", error.strerror)
-                await asyncio.sleep(_OUT_OF_DESCRIPTORS_PAUSE_S)
-                continue
-            if ending:  # their files are free before others are opened
-                await asyncio.wait(ending)
+        try:
+            while True:
+                if not self._queued:
+                    await readable(self._socket)
+                try:
+                    self._queued += self._arrived()
+                except OSError as error:
+                    _LOG.warning("cannot accept: %s", error.strerror)
+                    await asyncio.sleep(_OUT_OF_DESCRIPTORS_PAUSE_S)
+                ending = self._admit(tasks)
+                self._shorten_queue()
+                # Their files are free before others are opened.
+                await (asyncio.wait(ending) if ending else asyncio.sleep(0))
+        finally:
+            while self._queued:
+                self._queued.pop()[1].close()
 
-    def _accept_waiting(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Takes those who wait to be connected, who come seldom first, and turns away the rest; the
-        connections that end to make room."""
+    def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
+        """Gives slots to a few of the queue, who come seldom first; the connections that end to
+        make room."""
+        self._queued.sort(key=lambda each: self._rank(each[0]))
+        count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
+        first, self._queued = self._queued[:count], self._queued[count:]
         ending: list[asyncio.Task[None]] = []
-        ending_max = max(1, self._anonymous_max // 16)
-        for party, accepted in sorted(self._arrived(), key=lambda each: self._recent.of(each[0])):
+        for party, accepted in first:
             if len(self._anonymous) >= self._anonymous_max:
                 displaced = self._busiest()
-                if len(ending) >= ending_max or self._is_busier(party, displaced):
+                if self._is_busier(party, displaced):
                     accepted.close()
                     continue
                 ending.append(self._evict(displaced))
@@ -230,6 +249,18 @@ class ConnectionLimiter:
             self._unstarted[task] = accepted
             task.add_done_callback(partial(self._forget, slot))
         return ending
+
+    def _shorten_queue(self) -> None:
+        """Turns away those for whom no slot is free, except a few who come seldom."""
+        free = self._anonymous_max - len(self._anonymous)
+        beyond = self._queued[free:]
+        del self._queued[free:]
+        for place, (party, accepted) in enumerate(beyond):
+            is_seldom = self._recent.of(party) <= ANONYMOUS_CONNECTIONS_FEW
+            if is_seldom and place < self._anonymous_max // 16:
+                self._queued.append((party, accepted))
+            else:
+                accepted.close()
 
     def _arrived(self) -> list[tuple[str, sockets.socket]]:
         """Who waits to be connected and may find a slot, by party."""
@@ -250,7 +281,7 @@ class ConnectionLimiter:
                 accepted.close()
                 continue
             arrived.append((party, accepted))
-            if len(arrived) >= self._anonymous_max:
+            if len(arrived) + len(self._queued) >= self._anonymous_max:
                 break
         return arrived
 
@@ -266,8 +297,16 @@ class ConnectionLimiter:
                 party = _party_of(source)
             else:
                 return party  # The caller's address is encrypted; `hold_back` learns it later.
-        self._recent.add(party, now_s)
+        self._connected(party, now_s)
         return party
+
+    def _connected(self, party: str, now_s: float) -> None:
+        self._recent.add(party, now_s)
+        self._history.add(party, now_s)
+
+    def _rank(self, party: str) -> tuple[int, int]:
+        """The lowest goes first."""
+        return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
 
     def _busiest(self) -> Slot:
         """One of the oldest connections without a token: its party has connected most often."""
@@ -308,6 +347,8 @@ class ConnectionLimiter:
         try:
             async with asyncio.timeout(HANDSHAKE_S_MAX):
                 await self._take_proxy_header(accepted, slot)
+                if self.context is not None:
+                    await self._await_handshake(accepted, slot)
                 transport, _ = await loop.connect_accepted_socket(
                     lambda: protocol, accepted, ssl=self.context
                 )
@@ -324,6 +365,26 @@ class ConnectionLimiter:
             # uvloop's transports are no subclasses of asyncio's
             cast("asyncio.WriteTransport", transport).abort()
 
+    async def _await_handshake(self, accepted: sockets.socket, slot: Slot) -> None:
+        """Until the client has begun, and it is its turn: those who were admitted one by one may
+        all begin at once."""
+        if not _peek(accepted):
+            await readable(accepted)
+        loop = asyncio.get_running_loop()
+        if not self._handshakes:
+            loop.call_soon(self._next_handshakes)
+        turn = loop.create_future()
+        self._handshakes[turn] = self._rank(slot.party)
+        await turn
+
+    def _next_handshakes(self) -> None:
+        for turn in nsmallest(_HANDSHAKES_AT_ONCE, self._handshakes, self._handshakes.__getitem__):
+            _end(turn)
+        # Also drops those whose connections have ended meanwhile.
+        self._handshakes = {key: rank for key, rank in self._handshakes.items() if not key.done()}
+        if self._handshakes:
+            asyncio.get_running_loop().call_soon(self._next_handshakes)
+
     async def _take_proxy_header(self, accepted: sockets.socket, slot: Slot) -> None:
         if self.context is None or not is_trusted(accepted.getpeername()[0], self._trusted_proxies):
             return
@@ -338,7 +399,7 @@ class ConnectionLimiter:
         """Counts a proxy's connection for the party that turns out to use it."""
         if party != slot.party:
             slot.party = party
-            self._recent.add(party, self._now_s())
+            self._connected(party, self._now_s())
 
 
 def _peek(accepted: sockets.socket) -> bytes:

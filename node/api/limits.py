@@ -6,6 +6,8 @@ from typing import Final
 CONNECTIONS_MAX: Final = 1_024
 ANONYMOUS_WINDOW_S: Final = 10.0
 """Over which it is counted how often a party without a token connects."""
+ANONYMOUS_HISTORY_S: Final = 60.0
+"""The same, to order those who are not busy: in a large crowd, each address may connect seldom."""
 ANONYMOUS_PARTIES_MAX: Final = 65_536
 ANONYMOUS_CONNECTIONS_FEW: Final = 5
 """Connections in that time of a client that is not considered busy."""

@@ -134,6 +134,8 @@ GROWING = {
         "ConnectionLimiter._anonymous": "connections without a token",
         "ConnectionLimiter._callers": "connections with a token",
         "ConnectionLimiter._waiting": "connections without a token",
+        "ConnectionLimiter._queued": "connections without a token",
+        "ConnectionLimiter._handshakes": "connections without a token",
         "ConnectionLimiter._unstarted": "connections without a token",
     },
     "node/api/problems.py": {"Problem.headers": CALL, "Problem.extra": CALL},

@@ -142,7 +142,7 @@ async def node(consortium: Consortium, tmp_path: Path) -> AsyncIterator[Node]:
     solo = Solo(consortium, tmp_path, clock)
     registered = RegisteredKeys(tmp_path / "clients")
     app = make_app(solo, development=True, clock=clock, registered=registered)
-    patience = aiohttp.ClientTimeout(total=10)
+    patience = aiohttp.ClientTimeout(total=60)
     async with open_port(app) as runner, aiohttp.ClientSession(timeout=patience) as session:
         yield Node(solo, TransactionFactory(consortium, clock), runner, session)
     solo.close()

@@ -2,6 +2,7 @@
 
 import asyncio
 import datetime as dt
+import socket
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -224,6 +225,25 @@ async def test_those_who_say_nothing_make_room_for_those_who_ask(solo: Solo) -> 
             assert await asyncio.wait_for(each.read(), 5) == b""
         for _, each in (*silent, (reader, writer)):
             each.close()
+
+
+async def test_many_who_come_seldom_and_at_once_all_get_into_a_full_port(solo: Solo) -> None:
+    app = make_app(solo, development=False, clock=solo.clock)
+    async with open_port(app, connections_max=128) as runner:
+        streams = [await connect(runner) for _ in range(64)]
+        streams[-1][1].write(HEALTH)
+        await streams[-1][0].readline()
+        address = ("127.0.0.1", int(runner.url.rpartition(":")[2]))
+        # Blocking, so that the port finds all of them waiting.
+        arrived = [socket.create_connection(address, 5, (f"127.9.0.{n}", 0)) for n in range(1, 9)]
+        streams += [await asyncio.open_connection(sock=each) for each in arrived]
+        try:
+            for reader, writer in streams[64:]:
+                writer.write(HEALTH)
+                assert (await reader.readline()).startswith(b"HTTP/1.1 200")
+        finally:
+            for _, each in streams:
+                each.close()
 
 
 async def test_connections_with_an_unfinished_handshake_are_closed_for_new_ones(
