@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from client.api import Api
-from tests.network.fillers import FILLERS, Callers, Table, asks_for_health
+from tests.network.fillers import FILLERS, PATIENTS, Callers, Table, asks_for_health
 from tests.network.gateways import Gateways
 from tests.network.world import Testnet, until
 
@@ -37,6 +37,12 @@ SHARES = {
     "connections with a token": 0.4,
 }
 """How much of the tables that callers share is in use then, at least."""
+LOWER = f"""
+import gateway.records.access_log
+gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
+"""
+"""Run in each node before anything else, so that one search fills a share. The usual one fills
+only on a machine that searches faster than it commits."""
 
 
 async def begin_upload(session: aiohttp.ClientSession, base: str, token: str, number: int) -> None:
@@ -118,8 +124,10 @@ async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(networ
 @pytest.fixture(scope="module")
 def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
     """Of a network of their own: what fills its tables stays for minutes."""
-    network = Testnet(tmp_path_factory.mktemp("callers") / "testnet")
-    network.up("--set", "gateway.epcis_hosts=127.0.0.1")
+    folder = tmp_path_factory.mktemp("callers")
+    (folder / "sitecustomize.py").write_text(LOWER)
+    network = Testnet(folder / "testnet")
+    network.up("--set", "gateway.epcis_hosts=127.0.0.1", "--launcher", f"env PYTHONPATH={folder}")
     gateways = Gateways(network)
     made = Callers(gateways)
     try:
