@@ -241,7 +241,11 @@ GROWING = {
     "gateway/records/patient_repairs.py": {"PatientRepairs._asked": "ANSWERS_MAX"},
     "gateway/records/staff_names.py": {"StaffNames._names": SETTINGS},
     "gateway/records/visibility.py": {"_Decided.permitted": CALL},
-    "gateway/records/writing.py": {"Draft.fresh": CALL, "RecordWriter._renewed": CHAIN},
+    "gateway/records/writing.py": {
+        "Draft._new": CALL,
+        "Draft.fresh": CALL,
+        "RecordWriter._renewed": CHAIN,
+    },
     "gateway/supply/captures.py": {
         "Captures._caller_locks": "capture jobs",
         "Captures._begun": "capture jobs",

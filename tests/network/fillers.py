@@ -254,7 +254,7 @@ async def subscriptions(callers: Callers, table: Table) -> None:
 
 async def searches(callers: Callers, _: Table) -> None:
     """Each search opens all patients, so each logs as many accesses. They come in bursts of twice
-    a caller's share: a steady stream is logged as fast as it is answered, and fills nothing."""
+    the usual share: a steady stream is logged as fast as it is answered, and fills nothing."""
     form = {"_id": ",".join(callers.patients), "_count": str(PATIENTS)}
     url = callers.network.base(AT) + "/fhir/R4/Patient/_search"
     while True:
