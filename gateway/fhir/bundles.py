@@ -33,7 +33,7 @@ class Request:
     `type` and `id` are the first two parts of the URL, `query` what follows "?": a condition, or a
     search. `rest` is what else a reading URL has, such as "_history/2" or "$everything".
     `if_match` is the version that the client knows. `based_on` is the version from which a patch
-    has made this update; `own_id` the id in the URL, if the client has chosen it. `claimed_id` is
+    has made this update; `own_id` the target's id, if the client has chosen it. `claimed_id` is
     the ledger's id for the one in the resource of a conditional update.
     """
 

@@ -156,7 +156,7 @@ class _Planning:
         assert request is not None, "what has no request was refused"
         if request.is_read:
             return "read", request.id
-        if request.method == "POST" or request.new_name is not None:
+        if request.method == "POST" or (request.new_name is not None and request.query is None):
             if request.if_none_exist is None:
                 return "create", None
             there = self.one(

@@ -72,10 +72,6 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
     for entry in entries:
         request = entry.request
         if request is not None and request.id is not None and is_own(request.id):
-            if request.path in seen:
-                text, place = "another entry has the same target", entry.request_expression("url")
-                raise problem(400, "bundle.repeated_target", text, place, code="duplicate")
-            seen.add(request.path)
             creates = request.method == "PUT" and not exists(gateway, request.type, request.id)
             found = None if creates else ledger_id(gateway, request.type, request.id)
             request = replace(request, id=found, own_id=request.id)
@@ -83,6 +79,14 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
             claimed = (entry.resource or {}).get("id")
             if isinstance(claimed, str):
                 request = replace(request, claimed_id=ledger_id(gateway, request.type, claimed))
+                # Without a match it is created under this id (FHIR R4 §3.1.0.4.3).
+                if is_own(claimed) and not exists(gateway, request.type, claimed):
+                    request = replace(request, own_id=claimed)
+        if request is not None and request.own_id is not None:
+            if (request.type, request.own_id, request.rest) in seen:
+                text, place = "another entry has the same target", entry.request_expression("url")
+                raise problem(400, "bundle.repeated_target", text, place, code="duplicate")
+            seen.add((request.type, request.own_id, request.rest))
         resolved.append(replace(entry, request=request))
     return resolved
 

@@ -49,3 +49,12 @@ async def test_an_own_id_captures_nothing_of_others(world: World) -> None:
     assert (await world.b.put("/Location/1", place)).status == 201
     await world.settled()
     assert (await world.a.get("/Location/1")).status == 404
+
+
+async def test_a_conditional_update_with_an_own_id_can_be_sent_again(world: World) -> None:
+    ward = {"resourceType": "Location", "id": "w-3", "identifier": [{"value": "3"}]}
+    for status in (201, 200):
+        assert (await world.a.put("/Location?identifier=3", ward)).status == status
+    assert (await world.a.get("/Location/w-3")).status == 200
+    other = await world.a.put("/Location?identifier=3", ward | {"id": "w-4"})
+    assert other.reason == "bundle.wrong_id"
