@@ -38,11 +38,12 @@ SHARES = {
 }
 """How much of the tables that callers share is in use then, at least."""
 LOWER = f"""
-import gateway.records.access_log
+import gateway.records.access_log, gateway.records.local_log
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
+gateway.records.local_log.FILE_BYTES_MAX = 4 << 20
 """
-"""Run in each node before anything else, so that one search fills a share. The usual one fills
-only on a machine that searches faster than it commits."""
+"""Run in each node before anything else. The usual share of accesses fills only on a machine that
+searches faster than it commits, and that of the local log takes minutes."""
 
 
 async def begin_upload(session: aiohttp.ClientSession, base: str, token: str, number: int) -> None:
