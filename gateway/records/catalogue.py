@@ -169,12 +169,12 @@ class Catalogue:
         """What `requester` may see after all blocks that are committed by now. Raises `Busy`."""
         self._prepare()
         with (
-            self.visibility.reading(requester, SEARCH_S_MAX) as (rows, sight),
+            self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
             self._backend.store.snapshot() as snapshot,
         ):
             state, at_ms = DecodedState(snapshot), self._submitter.next_block_ms()
             permissions = Permissions(state, requester, self._submitter.member, at_ms)
-            yield View(self._index, rows, sight, state, permissions)
+            yield View(self._index, rows, row_filter, state, permissions)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, Known]:
         """Those of `records` that are in the index, without a check of permissions."""

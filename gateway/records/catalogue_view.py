@@ -10,7 +10,7 @@ from gateway.index.index import Index, Known
 from gateway.index.search import Search
 from gateway.index.statements import Visible
 from gateway.records.permissions import Permissions
-from gateway.records.visibility import Sight
+from gateway.records.visibility import RowFilter
 from ledger import queries
 from ledger.decision import author_of
 from ledger.ids import owner_of
@@ -23,11 +23,16 @@ class View:
     `TooCostly` once the time limit has passed."""
 
     def __init__(
-        self, index: Index, rows: Rows, sight: Sight, state: DecodedState, permissions: Permissions
+        self,
+        index: Index,
+        rows: Rows,
+        row_filter: RowFilter,
+        state: DecodedState,
+        permissions: Permissions,
     ) -> None:
         self.permissions = permissions
         self.state = state
-        self.sight = sight
+        self.row_filter = row_filter
         self._index = index
         self._rows = rows
         self._known: dict[bytes, Known] = {}
@@ -94,5 +99,5 @@ class View:
         return known.type if seen else None
 
     def _search(self, *, patients: bool = True) -> Search:
-        visible = Visible(self.sight.condition, partial(same_person, self.state), patients)
+        visible = Visible(self.row_filter.condition, partial(same_person, self.state), patients)
         return Search(self._index, self._rows, visible)

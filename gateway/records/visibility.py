@@ -124,7 +124,7 @@ Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class RowFilter:
     """What one requester may find, in one snapshot of the database.
 
     `purpose` is a bit, or 0 for somebody who may read nothing. `reader` is 0 unless a consent names
@@ -252,7 +252,7 @@ class Visibility:
     @contextmanager
     def reading(
         self, requester: Requester, limit_s: float | None = None
-    ) -> Iterator[tuple[Rows, Sight]]:
+    ) -> Iterator[tuple[Rows, RowFilter]]:
         """`Database.reading`, with what `requester` may find after every block that is committed
         by now. Raises `Busy` if it takes long to get there."""
         tip, at_ms = self._tip(), self._submitter.next_block_ms()
@@ -270,7 +270,7 @@ class Visibility:
             named = rows.one("SELECT 1 FROM named_reader WHERE reader = ? LIMIT 1", (reader,))
             withholds = rows.one("SELECT 1 FROM withheld LIMIT 1") is not None
             incomplete = rows.one(f"{_UNDECIDED} LIMIT 1", asked) is not None
-            yield rows, Sight(purpose, reader if named else 0, withholds, incomplete)
+            yield rows, RowFilter(purpose, reader if named else 0, withholds, incomplete)
 
     def _complete(self, requester: Requester, asked: tuple[int, int, int]) -> None:
         """Decides what updates have left undecided for this reader and purpose."""

@@ -128,9 +128,9 @@ class Hospital(World):
         self, reader: str = "doctor-a", purpose: Purpose = "TREAT"
     ) -> tuple[set[bytes], bool]:
         """The records, and whether they are said to be incomplete."""
-        with self.visibility.reading(Requester(person(reader), purpose)) as (rows, sight):
-            found = rows.all(f"SELECT record FROM resource t WHERE {sight.condition('t')}")
-        return {record for (record,) in found}, sight.incomplete
+        with self.visibility.reading(Requester(person(reader), purpose)) as (rows, row_filter):
+            found = rows.all(f"SELECT record FROM resource t WHERE {row_filter.condition('t')}")
+        return {record for (record,) in found}, row_filter.incomplete
 
     def check(self) -> None:
         for reader, purpose in product(("doctor-a", "nurse-a", "gateway-a"), PURPOSES):

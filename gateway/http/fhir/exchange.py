@@ -99,7 +99,7 @@ class Exchange:
         """`Catalogue.view` for an answer that lists resources, and so has to say if it is
         incomplete. Blocks."""
         with self.gateway.catalogue.view(self.requester) as view:
-            self.left_out.undecided |= view.sight.incomplete
+            self.left_out.undecided |= view.row_filter.incomplete
             yield view
 
     def may(self, permissions: str, resource_type: str) -> bool:

@@ -14,7 +14,7 @@ from gateway.refusals import ReadRefused, TooLarge, Unavailable, Unreadable
 
 
 class LeftOut:
-    """Those of one search. `undecided`: see `visibility.Sight.incomplete`."""
+    """Those of one search. `undecided`: see `visibility.RowFilter.incomplete`."""
 
     def __init__(self) -> None:
         self.undecided = False

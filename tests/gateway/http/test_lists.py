@@ -6,7 +6,7 @@ import pytest
 
 from gateway.http.fhir import patient_searches
 from gateway.records import reading, visibility
-from gateway.records.visibility import Sight
+from gateway.records.visibility import RowFilter
 from tests.gateway.http.about_liz import ABOUT_LIZ
 from tests.gateway.http.http_world import World, observation, patient, transaction
 
@@ -126,7 +126,9 @@ async def test_operations_select_by_the_dates_of_care(world: World) -> None:
 async def test_a_history_says_what_it_lacks(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     await world.liz()
     monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 0)
-    monkeypatch.setattr(visibility, "Sight", lambda purpose, *_: Sight(purpose, incomplete=True))
+    monkeypatch.setattr(
+        visibility, "RowFilter", lambda purpose, *_: RowFilter(purpose, incomplete=True)
+    )
     found = await entries(world, "/Patient/_history")
     codes = [each["response"]["outcome"]["issue"][0]["code"] for each in found]
     assert codes == ["too-costly", "incomplete"]

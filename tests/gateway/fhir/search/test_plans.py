@@ -86,7 +86,9 @@ def plan_of_page(stored: Stored, url: str) -> str:
     """Also checks that no statement of the search reads a whole table."""
     with stored.database.reading() as rows:
         noted = Explaining(rows, stored.database.engine)
-        search = Search(stored.index, cast("Rows", noted), Visible(visibility.Sight(1).condition))
+        search = Search(
+            stored.index, cast("Rows", noted), Visible(visibility.RowFilter(1).condition)
+        )
         search.find(query_of(*f"{url}&_count=2&_include=*".split("?")))
     for plan in noted.plans.values():
         assert not re.search(r"Seq Scan|SCAN ([vfnr]|t\d+|vp|resource|names|dates)\b", plan), plan
