@@ -105,7 +105,9 @@ async def test_the_first_sign_in_enrols_and_the_patient_learns_the_name(
     assert entry is not None
     raw, chain_id = world.solo.attachments.read(entry.note), world.hospitals.genesis.chain_id
     assert open_note(raw, chain_id, liz, her_wallet.keyring()) == NAME
-    assert NAME.encode() not in (tmp_path / "hospital-a/gateway/staff-names").read_bytes()
+    files = list((tmp_path / "hospital-a" / "gateway").glob("gateway.db*"))
+    assert files
+    assert not [each for each in files if NAME.encode() in each.read_bytes()]
     another = Browser(world, provider)
     await another.sign_in()
     assert another.wallet.principal == browser.wallet.principal
