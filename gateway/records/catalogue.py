@@ -214,7 +214,9 @@ class Catalogue:
         """
         if not items and not outdated:
             return
-        extracted = [(each, self._entry(each)) for each in items]
+        with self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            extracted = [(each, self._entry(state, each)) for each in items]
         # The state is read in the transaction: an erasure that it does not show yet comes after.
         with self._writing() as rows, self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
@@ -231,11 +233,10 @@ class Catalogue:
             if height:
                 cursors.advance(rows, CURSOR, height)
 
-    def _entry(self, item: CatalogueItem) -> bytes | None:
+    def _entry(self, state: DecodedState, item: CatalogueItem) -> bytes | None:
         if item.resource is None:
             return None
         entry = extract(item.resource, self._time_zone)
-        state = decoded(self._backend.store.state)
         return ENTRY.encode(_about_owner(state, entry, owner_of(item.record)))
 
     def _keep_person(self, item: CatalogueItem) -> None:
