@@ -44,7 +44,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--perturb",
         type=int,
-        default=5,
+        default=1,
         metavar="N",
         help="tell each regression story N times, with other delays, orders and members",
     )

@@ -245,6 +245,7 @@ def test_help_says_which_commands_there_are(checkout: Checkout) -> None:
         ("all", "tests/simulator/test_many_seeds.py", True),
     ],
 )
+@pytest.mark.long
 def test_a_tier_leaves_out_what_is_marked_and_nothing_selected_is_a_failure(
     tier: str, tests: str, runs: bool
 ) -> None:
@@ -305,6 +306,7 @@ def test_an_interrupt_ends_the_checks_with_the_tests(
     until(lambda: not any(Path(f"/proc/{each.read_text().strip()}").exists() for each in pids))
 
 
+@pytest.mark.long
 def test_of_three_processes_one_alone_has_the_tests_over_nodes() -> None:
     """With such of them as start none."""
     over_nodes = (

@@ -72,6 +72,7 @@ def views_of(cluster: Cluster) -> set[int]:
 
 
 @pytest.mark.parametrize("batch", range(8))
+@pytest.mark.long
 def test_crashes_partitions_and_loss(batch: int) -> None:
     goals: set[int] = set()
     for seed in range(batch * SEEDS_A_BATCH, (batch + 1) * SEEDS_A_BATCH):

@@ -71,6 +71,7 @@ def test_what_is_encoded_is_decoded(codec: Codec[Any], data: st.DataObject) -> N
 @every_codec
 @BUDGET
 @given(st.data())
+@pytest.mark.long
 def test_damage_is_refused_or_means_what_it_says(codec: Codec[Any], data: st.DataObject) -> None:
     check(codec, data.draw(damaged(values(codec._shape).map(codec.encode)) | garbage()))
 
@@ -78,6 +79,7 @@ def test_damage_is_refused_or_means_what_it_says(codec: Codec[Any], data: st.Dat
 @every_codec
 @BUDGET
 @given(st.data())
+@pytest.mark.long
 def test_a_document_says_the_same(codec: Codec[Any], data: st.DataObject) -> None:
     """JSON for people and for the API, from the same shapes."""
     value = data.draw(values(codec._shape))
@@ -93,6 +95,7 @@ def memory() -> Iterator[None]:
 
 @every_codec
 @pytest.mark.parametrize("lie", LIES)
+@pytest.mark.long
 def test_a_lie_about_lengths_or_depths_costs_nothing(
     codec: Codec[Any], lie: str, memory: None
 ) -> None:

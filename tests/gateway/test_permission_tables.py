@@ -217,6 +217,7 @@ class History:
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.long
 def test_the_tables_agree_with_the_ledger(
     hospital: Hospital, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -3,6 +3,7 @@ end to end, and no index."""
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -470,5 +471,5 @@ class Consents(RuleBasedStateMachine):
 
 
 CAROL = [("carol", key("carol"))]
-TestConsents = Consents.TestCase
+TestConsents = pytest.mark.long(Consents.TestCase)
 TestConsents.settings = settings(max_examples=60, stateful_step_count=50, deadline=None)

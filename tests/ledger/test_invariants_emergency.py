@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -187,5 +188,5 @@ class Emergencies(RuleBasedStateMachine):
 
 
 WHOLESALER = organization_owner("wholesaler")
-TestEmergencies = Emergencies.TestCase
+TestEmergencies = pytest.mark.long(Emergencies.TestCase)
 TestEmergencies.settings = settings(max_examples=60, stateful_step_count=50, deadline=None)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -301,5 +302,5 @@ class Erasures(RuleBasedStateMachine):
             assert mine <= set(hashes) if wanted.done else hashes == ()
 
 
-TestErasures = Erasures.TestCase
+TestErasures = pytest.mark.long(Erasures.TestCase)
 TestErasures.settings = settings(max_examples=60, stateful_step_count=50, deadline=None)

@@ -3,6 +3,7 @@ admit, remove and suspend each other, and show whatever readiness they like."""
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -314,5 +315,5 @@ class Seats(RuleBasedStateMachine):
             assert at.consensus_key == each.public_key
 
 
-TestSeats = Seats.TestCase
+TestSeats = pytest.mark.long(Seats.TestCase)
 TestSeats.settings = settings(max_examples=30, stateful_step_count=60, deadline=None)

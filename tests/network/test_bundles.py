@@ -15,7 +15,7 @@ from ledger.ids import organization_owner
 from testnet.creation import PATIENT_SYSTEMS
 from tests.network.world import NODES, ORGANIZATIONS, Testnet
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 OF_A_PATIENT = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
 OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")
 PERSONAL_TYPES = frozenset({"Patient", "Practitioner", "Organization"})

@@ -80,6 +80,7 @@ def extended(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Copy]:
     copy.medlock("testnet", "down")
 
 
+@pytest.mark.long
 def test_nothing_is_missing(extended: Copy) -> None:
     """What the project checks of every action finds the new one complete."""
     checks = ("test_codes.py", "test_documentation.py", "test_execute.py", "test_odd_values.py")
@@ -89,6 +90,7 @@ def test_nothing_is_missing(extended: Copy) -> None:
 
 
 @pytest.mark.network
+@pytest.mark.long
 def test_action_list_and_command_work(extended: Copy) -> None:
     run = extended.medlock
     assert len(run("testnet", "up", "-n", "1", "--detach")["nodes"]) == 1

@@ -19,7 +19,7 @@ from tests.network.reconfigured import log, restart
 from tests.network.test_suspension import VOTERS, decide
 from tests.network.world import NODES, WAIT_S, Testnet, medlock
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 QUOTA_BYTES = 1 << 30
 RESERVE_BYTES = 16 << 20
 AT = "wholesaler"

@@ -19,7 +19,7 @@ from tests.network.test_bundles import bytes_below, found_in
 from tests.network.world import NODES, Testnet, until
 from tests.samples import EPCIS
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 OURS = frozenset({"recordTime", "eventID", "@context"})
 """Members of an event that only we say, or that say the same elsewhere."""
 AS_SENT = {"GS1-EPC-Format": "Never_Translates"}

@@ -13,7 +13,7 @@ from client.api import Api
 from tests.network.talker import WORDS
 from tests.network.world import Testnet, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 TALKER = "wholesaler"
 PEERS = 3
 COMMITS = 15

@@ -21,7 +21,7 @@ from tests.gateway.http.http_world import Reply, observation, patient, transacti
 from tests.network.gateways import DAY_MS, A, B, Gateways, Stolen
 from tests.network.world import Testnet, medlock, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 SOON_MS = 5_000
 """Time for a busy machine to commit a consent before it ends."""
 LOCAL_LOG = Path("gateway") / "local.log"
@@ -275,7 +275,6 @@ async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
     assert len(await gateways.accesses(case.pseudonym)) == before, "nor is what stands before it"
 
 
-@pytest.mark.long
 async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: Gateways) -> None:
     network, acknowledged = gateways.network, set()
     case = await registered(gateways, "rebuilt")

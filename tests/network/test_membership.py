@@ -22,7 +22,7 @@ from client.transport import RetryPolicy
 from testnet.plan import free_ports
 from tests.network.world import ASK_S, WAIT_S, Testnet, in_half_an_hour_ms, load, medlock, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 A, B, MAKER, SELLER, NEW = "hospital-a", "hospital-b", "manufacturer", "wholesaler", "pharmacy"
 
 

@@ -9,7 +9,7 @@ from tests.network.register import register
 from tests.network.test_linearizability import progress
 from tests.network.world import NODES, Testnet, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 Joined = tuple[Testnet, Switch]
 
 

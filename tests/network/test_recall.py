@@ -20,7 +20,7 @@ from testnet.network import await_agreement, operating
 from testnet.state import load_testnet
 from tests.network.world import NODES, Testnet
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 PALLETS, PACKS_CASE = 5, 1_000
 LOT, EXPIRY = "RECALLED", "2031-12-31"
 

@@ -15,7 +15,7 @@ from tests.network.gateways import Gateways
 from tests.network.reconfigured import AT, reconfigured
 from tests.network.world import Testnet, medlock
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 HOP = frozenset(("connection", "host", "keep-alive", "transfer-encoding", "content-length"))
 
 

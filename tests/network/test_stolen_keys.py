@@ -6,7 +6,7 @@ import pytest
 
 from tests.network.transcript import ROOT, blocks_of, reading
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 
 
 def test_every_block_prints_what_it_says_and_the_keys_outlast_a_restart(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from tests.gateway.http.test_ledger_types import proposed
 from tests.network.gateways import A, B, Gateways
 from tests.network.world import Testnet
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 VOTERS = (A, "manufacturer", "wholesaler", "pharmacy")
 """Four of the five others: more than two thirds. The pharmacy has no node, and a vote."""
 

@@ -12,7 +12,7 @@ from tests.gateway.http.http_world import observation, patient, transaction
 from tests.network.gateways import A, Gateways
 from tests.network.world import Testnet, until
 
-pytestmark = pytest.mark.network
+pytestmark = [pytest.mark.network, pytest.mark.long]
 UNCHECKED = """
 import chain.keys
 chain.keys._is_x25519 = lambda public: True

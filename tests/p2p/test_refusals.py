@@ -228,6 +228,7 @@ class TestSlowLoris:
         server.close()
         await server.wait_closed()
 
+    @pytest.mark.long
     async def test_stopping_in_the_middle_of_a_rush_leaks_no_socket(self, world, wait_until):
         """Sockets that are accepted in the same step in which the network is cancelled are
         closed."""

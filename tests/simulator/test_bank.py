@@ -30,6 +30,7 @@ def shipped(play: Play, seed: int) -> Outcome:
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
+@pytest.mark.long
 def test_a_planted_bug_is_caught_and_its_seed_passes_without(bug: Bug) -> None:
     found = search(bug, range(bug.seed, bug.seed + SEEDS_NEAR))
     assert found.caught is not None, f"first noticed: {found.noticed_by or 'nothing'}"

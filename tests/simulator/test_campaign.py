@@ -35,6 +35,7 @@ def simulate(*arguments: str, **environment: str) -> subprocess.CompletedProcess
     )
 
 
+@pytest.mark.long
 def test_a_swarm_breaks_no_promise() -> None:
     """Forty seeds here; the campaign runs thousands."""
     report = run_campaign(1, 40, jobs=2)
@@ -46,6 +47,7 @@ def test_a_swarm_breaks_no_promise() -> None:
     assert report.ending is Ending.PASS
 
 
+@pytest.mark.long
 def test_a_seed_has_one_history_whatever_the_hash_seed() -> None:
     """One whose members stay, and one whose members change."""
     assert not draw(11).membership

@@ -36,6 +36,7 @@ def scenario(path: Path, text: str) -> Path:
 
 
 @pytest.mark.parametrize("path", SHIPPED, ids=lambda path: path.stem)
+@pytest.mark.long
 def test_shipped_scenarios_hold(path: Path) -> None:
     outcome = play(load_scenario(path), 1)
     assert outcome.passed, (outcome.violation, outcome.harness)

@@ -129,7 +129,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
     return [*found, ("Binary", ids["Binary"], "readBinary")]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_whoever_asks_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
     told = set()
     for kind, fhir_id, route in await rows(table):

@@ -6,6 +6,7 @@ from collections import Counter
 from fractions import Fraction
 from itertools import count
 
+import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
@@ -284,5 +285,5 @@ def sums(progress: object, field: str) -> dict[tuple[str, str], Fraction]:
     return found
 
 
-TestRecalls = Recalls.TestCase
+TestRecalls = pytest.mark.long(Recalls.TestCase)
 TestRecalls.settings = campaign.machine(40, steps=30)

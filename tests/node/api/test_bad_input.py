@@ -97,6 +97,7 @@ PATHS = [
 
 
 @pytest.mark.parametrize(("path", "field"), PATHS)
+@pytest.mark.long
 async def test_paths_and_queries(node: Node, path: str, field: str) -> None:
     reply = await node.get(path, node.cast.administrator)
     assert reply.status == 400

@@ -125,6 +125,7 @@ def _range_queries(entry: Entry, name: str) -> Iterator[str]:
         yield f"{name}={low_text or high_text}%7C{_escaped(system)}%7C{_escaped(code)}"
 
 
+@pytest.mark.long
 def test_every_resource_is_found_by_each_of_its_values(loaded: Loaded, way: str) -> None:
     wanted: dict[tuple[str, str], set[bytes]] = {}
     for record, entry in loaded.entries.items():
