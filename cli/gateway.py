@@ -9,6 +9,7 @@ from typing import Any, get_args
 
 import click
 
+from cli.arguments import node_directory
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.key_replacement import required_gateway_service
 from cli.output import json_option, lines, print_document
@@ -67,19 +68,9 @@ def allow_sign_in(*, invocation: Invocation, kinds: tuple[LeasedKind, ...], nobo
     )
 
 
-_directory_option = click.option(
-    "--dir",
-    "path",
-    type=click.Path(path_type=Path),
-    envvar="MEDLOCK_DIR",
-    required=True,
-    help="The node's directory.",
-)
-
-
 @gateway.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@_directory_option
+@node_directory
 @json_option
 def backup(file: Path, path: Path) -> None:
     """Write what the chain cannot give back to a new, encrypted FILE: names of staff, named queries
@@ -96,7 +87,7 @@ def backup(file: Path, path: Path) -> None:
 
 @gateway.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@_directory_option
+@node_directory
 @json_option
 def restore(file: Path, path: Path) -> None:
     """Add what the backup in FILE has and the database lacks. Stop the node first."""
