@@ -40,14 +40,16 @@ class Codec(Generic[T]):
     """Encodes and decodes one shape.
 
     `shape` is a `Record` or a union of tagged ones; `name` begins the field pointers of errors;
-    `bytes_max` bounds an encoding, checked before a byte is looked at.
+    `bytes_max` bounds an encoding, checked before a byte is looked at. An `open_ended` shape may
+    be followed by fields of later releases, which are ignored: never for what is hashed or signed.
     """
 
-    def __init__(self, shape: Any, *, name: str, bytes_max: int) -> None:
+    def __init__(self, shape: Any, *, name: str, bytes_max: int, open_ended: bool = False) -> None:
         self._decoder: msgspec.msgpack.Decoder[T] = msgspec.msgpack.Decoder(shape)
-        self._shape = shape
+        self.shape = shape
         self.name = name
         self.bytes_max = bytes_max
+        self.open_ended = open_ended
 
     def encode(self, value: T) -> bytes:
         """The canonical bytes. The caller keeps our own values within `bytes_max`."""
@@ -69,11 +71,11 @@ class Codec(Generic[T]):
         except msgspec.ValidationError as error:
             cause, path = cause_of(error)
             raise InvalidMessage(
-                "codec.wrong_type", field_pointer(self._shape, path, self.name), cause
+                "codec.wrong_type", field_pointer(self.shape, path, self.name), cause
             ) from None
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             raise InvalidMessage("codec.malformed", self.name, "not MessagePack") from None
-        if _ENCODE(value) != body:
+        if _ENCODE(value) != body and not self.open_ended:
             raise InvalidMessage(
                 "codec.not_canonical", self.name, "another encoding of the same value"
             )

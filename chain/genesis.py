@@ -6,15 +6,21 @@ network, so it also is the network's identity.
 
 from functools import cached_property
 from hashlib import sha256
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
 
+from chain.block import BLOCK_TRANSACTIONS_MAX
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey, check_encryption_key, check_public_key
 from chain.text import check_text
-from chain.transaction import ACTIONS_MAX, ATTACHMENTS_MAX, TRANSACTION_BYTES_MAX
+from chain.transaction import (
+    ACTIONS_MAX,
+    ATTACHMENTS_MAX,
+    INLINE_ATTACHMENT_BYTES_MAX,
+    TRANSACTION_BYTES_MAX,
+)
 from chain.transport import check_address, check_transport_certificate
 from chain.types import (
     ChainId,
@@ -24,6 +30,7 @@ from chain.types import (
     PrincipalKind,
     PublicKey,
     Role,
+    Unsigned,
 )
 from chain.validators import Validator, ValidatorSet
 
@@ -33,32 +40,71 @@ Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
 
 class Parameters(Record, frozen=True):
-    """What the consortium agrees on beside its members. Bytes, counts, milliseconds, blocks.
+    """What the consortium agrees on beside its members; `PARAMETER_RANGES` explains them.
 
-    `state_buckets` is a power of 16. `weight` counts the state writes that actions may cause.
-    `recovery_wait_ms` is how long a patient can object before their hospital replaces their keys.
+    `state_buckets` is a power of 16 and never changes. `rules_version` changes by an activation.
     """
 
     rules_version: Positive = 1
-    actions_max: Annotated[int, Meta(ge=1, le=ACTIONS_MAX)] = 512
-    attachments_max: Annotated[int, Meta(ge=0, le=ATTACHMENTS_MAX)] = 1_024
-    transaction_bytes_max: Annotated[int, Meta(ge=512, le=TRANSACTION_BYTES_MAX)] = 262_144
-    transaction_weight_max: Positive = 2_048
-    inline_attachment_bytes_max: Annotated[int, Meta(ge=0, le=1 << 20)] = 262_144
-    attachment_bytes_max: Positive = 1 << 30
-    validity_ms_max: Positive = 3_600_000
-    block_bytes_max: Annotated[int, Meta(ge=TRANSACTION_BYTES_MAX, le=8 << 20)] = 2 << 20
-    block_transactions_max: Annotated[int, Meta(ge=1, le=65_536)] = 1_024
-    block_weight_max: Positive = 2_048
-    key_overlap_ms_max: Annotated[int, Meta(ge=0, le=1 << 40)] = 2_592_000_000
-    term_blocks: Positive = 1_000
+    actions_max: Unsigned = 512
+    attachments_max: Unsigned = 1_024
+    transaction_bytes_max: Unsigned = 262_144
+    transaction_weight_max: Unsigned = 2_048
+    inline_attachment_bytes_max: Unsigned = 262_144
+    attachment_bytes_max: Unsigned = 1 << 30
+    validity_ms_max: Unsigned = 3_600_000
+    block_bytes_max: Unsigned = 2 << 20
+    block_transactions_max: Unsigned = 1_024
+    block_weight_max: Unsigned = 2_048
+    key_overlap_ms_max: Unsigned = 2_592_000_000
+    term_blocks: Unsigned = 1_000
     state_buckets: Positive = 65_536
-    timeout_base_ms: Positive = 1_000
-    timeout_ms_max: Positive = 30_000
-    idle_timeout_ms: Positive = 5_000
-    censorship_ms: Positive = 5_000
-    timestamp_drift_ms_max: Positive = 10_000
-    recovery_wait_ms: Annotated[int, Meta(ge=1, le=1 << 40)] = 259_200_000
+    timeout_base_ms: Unsigned = 1_000
+    timeout_ms_max: Unsigned = 30_000
+    idle_timeout_ms: Unsigned = 5_000
+    censorship_ms: Unsigned = 5_000
+    timestamp_drift_ms_max: Unsigned = 10_000
+    recovery_wait_ms: Unsigned = 259_200_000
+
+
+class Range(NamedTuple):
+    """The values that a parameter may have, both ends included, and what it means."""
+
+    lowest: int
+    highest: int
+    meaning: str
+
+
+# The lower ends leave room for the largest proposal and vote, so that a change can be undone, and
+# for the validity with which clients sign. The upper ends keep a block within the longest time-out,
+# and a dead primary from being waited for without end.
+PARAMETER_RANGES: Final = {
+    "actions_max": Range(16, ACTIONS_MAX, "actions in a transaction"),
+    "attachments_max": Range(16, ATTACHMENTS_MAX, "attachments of a transaction"),
+    "transaction_bytes_max": Range(65_536, TRANSACTION_BYTES_MAX, "size of a transaction"),
+    "transaction_weight_max": Range(512, 16_384, "state writes of a transaction"),
+    "inline_attachment_bytes_max": Range(
+        0, INLINE_ATTACHMENT_BYTES_MAX, "attachments sent along with a transaction"
+    ),
+    "attachment_bytes_max": Range(65_536, 1 << 30, "size of an attachment"),
+    "validity_ms_max": Range(3_600_000, 86_400_000, "how long a transaction may be valid"),
+    "block_bytes_max": Range(TRANSACTION_BYTES_MAX, 8 << 20, "size of a block"),
+    "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "transactions in a block"),
+    "block_weight_max": Range(512, 32_768, "state writes of a block"),
+    "key_overlap_ms_max": Range(0, 1 << 40, "how long a replaced key may stay valid"),
+    "term_blocks": Range(1, 1_000_000, "blocks until the next validator is primary"),
+    "timeout_base_ms": Range(100, 60_000, "time-out of the first view of a height"),
+    "timeout_ms_max": Range(5_000, 600_000, "longest time-out of a view"),
+    "idle_timeout_ms": Range(2_000, 600_000, "how long an idle primary may be silent"),
+    "censorship_ms": Range(1_000, 600_000, "how long a primary may pass over a transaction"),
+    "timestamp_drift_ms_max": Range(5_000, 600_000, "how far block time may be from a clock"),
+    "recovery_wait_ms": Range(1, 1 << 40, "how long a patient can object to new keys"),
+}
+"""The parameters that a vote can change."""
+_AT_LEAST: Final = {
+    "timeout_ms_max": "timeout_base_ms",
+    "block_weight_max": "transaction_weight_max",
+}
 
 
 class GenesisPrincipal(Record, frozen=True):
@@ -82,7 +128,7 @@ class NodeEntry(Record, frozen=True):
 
 
 class Member(Record, frozen=True):
-    """An organisation. With a `node` it is a validator. This is also what a member card holds."""
+    """An organisation, as its card describes it. In genesis, one with a `node` is a validator."""
 
     id: MemberId
     name: Annotated[str, Meta(min_length=1, max_length=128)]
@@ -128,19 +174,30 @@ def check_genesis(genesis: Genesis) -> None:
     buckets = parameters.state_buckets
     if buckets > 16**6 or buckets & (buckets - 1) or (buckets.bit_length() - 1) % 4:
         raise InvalidMessage("genesis.buckets", "parameters.state_buckets", "a power of 16")
-    if parameters.timeout_ms_max < parameters.timeout_base_ms:
-        raise InvalidMessage("genesis.timeout", "parameters.timeout_ms_max", "below the base")
+    check_parameters(parameters)
     ids = [member.id for member in genesis.members]
     if ids != sorted(set(ids)):
         raise InvalidMessage("genesis.members", "members", "distinct ids, in order")
     principals: set[bytes] = set()
     for index, member in enumerate(genesis.members):
-        _check_member(member, f"members[{index}]", principals)
+        check_member(member, f"members[{index}]", principals)
     certificates = [each.node.transport_certificate for each in genesis.members if each.node]
     if len(set(certificates)) != len(certificates):
         raise InvalidMessage("genesis.repeated_certificate", "members", "one for each node")
     if genesis.first_proposer not in genesis.validators:
         raise InvalidMessage("genesis.proposer", "first_proposer", "not a validator")
+
+
+def check_parameters(parameters: Parameters) -> None:
+    """Raises `InvalidMessage` with the name of a parameter whose value could stop the chain."""
+    for name, (lowest, highest, _) in PARAMETER_RANGES.items():
+        if name in _AT_LEAST and getattr(parameters, name) < getattr(parameters, _AT_LEAST[name]):
+            cause = f"at least {_AT_LEAST[name]}"
+        elif not lowest <= getattr(parameters, name) <= highest:
+            cause = f"between {lowest} and {highest}"
+        else:
+            continue
+        raise InvalidMessage("parameters.out_of_range", f"parameters.{name}", cause)
 
 
 def check_node(node: NodeEntry, field: str) -> None:
@@ -151,7 +208,9 @@ def check_node(node: NodeEntry, field: str) -> None:
         check_address(address, f"{field}.addresses[{index}]")
 
 
-def _check_member(member: Member, field: str, principals: set[bytes]) -> None:
+def check_member(member: Member, field: str, principals: set[bytes]) -> None:
+    """Raises `InvalidMessage` unless name, keys and node are usable. `principals` are the ids that
+    are taken; those of `member` are added."""
     check_text(member.name, f"{field}.name")
     if member.node is not None:
         check_node(member.node, f"{field}.node")

@@ -42,6 +42,7 @@ class Domain(Enum):
     NEW_VIEW = b"new-view"
     STATUS = b"status"
     READINESS = b"readiness"
+    CARD = b"card"
 
 
 class Suite(Enum):

@@ -9,17 +9,19 @@ from typing import Final
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.keys import Domain, SigningKey, payload, verify
-from chain.types import MemberId, Milliseconds, PublicKey, Signature, Unsigned
+from chain.types import MemberId, Milliseconds, PublicKey, RulesVersion, Signature, Unsigned
 
 
 class Readiness(Record, frozen=True):
     """`member`'s node holds the chain up to `height` and `consensus_key`, at `at_ms` by its own
-    clock, or by the chain's time where that is ahead of it."""
+    clock, or by the chain's time where that is ahead of it. It has the rules up to
+    `rules_version`."""
 
     member: MemberId
     consensus_key: PublicKey
     height: Unsigned
     at_ms: Milliseconds
+    rules_version: RulesVersion
 
 
 class SignedReadiness(Record, frozen=True):

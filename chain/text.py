@@ -29,6 +29,11 @@ def check_text(text: str, field: str) -> None:
         raise InvalidMessage("text.unclear", field, "visible characters in NFC expected")
 
 
+def fingerprint(digest: bytes) -> str:
+    """The first 160 bits of a hash in ten groups of four digits, to be read aloud."""
+    return digest[:20].hex("-", 2)
+
+
 def _is_composed(text: str) -> bool:
     # Unicode never changes the normal form of characters that it has, but may add composed ones. So
     # texts with characters that are newer than Python's fixed version 3.2 are not judged.

@@ -20,6 +20,8 @@ TRANSACTION_BYTES_MAX: Final = 1 << 20
 """What a decoder will look at. The consortium's own, lower limit is a parameter."""
 ACTIONS_MAX: Final = 4_096
 ATTACHMENTS_MAX: Final = 4_096
+INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10
+"""Of all attachments that travel with one transaction; larger ones are replicated beforehand."""
 APPROVALS_MAX: Final = 16
 ACTION_BYTES_MAX: Final = 1 << 16
 

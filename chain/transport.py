@@ -28,10 +28,15 @@ def transport_certificate(key: SigningKey) -> bytes:
     return _certificate(signed, key.sign_raw(signed))
 
 
+def transport_key(certificate: bytes) -> bytes:
+    """The public key in a certificate that `transport_certificate` made."""
+    return certificate[_KEY_AT : _KEY_AT + _KEY_BYTES]
+
+
 def check_transport_certificate(certificate: bytes, field: str) -> None:
     """Raises `InvalidMessage` unless `certificate` is what `transport_certificate` makes of some
     key."""
-    public_key = certificate[_KEY_AT : _KEY_AT + _KEY_BYTES]
+    public_key = transport_key(certificate)
     signature = certificate[-_SIGNATURE_BYTES:]
     signed = _signed_part(public_key)
     if certificate != _certificate(signed, signature):

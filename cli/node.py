@@ -29,6 +29,7 @@ from client.governance_api import Consortium, GovernanceApi
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationEntry
+from ledger.versions import RULE_SETS
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
@@ -212,7 +213,7 @@ class _Announcer:
         key = keys.consensus[-1]
         if keys.member not in consortium.validators:
             at_ms = await ledger_ms(session.api)
-            word = Readiness(keys.member, key.public, 0, at_ms)
+            word = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
             return sign_readiness(word, key, session.network.genesis_hash)
         async with self.own.connect() as (api, _):
             shown = await GovernanceApi(api).readiness()

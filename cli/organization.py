@@ -1,21 +1,26 @@
 """`medlock organization`: the members of the consortium, their suspension and their keys."""
 
+from pathlib import Path
 from typing import Any
 
 import click
 
+from chain.card import card_fingerprint
+from cli.arguments import EXISTING_FILE
 from cli.key_replacement import OVERLAP_S_MAX, replace_organization_key
-from cli.output import print_document, table
+from cli.output import print_document, say, table
 from cli.proposal import propose
 from cli.session import Invocation, Session, member_command
 from client.governance_api import Consortium, GovernanceApi
-from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
+from ledger.schema.consortium import OrganizationAdmit, OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import OrganizationEntry
+from node.operator.directory import read_card
+from node.operator.errors import OperatorError
 
 
 @click.group()
 def organization() -> None:
-    """List, suspend or reinstate members; replace your own key."""
+    """List, admit, suspend or reinstate members; replace your own key."""
 
 
 @organization.command("list")
@@ -40,6 +45,30 @@ def list_command(invocation: Invocation) -> None:
     ]
     titles = ("organisation", "role", "node", "consensus", "standing")
     print_document({"organizations": found}, table(titles, rows))
+
+
+@organization.command()
+@click.argument("path", metavar="CARD", type=EXISTING_FILE)
+@click.option(
+    "--fingerprint",
+    "expected",
+    help="The fingerprint that the organisation has told you; another card is refused.",
+)
+@member_command
+def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
+    """Propose to admit the organisation of CARD, as an administrator of any member. Its node then
+    follows the chain; `medlock validator admit` gives it a seat."""
+    card = read_card(path)
+    found = card_fingerprint(card)
+    if expected is not None and expected.lower() != found:
+        raise OperatorError(
+            "E013",
+            f"{path} has the fingerprint {found}",
+            why="it is not the card whose fingerprint you were told",
+            fix="ask the organisation for its card.json again",
+        )
+    say(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
+    propose(invocation, OrganizationAdmit(card))
 
 
 @organization.command()

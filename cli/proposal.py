@@ -9,6 +9,7 @@ from typing import Any, Final, get_args
 
 import click
 
+from chain.card import card_fingerprint
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.readiness import SignedReadiness, check_readiness
@@ -21,7 +22,14 @@ from client.api import Listed
 from client.errors import ClientError
 from client.files import read_bounded
 from client.governance_api import Counted, GovernanceApi, readiness_in
-from ledger.schema.consortium import ProposalEntry, Subject
+from ledger.schema.consortium import (
+    OrganizationAdmit,
+    ParametersChange,
+    ProposalEntry,
+    RulesActivate,
+    Subject,
+    concerned,
+)
 from ledger.schema.fields import Side
 from node.operator.errors import OperatorError
 
@@ -33,8 +41,8 @@ _ID_BYTES: Final = 16
 
 @click.group()
 def proposal() -> None:
-    """List proposals, and vote on them. `medlock organization` and `medlock validator` open
-    proposals."""
+    """List proposals, and vote on them. `medlock organization`, `validator`, `parameters` and
+    `rules` open proposals."""
 
 
 @proposal.command("list")
@@ -42,23 +50,25 @@ def proposal() -> None:
 def list_command(invocation: Invocation) -> None:
     """List all proposals, including decided and expired ones."""
 
-    async def act(session: Session) -> list[dict[str, Any]]:
-        return [_document(each) async for each in GovernanceApi(session.api).proposals()]
+    async def act(session: Session) -> list[Listed[ProposalEntry]]:
+        return [each async for each in GovernanceApi(session.api).proposals()]
 
-    found = sorted(invocation.run(act), key=lambda each: (each["opened_ms"], each["id"]))
+    found = sorted(invocation.run(act), key=lambda each: (each.entry.opened_ms, each.id))
     rows = [
         (
-            each["id"],
-            each["subject"]["type"],
-            each["subject"]["organization"],
-            each["organization"],
-            each["status"],
-            moment(each["expires_ms"]),
+            each.id.hex(),
+            each.entry.subject.__struct_config__.tag,
+            _about(each.entry.subject),
+            each.entry.organization,
+            each.entry.status,
+            moment(each.entry.expires_ms),
         )
         for each in found
     ]
     titles = ("proposal", "asks for", "about", "opened by", "status", "until")
-    print_document({"proposals": found}, table(titles, rows, none="no proposals"))
+    print_document(
+        {"proposals": [*map(_document, found)]}, table(titles, rows, none="no proposals")
+    )
 
 
 @proposal.command()
@@ -68,11 +78,10 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     """Show a proposal, its votes, and how many it needs."""
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
 
-    async def act(session: Session) -> dict[str, Any]:
-        return _counted(await GovernanceApi(session.api).proposal(wanted))
-
-    found = invocation.run(act)
+    counted = invocation.run(lambda session: GovernanceApi(session.api).proposal(wanted))
+    found = _counted(counted)
     head = {name: value for name, value in found.items() if name != "votes"}
+    head["subject"] = _shown(counted.entry.subject)
     rows = [
         (each["organization"], each["side"], moment(each["voted_ms"])) for each in found["votes"]
     ]
@@ -107,8 +116,8 @@ def vote(
     nodes: tuple[str, ...],
 ) -> None:
     """Vote for or against a proposal, as an administrator. A vote is final. If the proposal changes
-    the validators, the vote that decides must prove readiness: of the candidate, or of a quorum of
-    the remaining validators. Their nodes provide that proof."""
+    the validators or the rules, the vote that decides must prove readiness: of the candidate, of a
+    quorum of the remaining validators, or of all validators. Their nodes provide that proof."""
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
     given = [each for path in files for each in _read_readiness(path)]
 
@@ -133,21 +142,55 @@ def vote(
 
 def propose(invocation: Invocation, subject: Subject) -> None:
     """Opens a proposal and prints its id."""
+    print_opened(invocation.run(lambda session: open_proposal(session, subject)))
 
-    async def act(session: Session) -> dict[str, Any]:
-        await session.organization(subject.organization)
-        builder = session.builder()
-        opened = builder.open_proposal(subject)
-        return await session.enact(
-            builder, {"proposal": opened.hex(), "subject": to_document(subject)}
-        )
 
-    made = invocation.run(act)
+async def open_proposal(session: Session, subject: Subject) -> dict[str, Any]:
+    """Opens a proposal; the document of what was done."""
+    member = concerned(subject)
+    if member is not None and not isinstance(subject, OrganizationAdmit):
+        await session.organization(member)
+    builder = session.builder()
+    opened = builder.open_proposal(subject)
+    return await session.enact(builder, {"proposal": opened.hex(), "subject": to_document(subject)})
+
+
+def print_opened(made: Mapping[str, Any]) -> None:
+    """Prints the result of `open_proposal`."""
     print_document(
         made,
         f"proposal {made['proposal']}\nopened at height {made['height']}; "
         "to vote for it, run medlock proposal vote",
     )
+
+
+def _about(subject: Subject) -> str:
+    match subject:
+        case ParametersChange():
+            return " ".join(f"{each.name}={each.value}" for each in subject.values)
+        case RulesActivate():
+            return f"version {subject.version}"
+        case _:
+            return str(concerned(subject))
+
+
+def _shown(subject: Subject) -> dict[str, Any]:
+    """What a voter has to see: of a card its fingerprint, and not its keys."""
+    document: dict[str, Any] = to_document(subject)
+    match subject:
+        case OrganizationAdmit(card=card):
+            return {
+                "type": document["type"],
+                "organization": card.id,
+                "name": card.name,
+                "role": card.role,
+                "node": "-" if card.node is None else ", ".join(card.node.addresses),
+                "fingerprint": card_fingerprint(card),
+            }
+        case ParametersChange():
+            return {"type": document["type"], **{each.name: each.value for each in subject.values}}
+        case _:
+            return document
 
 
 async def _gathered(
@@ -203,7 +246,11 @@ def _fitting(
         ):
             latest[statement.member] = signed
     for member, signed in sorted(latest.items()):
-        say(f"{member} has the chain up to height {signed.readiness.height}")
+        said = signed.readiness
+        say(
+            f"{member} has the chain up to height {said.height}, and the rules up to version "
+            f"{said.rules_version}"
+        )
     return tuple(signed for _, signed in sorted(latest.items()))
 
 

@@ -8,6 +8,7 @@ import click
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.options import moment
 from cli.output import json_option, lines, print_document, table
+from cli.rules import summary
 
 
 @click.command()
@@ -18,6 +19,8 @@ def status(options: ConnectionOptions) -> None:
     document = _get(options, "/v1/status")
     shown: dict[str, Any] = {name: _short(value) for name, value in document.items()}
     shown["reasons"] = _reasons(document)
+    shown["warnings"] = _reasons(document, "warnings")
+    shown["rules"] = _rules(document["rules"])
     shown["tables"] = _tables(document)
     shown["disk"] = _disk(document.get("disk"))
     if document.get("gateway"):
@@ -101,9 +104,19 @@ def _short(value: object) -> object:
     return ", ".join(map(str, value)) or "-" if isinstance(value, list) else value
 
 
-def _reasons(document: dict[str, Any]) -> list[str]:
-    """A line for each reason for which the node cannot do its work."""
-    return [f"{each['code']}: {each['cause']}; {each['fix']}" for each in document["reasons"]]
+def _reasons(document: dict[str, Any], name: str = "reasons") -> list[str]:
+    """A line for each reason for which the node cannot do its work, or for each warning."""
+    return [f"{each['code']}: {each['cause']}; {each['fix']}" for each in document[name]]
+
+
+def _rules(found: dict[str, Any]) -> list[str]:
+    """The active version, and a line for each node whose release is known."""
+    nodes = [
+        "{member}: Medlock {release}, rules up to version {rules_version}".format_map(each)
+        for each in found["nodes"]
+        if each["release"] is not None
+    ]
+    return [summary(found), *nodes]
 
 
 def _tables(document: dict[str, Any]) -> list[str]:

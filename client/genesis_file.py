@@ -6,9 +6,10 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from chain.card import Card
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
-from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, Member, check_genesis
+from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, check_genesis
 from client.files import read_bounded, write_whole
 
 _PUBLIC_MODE: Final = 0o644
@@ -32,14 +33,15 @@ def load_genesis(path: Path) -> Genesis:
     return genesis
 
 
-def save_member(path: Path, member: Member) -> None:
-    """Writes a member card: an organisation's public keys, roles and node."""
-    write_document(path, to_document(member))
+def save_card(path: Path, card: Card) -> None:
+    """Writes a member card: an organisation's public keys, role and node."""
+    write_document(path, to_document(card))
 
 
-def load_member(path: Path) -> Member:
-    """The member card in a file; errors as `load_genesis`."""
-    return _load(path, Member, _CARD_BYTES_MAX)
+def load_card(path: Path) -> Card:
+    """The member card in a file, not checked yet (`chain.card.check_card`); errors as
+    `load_genesis`."""
+    return _load(path, Card, _CARD_BYTES_MAX)
 
 
 def load_principal(path: Path) -> GenesisPrincipal:

@@ -4,6 +4,7 @@ trusted."""
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 
+from chain.genesis import Parameters
 from chain.readiness import SignedReadiness
 from chain.types import MemberId
 from client.answers import part, shaped
@@ -11,12 +12,13 @@ from client.api import Api, Listed, listed_as
 from client.transport import unusable
 from ledger.schema.consortium import (
     ProposalEntry,
+    RulesActivate,
     Subject,
     ValidatorAdmit,
     ValidatorRemove,
     VoteEntry,
 )
-from ledger.schema.identity import OrganizationEntry
+from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, OrganizationEntry
 
 _ID_BYTES = 16
 
@@ -39,6 +41,8 @@ class Consortium:
                 wanted = {subject.organization}
             case ValidatorRemove():
                 wanted = {*self.validators} - {subject.organization}
+            case RulesActivate():
+                wanted = {*self.validators}
             case _:
                 wanted = set()
         return {
@@ -77,6 +81,13 @@ class GovernanceApi:
         return Consortium(
             shaped(tuple[OrganizationEntry, ...], members, "members"), suspended, validators
         )
+
+    async def parameters(self) -> Parameters:
+        """The parameters of the next block."""
+        found = await self._api.value(PARAMETERS_KEY, PARAMETERS)
+        if found is None:
+            raise unusable("a state without parameters")
+        return found
 
     async def proposals(self) -> AsyncIterator[Listed[ProposalEntry]]:
         """All proposals, by id, including decided and expired ones."""

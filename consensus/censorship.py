@@ -63,7 +63,7 @@ class CensorshipWatch:
     """The longest-held admissible transactions of each member. Times are seconds of `now`."""
 
     def __init__(self, patience_s: float = 5.0) -> None:
-        self._patience_s = patience_s
+        self.patience_s = patience_s
         self._watched: dict[bytes, _Watched] = {}
         self._counts: Counter[str] = Counter()
         """Of those watched, by member."""
@@ -101,7 +101,7 @@ class CensorshipWatch:
             # the weight of this one, and not by several times as much.
             ahead = max(block.weight_max, held.weight)
             is_slighted = most_weight > 2 * (block.weights.get(held.member, 0) + ahead)
-            if later_s >= self._patience_s or _fits(held, block) or is_slighted:
+            if later_s >= self.patience_s or _fits(held, block) or is_slighted:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
     def suspect(self, now: float) -> str | None:
@@ -109,7 +109,7 @@ class CensorshipWatch:
         for watched in self._passed.values():
             if (
                 watched.blocks >= PASSED_OVER_BLOCKS
-                and now - watched.passed_at >= self._patience_s
+                and now - watched.passed_at >= self.patience_s
                 and watched.primary not in watched.voted
             ):
                 watched.voted.add(watched.primary)

@@ -279,6 +279,11 @@ class Replica:
             self._here.candidates.add(block)
         return self._conclude(now)
 
+    def configure(self, timing: Timing, term_blocks: int) -> None:
+        """For the height that the next `adopt` begins, and those after it. All replicas have to
+        change `term_blocks` at the same height, since it decides who is primary."""
+        self._timing, self._term_blocks = timing, term_blocks
+
     def adopt(self, tip: Tip, now: float) -> list[Effect]:
         """`tip` is durably committed, be it after `Finalize` or by catching up; the next height
         begins. Ignored where it is already below the tip."""

@@ -563,6 +563,23 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "An event has a field that its kind of event cannot have.",
             "Remove the field, or use another kind of event.",
         ),
+        "card.altered": Explanation(
+            "A signature of the member card is not valid: the card was changed after it was "
+            "signed.",
+            "Ask the organisation for its card.json again, and compare the fingerprint with them.",
+        ),
+        "card.not_signed": Explanation(
+            "The member card does not have a signature for each of its signing keys.",
+            "Use the card.json that medlock init made for the organisation.",
+        ),
+        "card.not_staff": Explanation(
+            "The member card names a patient or a proxy.",
+            "Name only staff, devices and services; patients are registered later.",
+        ),
+        "card.too_many_principals": Explanation(
+            "The member card names more than eight principals.",
+            "Enrol the others after the admission.",
+        ),
         "certificate.malformed": Explanation(
             "The transport certificate of a node does not follow the template that all nodes use.",
             "Announce the node with medlock node announce, which makes its certificate.",
@@ -596,13 +613,17 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "everything of the patient.",
             "Name only one of them.",
         ),
+        "genesis.no_administrator": Explanation(
+            "The member has no administrator.",
+            "Use the card.json that medlock init made for the organisation.",
+        ),
+        "genesis.repeated_principal": Explanation(
+            "Two principals have the same id.",
+            "Generate a new random id for one of them.",
+        ),
         "genesis.reserved_principal": Explanation(
             "The id of a principal in genesis is reserved: it is the owner id of an organisation.",
             "Generate a new random id for the principal.",
-        ),
-        "genesis.rules_version": Explanation(
-            "Genesis needs a version of the rules that this release does not have.",
-            "Use the release that the consortium agreed on.",
         ),
         "key.invalid_point": Explanation(
             "A signing key is not a canonical Ed25519 key of prime order, or nobody can seal to an "
@@ -628,6 +649,18 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         "recall.unclear_counts": Explanation(
             "The acknowledgement has more notified patients than identified ones.",
             "Count as notified only patients who are among the identified ones.",
+        ),
+        "rules.changed": Explanation(
+            "Another version of the rules became active while the transaction was checked.",
+            "Submit it again.",
+        ),
+        "rules.unknown_version": Explanation(
+            "The chain needs a version of the rules that this release does not have.",
+            "Install the release that the consortium agreed on.",
+        ),
+        "text.unclear": Explanation(
+            "A text has invisible characters or spaces at an end, or is not in Unicode's form NFC.",
+            "Type it again, without those characters.",
         ),
         "transaction.attachment_too_large": Explanation(
             "An attachment is larger than the parameter attachment_bytes_max.",

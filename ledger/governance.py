@@ -9,22 +9,26 @@ from typing import Any, assert_never
 
 from chain.codec import Codec
 from chain.errors import Rejected
-from ledger import membership
+from ledger import amendments, membership, organizations
 from ledger.authority import is_organization_suspended
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request
 from ledger.schema.consortium import (
     PROPOSAL,
     VOTE,
+    OrganizationAdmit,
     OrganizationReinstate,
     OrganizationSuspend,
+    ParametersChange,
     ProposalEntry,
     ProposalOpen,
     ProposalVote,
+    RulesActivate,
     Subject,
     ValidatorAdmit,
     ValidatorRemove,
     VoteEntry,
+    concerned,
     proposal_key,
     vote_key,
     votes_prefix,
@@ -68,8 +72,8 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
 
 def vote(request: Request, action: ProposalVote) -> None:
     """A member votes, once. The vote that reaches the threshold enacts the proposal. If it changes
-    the validators and does not show enough readiness, the vote is rejected and can be cast
-    again."""
+    the validators or the rules and does not show enough readiness, the vote is rejected and can be
+    cast again."""
     member = _administrated(request)
     entry = request.state.read(proposal_key(action.proposal), PROPOSAL)
     if entry is None:
@@ -77,7 +81,7 @@ def vote(request: Request, action: ProposalVote) -> None:
     now_ms = request.block.timestamp_ms
     if entry.status != "open" or now_ms >= entry.expires_ms:
         raise Rejected("proposal.ended", "proposal")
-    if member == entry.subject.organization:
+    if member == concerned(entry.subject):
         raise Rejected("proposal.concerned", "proposal")
     key = vote_key(action.proposal, request.author)
     if request.state.read(key, VOTE) is not None:
@@ -109,8 +113,9 @@ def count_votes(
     """Counts the votes on a proposal. Neither the member that it concerns nor suspended members
     vote."""
     members = _last_parts(state, ORGANIZATION_OWNER_PREFIX, OWNER)
-    suspended = _last_parts(state, SUSPENSION_PREFIX, SUSPENSION)
-    barred = {*suspended, organization_owner(subject.organization)}
+    barred = set(_last_parts(state, SUSPENSION_PREFIX, SUSPENSION))
+    if (member := concerned(subject)) is not None:
+        barred.add(organization_owner(member))
     cast = state.scan(votes_prefix(proposal), VOTE)
     votes = {key[-OWNER_BYTES:]: entry.side for key, entry in cast}
     return count(members, barred, votes, rules)
@@ -129,21 +134,32 @@ def _administrated(request: Request) -> str:
 
 
 def _check_subject(request: Request, subject: Subject, field: str) -> None:
-    """Refuses a subject that names no member, or would change nothing."""
-    if request.state.read(organization_key(subject.organization), ORGANIZATION) is None:
-        raise Rejected("organization.unknown", f"{field}.organization")
-    suspended = is_organization_suspended(request.state, subject.organization)
+    """Refuses a subject that cannot be enacted on the present state, or would change nothing."""
+    state, member = request.state, concerned(subject)
+    if member is not None and not isinstance(subject, OrganizationAdmit):
+        _check_member(request, member, f"{field}.organization")
     match subject:
+        case OrganizationAdmit():
+            organizations.check_admissible(state, subject.card, f"{field}.card")
         case OrganizationSuspend():
-            _check_changes(not suspended, field)
+            _check_changes(not is_organization_suspended(state, subject.organization), field)
         case OrganizationReinstate():
-            _check_changes(suspended, field)
+            _check_changes(is_organization_suspended(state, subject.organization), field)
         case ValidatorAdmit():
             membership.check_admissible(request, subject.organization, field)
         case ValidatorRemove():
             membership.check_removable(request, subject.organization, field)
+        case ParametersChange():
+            amendments.check_change(request, subject, field)
+        case RulesActivate():
+            amendments.check_activation(request, subject, field)
         case _:
             assert_never(subject)
+
+
+def _check_member(request: Request, member: str, field: str) -> None:
+    if request.state.read(organization_key(member), ORGANIZATION) is None:
+        raise Rejected("organization.unknown", field)
 
 
 def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the whole question
@@ -152,16 +168,27 @@ def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the who
 
 
 def _enact(request: Request, subject: Subject, ready: int) -> None:
-    key = suspension_key(organization_owner(subject.organization))
     match subject:
+        case OrganizationAdmit():
+            organizations.add_member(request.state, subject.card)
         case OrganizationSuspend():
             since = SuspensionEntry(request.block.timestamp_ms)
-            request.state.write_rare(SUSPENSION_PREFIX, key, SUSPENSION, since)
+            _set_suspension(request, subject.organization, since)
         case OrganizationReinstate():
-            request.state.write_rare(SUSPENSION_PREFIX, key, SUSPENSION, None)
+            _set_suspension(request, subject.organization, None)
         case ValidatorAdmit():
             membership.admit(request, subject, ready)
         case ValidatorRemove():
             membership.remove(request, subject, ready)
+        case ParametersChange():
+            amendments.change(request, subject)
+        case RulesActivate():
+            membership.check_upgraded(request, subject, ready)
+            amendments.schedule(request, subject)
         case _:
             assert_never(subject)
+
+
+def _set_suspension(request: Request, member: str, entry: SuspensionEntry | None) -> None:
+    key = suspension_key(organization_owner(member))
+    request.state.write_rare(SUSPENSION_PREFIX, key, SUSPENSION, entry)

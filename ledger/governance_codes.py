@@ -20,14 +20,38 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only an administrator can announce the node of an organisation.",
             "Have an administrator sign.",
         ),
+        "organization.exists": Explanation(
+            "An organisation with this id is a member, or was one.",
+            "Nothing to do if it is the same one. Another organisation needs another id.",
+        ),
+        "organization.id_taken": Explanation(
+            "A principal has the id that would name this organisation as an owner.",
+            "Make a card with another id, and ask the member that enrolled this principal why it "
+            "did.",
+        ),
         "organization.suspended": Explanation(
             "The transaction is signed or co-signed for a suspended organisation, which can only "
             "attest erasures.",
             "Wait until the members lift the suspension by a vote.",
         ),
+        "organization.too_many": Explanation(
+            "The consortium has had the maximum number of members.",
+            "No further organisation can join this network.",
+        ),
         "organization.unknown": Explanation(
             "No member has this id.",
             "Check the id; GET /v1/members lists them.",
+        ),
+        "parameters.not_changeable": Explanation(
+            "No parameter that a vote can change has this name.",
+            "medlock parameters show lists them. The rules change by medlock rules activate; "
+            "state_buckets never changes.",
+        ),
+        "parameters.out_of_range": Explanation(
+            "With this value the chain could stop: it is outside its limits, or does not fit "
+            "another parameter.",
+            "medlock parameters show has the limits. timeout_ms_max is at least timeout_base_ms, "
+            "and block_weight_max at least transaction_weight_max.",
         ),
         "proposal.concerned": Explanation(
             "A member cannot vote on a proposal that concerns it.",
@@ -42,8 +66,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "proposal.no_change": Explanation(
-            "The proposal would change nothing: the organisation is already suspended, "
-            "reinstated, admitted or removed.",
+            "The proposal would change nothing: what it asks for is already so, or decided.",
             "Nothing to do.",
         ),
         "proposal.not_administrator": Explanation(
@@ -71,7 +94,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "readiness.other_member": Explanation(
             "The transaction has the readiness of a member that is not needed for this decision.",
             "Add that of the candidate to admit a validator, that of the remaining validators to "
-            "remove one, that of your own node to announce it, and none otherwise.",
+            "remove one, that of the validators to activate rules, that of your own node to "
+            "announce it, and none otherwise.",
         ),
         "readiness.repeated": Explanation(
             "The transaction has the readiness of a member twice.",
@@ -81,6 +105,17 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The readiness of the node is more than ten minutes from block time or, for the new "
             "key of a validator, the node has not caught up with the chain.",
             "Let the node catch up, check its clock, and fetch its readiness again.",
+        ),
+        "rules.not_next": Explanation(
+            "Versions of the rules are activated one after the other.",
+            "Activate the version after the active one, and wait for its first block; medlock "
+            "rules show has both.",
+        ),
+        "rules.not_ready": Explanation(
+            "The deciding vote does not show that all validators have this version of the rules, "
+            "or a quorum of them if the activation is forced.",
+            "medlock rules show says who has to upgrade. Then vote again, with --ask URL for each "
+            "validator. If some cannot upgrade, propose the activation with --forced.",
         ),
         "validator.last": Explanation(
             "The last validator cannot be removed, because nobody could decide blocks.",

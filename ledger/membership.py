@@ -23,15 +23,22 @@ from chain.validators import (
     quorum,
 )
 from ledger.authority import is_organization_suspended, organization_of
+from ledger.queries import parameters_in, pending_activation
 from ledger.request import BlockContext, Request
-from ledger.schema.consortium import NodeAnnounce, Subject, ValidatorAdmit, ValidatorRemove
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    RulesActivate,
+    Subject,
+    ValidatorAdmit,
+    ValidatorRemove,
+)
 from ledger.schema.identity import (
     ORGANIZATION,
     ORGANIZATION_PREFIX,
     VALIDATORS_KEY,
     organization_key,
 )
-from ledger.state import EntryReader
+from ledger.state import EntryReader, EntryScanner
 
 READY_HEIGHTS_MAX: Final = 1_000
 """How many blocks a ready node may be behind."""
@@ -60,7 +67,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     rotates = validators.key(member) not in {None, node.consensus_key}
     if rotates and not _is_caught_up(said, request.block):
         raise Rejected("readiness.stale", "readiness.readiness.height")
-    _check_nobody_elses(request, member, node)
+    check_nobody_elses(request.state, member, node, "node")
     entry = replace(organization_of(request.state, member), node=node)
     request.state.write(organization_key(member), ORGANIZATION, entry)
     if rotates:
@@ -93,10 +100,11 @@ def check_removable(request: Request, member: str, field: str) -> None:
 def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadiness]) -> int:
     """Counts the nodes in `shown` that are ready, of those that `subject` needs.
 
-    Stale readiness is not counted. Readiness that is not needed is refused, so that the chain has
-    none that proves nothing.
+    Stale readiness is not counted, nor that of a node which lacks rules that are decided or
+    proposed: it would stop. Readiness that is not needed is refused, so that the chain has none
+    that proves nothing.
     """
-    asked = _asked(request.state, subject)
+    asked, version = _asked(request.state, subject), _version_needed(request.state, subject)
     ready: dict[str, bool] = {}
     for index, signed in enumerate(shown):
         said, field = signed.readiness, f"readiness[{index}].readiness"
@@ -106,7 +114,11 @@ def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadin
             raise Rejected("readiness.other_key", f"{field}.consensus_key")
         if said.member in ready:
             raise Rejected("readiness.repeated", f"{field}.member")
-        ready[said.member] = _is_recent(said, request.block) and _is_caught_up(said, request.block)
+        ready[said.member] = (
+            _is_recent(said, request.block)
+            and _is_caught_up(said, request.block)
+            and said.rules_version >= version
+        )
     return sum(ready.values())
 
 
@@ -128,6 +140,20 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
     _seat(request, remaining)
 
 
+def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
+    """Refuses an activation unless all validators have the rules, or a quorum if it is forced."""
+    validators = _validators(request.state)
+    if ready < (validators.quorum if subject.forced else validators.n):
+        raise Rejected("rules.not_ready", "readiness")
+
+
+def _version_needed(state: EntryReader, subject: Subject) -> int:
+    if isinstance(subject, RulesActivate):
+        return subject.version
+    pending = pending_activation(state)
+    return parameters_in(state).rules_version if pending is None else pending.version
+
+
 def _asked(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
     """The members whose readiness `subject` needs, with the keys that will vote for them."""
     match subject:
@@ -138,6 +164,8 @@ def _asked(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
         case ValidatorRemove():
             remaining = _without(_validators(state), subject.organization)
             return {each.member: each.public_key for each in remaining}
+        case RulesActivate():
+            return {each.member: each.public_key for each in _validators(state)}
         case _:
             return {}
 
@@ -150,16 +178,16 @@ def _is_caught_up(said: Readiness, block: BlockContext) -> bool:
     return block.height - READY_HEIGHTS_MAX <= said.height <= block.height
 
 
-def _check_nobody_elses(request: Request, member: str, node: NodeEntry) -> None:
+def check_nobody_elses(state: EntryScanner, member: str, node: NodeEntry, field: str) -> None:
     """Refuses the key or certificate of another member's node. Validators vote with the keys of
     their nodes, so comparing nodes is enough."""
-    for _, other in request.state.scan(ORGANIZATION_PREFIX, ORGANIZATION):
+    for _, other in state.scan(ORGANIZATION_PREFIX, ORGANIZATION):
         if other.id == member or other.node is None:
             continue
         if other.node.consensus_key == node.consensus_key:
-            raise Rejected("node.key_taken", "node.consensus_key")
+            raise Rejected("node.key_taken", f"{field}.consensus_key")
         if other.node.transport_certificate == node.transport_certificate:
-            raise Rejected("node.certificate_taken", "node.transport_certificate")
+            raise Rejected("node.certificate_taken", f"{field}.transport_certificate")
 
 
 def _validators(state: EntryReader) -> ValidatorSet:

@@ -7,6 +7,12 @@ from chain.genesis import Parameters
 from chain.validators import ValidatorSet
 from ledger.ids import organization_owner
 from ledger.request import valid_keys
+from ledger.schema.consortium import (
+    ACTIVATION,
+    ACTIVATION_KEY,
+    HIGHEST_PARAMETERS_KEY,
+    ActivationEntry,
+)
 from ledger.schema.identity import (
     ORGANIZATION,
     ORGANIZATION_PREFIX,
@@ -35,15 +41,38 @@ from ledger.schema.record import (
     record_versions_prefix,
     records_prefix,
 )
-from ledger.state import StateReader, decoded
+from ledger.state import EntryReader, StateReader, decoded
 
 _ID_BYTES: Final = 16
 
 
 def parameters(state: StateReader) -> Parameters:
-    """The parameters in force on `state`."""
-    found = decoded(state).read(PARAMETERS_KEY, PARAMETERS)
+    """The parameters of the block after `state`."""
+    return parameters_in(decoded(state))
+
+
+def parameters_in(state: EntryReader) -> Parameters:
+    """`parameters`, also within a block."""
+    found = state.read(PARAMETERS_KEY, PARAMETERS)
     assert found is not None, "genesis writes parameters"
+    return found
+
+
+def highest_parameters_in(state: EntryReader) -> Parameters:
+    """The highest value that each parameter has had: what was committed under it is still there."""
+    return state.read(HIGHEST_PARAMETERS_KEY, PARAMETERS) or parameters_in(state)
+
+
+def latest_activation(state: EntryReader) -> ActivationEntry | None:
+    """The latest activation that was decided; None while the rules are those of genesis."""
+    return state.read(ACTIVATION_KEY, ACTIVATION)
+
+
+def pending_activation(state: EntryReader) -> ActivationEntry | None:
+    """The activation that is decided, and whose first block is later than the next one."""
+    found = latest_activation(state)
+    if found is None or found.version == parameters_in(state).rules_version:
+        return None
     return found
 
 
@@ -75,8 +104,8 @@ def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
     return decoded(state).read(principal_key(principal), PRINCIPAL)
 
 
-def enrolled_by(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
-    """Up to `limit` of the staff whom `member` has enrolled since genesis, by id, above `after`."""
+def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
+    """Up to `limit` of the staff of `member`, by id, above `after`."""
     prefix = staff_prefix(organization_owner(member))
     found = state.scan(prefix, prefix + after if after else b"")
     return [key[len(prefix) :] for key, _ in islice(found, limit)]

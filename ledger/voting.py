@@ -1,13 +1,14 @@
 """Counts votes on a proposal, without knowing what it is about."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from ledger.schema.fields import ProposalStatus, Side
 from ledger.schema.policies import VotingRules
 
 VOTES_MIN: Final = 2
-"""No member decides alone, however few may vote: of two members, neither can suspend the other."""
+"""No member decides alone, however few may vote: of two members, neither can suspend the other.
+Only a consortium of one needs less, or it could never admit a second member."""
 
 
 class Count(NamedTuple):
@@ -27,7 +28,7 @@ class Count(NamedTuple):
 
 
 def count(
-    members: Iterable[bytes],
+    members: Collection[bytes],
     barred: Collection[bytes],
     votes: Mapping[bytes, Side],
     rules: VotingRules,
@@ -35,5 +36,6 @@ def count(
     """Counts the votes of `members`, by their owner ids, without those who are `barred`."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
-    needed = len(voters) * rules.numerator // rules.denominator + 1
-    return Count(len(voters), max(VOTES_MIN, needed), sides.count("for"), sides.count("against"))
+    share = len(voters) * rules.numerator // rules.denominator + 1
+    needed = max(min(VOTES_MIN, len(members)), share)
+    return Count(len(voters), needed, sides.count("for"), sides.count("against"))

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
+from chain.card import check_card_content
 from chain.errors import InvalidMessage
 from chain.genesis import check_node
 from chain.keys import check_encryption_key, check_public_key
@@ -10,7 +11,12 @@ from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyOpen, ErasureRequest
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyKeys
-from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    OrganizationAdmit,
+    ParametersChange,
+    ProposalOpen,
+)
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import ProductRegister, SupplyCapture
 from ledger.schema.identity import (
@@ -67,6 +73,10 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
             _check_quality(action, field)
         case NodeAnnounce():
             check_node(action.node, f"{field}.node")
+        case ProposalOpen(subject=OrganizationAdmit(card=card)):
+            check_card_content(card, f"{field}.subject.card")
+        case ProposalOpen(subject=ParametersChange(values=values)):
+            check_ordered([each.name for each in values], f"{field}.subject.values")
         case SupplyCapture():
             check_capture(action, field)
         case ProductRegister():

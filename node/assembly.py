@@ -13,13 +13,13 @@ from consensus.evidence import EvidenceLog
 from consensus.messages import DOMAINS, MESSAGE, Message
 from consensus.relay import RelayTable
 from consensus.replica import Replica
-from consensus.timing import Timing
 from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD
 from ledger.genesis import genesis_writes
 from ledger.queries import validators as validators_of
 from node.blocks.engine import Engine
 from node.blocks.overrides import latest
+from node.in_force import InForce
 from node.member import MemberNode, Parts
 from storage.protocols import Store
 from storage.votes import VoteStore
@@ -46,22 +46,16 @@ def begin_chain(store: Store, genesis: Genesis) -> None:
     store.begin(header, GENESIS.encode(genesis), writes)
 
 
-def timing_of(genesis: Genesis) -> Timing:
-    """The replica's patience, as the consortium agreed on it."""
-    parameters = genesis.parameters
-    return Timing(
-        base_s=parameters.timeout_base_ms / 1_000,
-        cap_s=parameters.timeout_ms_max / 1_000,
-        idle_s=parameters.idle_timeout_ms / 1_000,
-    )
-
-
 def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> MemberNode:
     """A node on `parts` that holds the consensus `keys`: at each height the one that its seat has
     there votes, and where none of them is the seat's, it observes.
 
-    Without a trustworthy vote record it abstains until that is safe.
+    Without a trustworthy vote record it abstains until that is safe. Raises `OperatorError` if the
+    next block needs a later release.
     """
+    in_force = InForce(parts.store, parts.release)
+    parameters = in_force.parameters
+    parts.store.convert(parameters.rules_version)
     genesis_hash = parts.genesis.hash
     stored = votes.load()
     if stored.condition != "ok":
@@ -74,7 +68,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         _LOG.warning("%s", override.sentence(), extra={"reason": override.reason})
     found = parts.store.tip()
     assert found is not None, "the chain has begun"
-    drift_ms = parts.genesis.parameters.timestamp_drift_ms_max
+    drift_ms = in_force.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
@@ -89,8 +83,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     replica = Replica(
         parts.me,
         tip,
-        timing_of(parts.genesis),
-        parts.genesis.parameters.term_blocks,
+        in_force.timing,
+        parameters.term_blocks,
         signer,
         VOTE_RECORD.decode(stored.record) if stored.record is not None else None,
         {name: BLOCK.decode(raw) for name, raw in stored.blocks.items()},
@@ -98,7 +92,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         first_sequence=parts.clock.wall_ms(),
         unrecorded_ms=0 if override is None else override.time_ms + drift_ms,
     )
-    node = MemberNode(parts)
+    node = MemberNode(parts, in_force)
     node.keys = tuple(keys)
     node.vote_override = override
     node.engine = Engine(

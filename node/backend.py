@@ -82,7 +82,10 @@ class Backend(Protocol):
         ...
 
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
-        """Waits until the transaction is on the chain; None when `timeout_s` is over."""
+        """Waits until the transaction is on the chain; None when `timeout_s` is over.
+
+        Raises as `submit` does if the parameters change meanwhile, so that it no longer fits.
+        """
         ...
 
     def pending(self, transaction_id: bytes) -> bool:

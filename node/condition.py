@@ -14,6 +14,7 @@ from chain.codec import Value
 from storage.votes import Condition
 
 Code = Literal[
+    "member.not_admitted",
     "votes.lost",
     "votes.unknown",
     "quorum.out_of_reach",
@@ -25,7 +26,7 @@ Code = Literal[
     "attachments.missing",
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
-CUT_OFF: Final = frozenset[Code](("quorum.out_of_reach", "chain.behind"))
+CUT_OFF: Final = frozenset[Code](("member.not_admitted", "quorum.out_of_reach", "chain.behind"))
 """While one of these holds, nothing that is submitted here can be committed."""
 SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
 """While one of these holds, the node would not vote on the next block."""
@@ -53,6 +54,14 @@ class Reason(Value, frozen=True):
         """For the API and `--json`."""
         document: dict[str, Any] = msgspec.to_builtins(self)
         return document
+
+
+NOT_ADMITTED: Final = Reason(
+    "member.not_admitted",
+    "waiting to be admitted: no node of the consortium has connected with this one yet",
+    "send card.json to a member, who runs medlock organization admit CARD; the node goes on by "
+    "itself after the vote. If that is over, check that the members can reach its address",
+)
 
 
 class Refused(NamedTuple):
@@ -85,6 +94,7 @@ class Facts:
 
     quorum: int
     in_reach: int
+    is_admitted: bool = True
     behind_s: float | None = None
     vote_record: Condition = "ok"
     abstains_until: int | None = None
@@ -100,6 +110,8 @@ class Facts:
 def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
     """All reasons, the gravest first; none where the node does its work. `behind_s` is how long it
     may be behind without a word."""
+    if not facts.is_admitted:
+        return (NOT_ADMITTED,)
     return (*_out_of_step(facts, behind_s), *_at_odds(facts), *_lacking(facts))
 
 

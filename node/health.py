@@ -6,15 +6,17 @@ from contextlib import contextmanager
 from typing import Final
 
 from chain.block import Header
-from chain.genesis import Parameters
 from consensus.replica import Replica
+from ledger.queries import organization
 from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
 from node.clock import Clock
 from node.condition import CODES, SILENT, Facts, Reason, common_offset, is_any, reasons
+from node.in_force import InForce
 from node.metrics import Metrics
 from node.observations import Observations
+from node.release import WARNING_CODES, NodeWarning, warnings_of
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
@@ -42,7 +44,8 @@ class Health:
         replica: Callable[[], Replica],
         vote_record: Callable[[], Condition],
         syncing: Callable[[], bool],
-        parameters: Callable[[], Parameters],
+        in_force: Callable[[], InForce],
+        genesis_hash: bytes,
     ) -> None:
         self._mesh = mesh
         self._store = store
@@ -53,7 +56,9 @@ class Health:
         self._replica = replica
         self._vote_record = vote_record
         self._syncing = syncing
-        self._parameters = parameters
+        self._in_force = in_force
+        self._genesis_hash = genesis_hash
+        self._warned: tuple[NodeWarning, ...] = ()
         self._observed = Observations(clock.monotonic_s())
 
     def reasons(self) -> tuple[Reason, ...]:
@@ -67,11 +72,23 @@ class Health:
             if reason.code in SILENT:
                 raise NotReady(reason.cause)
 
+    def warnings(self) -> tuple[NodeWarning, ...]:
+        """What its operator has to act on, although it may be ready."""
+        in_force, peers = self._in_force(), self._mesh.peers()
+        return tuple(warnings_of(in_force.release, self._genesis_hash, in_force.activation, peers))
+
     def measure(self) -> None:
-        """Updates the metric."""
-        found = self.reasons()
+        """Updates the metrics, and logs warnings that are new."""
+        found, warnings = self.reasons(), self.warnings()
         for code in CODES:
             self._metrics.not_ready.labels(code).set(is_any(found, (code,)))
+        for warned in WARNING_CODES:
+            self._metrics.warnings.labels(warned).set(sum(each.code == warned for each in warnings))
+        self._metrics.rules_version.set(self._in_force().parameters.rules_version)
+        for each in warnings:
+            if each not in self._warned:
+                _LOG.warning("%s; %s", each.cause, each.fix, extra={"code": each.code})
+        self._warned = warnings
 
     # What the node notices.
 
@@ -107,7 +124,7 @@ class Health:
     # What follows.
 
     def _facts(self) -> Facts:
-        replica, parameters, observed = self._replica(), self._parameters(), self._observed
+        replica, parameters, observed = self._replica(), self._in_force().parameters, self._observed
         validators, now_s = replica.tip.validators, self._clock.monotonic_s()
         connected = [
             peer.member
@@ -123,6 +140,8 @@ class Health:
         return Facts(
             quorum=validators.quorum,
             in_reach=(replica.phase != "observing") + len(connected),
+            # Peers connect with members only: a node that has one is admitted, and may be behind.
+            is_admitted=bool(connected) or organization(self._store.state, replica.me) is not None,
             behind_s=observed.behind_s(now_s, is_behind=is_behind),
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,

@@ -116,6 +116,15 @@ class Metrics:
             ["reason"],
             registry=self.registry,
         )
+        self.warnings = Gauge(
+            "medlock_warnings",
+            "Warnings of each kind that the status of this node shows",
+            ["code"],
+            registry=self.registry,
+        )
+        self.rules_version = Gauge(
+            "medlock_rules_version", "The active version of the rules", registry=self.registry
+        )
         self.attachments_missing = Gauge(
             "medlock_attachments_missing",
             "Committed attachments that are still to be fetched",

@@ -2,7 +2,6 @@
 components."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from importlib.metadata import version
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import asdict
@@ -23,7 +22,6 @@ from node.workers import CHOSEN
 from p2p.mesh import Channel
 
 T = TypeVar("T")
-VERSION: Final = version("medlock")
 BACKLOG_BLOCKS: Final = 2
 """The number of full blocks of own transactions above which submissions are delayed."""
 BACKLOG_S: Final = 1.0
@@ -37,7 +35,7 @@ class NodeBackend:
         parts = node.parts
         self._node = node
         self.me = parts.me
-        self.version = VERSION
+        self.version = parts.release.name
         self.genesis = parts.genesis
         self.store = parts.store
         self.attachments = parts.attachments
@@ -206,9 +204,28 @@ class NodeBackend:
             "syncing": node.sync.active,
             "lost_seat": self._lost_seat.document(replica),
             "reasons": [reason.document() for reason in self.reasons()],
+            "warnings": [asdict(each) for each in node.health.warnings()],
+            "rules": self._rules(),
             "tables": [each.document() for each in self.tables],
             "gateway": None if self.gateway is None else self.gateway(),
             "version": self.version,
+        }
+
+    def _rules(self) -> dict[str, Any]:
+        in_force, parts = self._node.in_force, self._node.parts
+        releases = {peer.member: peer.release for peer in parts.mesh.peers()}
+        releases[self.me] = parts.release
+        return {
+            "version": in_force.parameters.rules_version,
+            "activation": None if in_force.activation is None else asdict(in_force.activation),
+            "nodes": [
+                {
+                    "member": member,
+                    "release": None if release is None else release.name,
+                    "rules_version": None if release is None else release.rules_version,
+                }
+                for member, release in sorted(releases.items())
+            ],
         }
 
     def consensus(self) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from aiohttp import ClientError, ClientWebSocketResponse, WSMsgType, web
 from aiohttp.http_websocket import WebSocketError
 
 from chain.errors import InvalidMessage
-from p2p import frames
+from p2p import frames, versions
 from p2p.limits import CLOCK_BYTES, PING_TOKEN_BYTES, Limits
 from p2p.mesh import Channel
 from p2p.outbox import Outbox
@@ -41,18 +41,21 @@ class Connection:
         channel: Channel,
         dialler: str,
         instance: bytes,
+        version: int,
         address: str,
         limits: Limits,
         clock: Callable[[], float],
         wall_ms: Callable[[], int],
         frame: Callable[["Connection", int, bytes], Awaitable[None] | None],
     ) -> None:
-        """`dialler` is the member that dialled, `instance` the peer's nonce. `frame` is called for
-        each frame; it may raise `InvalidMessage` and may return what to wait for."""
+        """`dialler` is the member that dialled, `instance` the peer's nonce, `version` that of the
+        wire. `frame` is called for each frame; it may raise `InvalidMessage` and may return what to
+        wait for."""
         self.member = member
         self.channel = channel
         self.dialler = dialler
         self.instance = instance
+        self.version = version
         self.address = address
         self.since = self.last_heard = clock()
         self.bytes_in = self.bytes_out = 0
@@ -81,6 +84,7 @@ class Connection:
 
     def send(self, frame: frames.Frame, *, droppable: bool) -> bool:
         """Queues a frame; False where the connection is ending or full."""
+        frame = frame[0], versions.outgoing(self.version, *frame)
         size = len(frame[1]) + frames.HEADER_BYTES
         assert size <= self._limits.frame_bytes_max(self.channel), "the peer would refuse it"
         if self.ended is not None:
@@ -163,7 +167,7 @@ class Connection:
             raw: bytes = message.data
             self.bytes_in += len(raw)
             self.last_heard = self._clock()
-            received = frames.decode(raw, self._limits.batch_frames_max)
+            received = frames.decode(raw, self._limits.batch_frames_max, self.version)
             for kind, payload in received:
                 await self._received(kind, payload)
             wait_s = bucket.take(len(raw) + FRAME_COST_BYTES * len(received), loop.time())
@@ -180,7 +184,7 @@ class Connection:
             self._pong(payload)
         elif self.ended is None:
             began_s = self._clock()
-            held = self._frame(self, kind, payload)
+            held = self._frame(self, kind, versions.incoming(self.version, kind, payload))
             took_s = self._clock() - began_s
             if held is not None:
                 await held
@@ -206,7 +210,7 @@ class Connection:
         while self.ended is None:
             ready = self.outbox.take(loop.time(), limits.batch_bytes_max, limits.batch_frames_max)
             if ready:
-                raw = frames.encode(ready)
+                raw = frames.encode(ready, self.version)
                 self._writing_since = self._clock()
                 await self._socket.send_bytes(raw)
                 self._writing_since = None

@@ -1,7 +1,8 @@
 """Frames: version byte ‖ kind byte ‖ payload, one WebSocket message each.
 
 Small frames share a message: a batch's payload is a row of (kind byte ‖ length, 4 bytes big-endian
-‖ payload). Kinds below 16 belong to this layer. Pure.
+‖ payload). Kinds below 16 belong to this layer. The version is the one that the greeting agreed on.
+Pure.
 """
 
 from collections.abc import Sequence
@@ -12,7 +13,6 @@ from typing import Final
 from chain.errors import InvalidMessage
 from p2p.limits import CLOCK_BYTES, PING_TOKEN_BYTES
 
-FRAME_VERSION: Final = 1
 PING: Final = 0
 PONG: Final = 1
 BATCH: Final = 2
@@ -25,28 +25,28 @@ _ENTRY: Final = Struct(">BI")
 Frame = tuple[int, bytes]
 
 
-def encode(frames: Sequence[Frame]) -> bytes:
+def encode(frames: Sequence[Frame], version: int) -> bytes:
     """One WebSocket message with `frames`, of which there is at least one.
 
     A `PING` or `PONG` travels alone.
     """
     if len(frames) == 1:
         kind, payload = frames[0]
-        return bytes((FRAME_VERSION, kind)) + payload
+        return bytes((version, kind)) + payload
     assert all(kind >= FIRST_KIND for kind, _ in frames), "control frames travel alone"
     parts = ((_ENTRY.pack(kind, len(payload)), payload) for kind, payload in frames)
-    return b"".join((bytes((FRAME_VERSION, BATCH)), *chain.from_iterable(parts)))
+    return b"".join((bytes((version, BATCH)), *chain.from_iterable(parts)))
 
 
-def decode(raw: bytes, frames_max: int) -> list[Frame]:
+def decode(raw: bytes, frames_max: int, version: int) -> list[Frame]:
     """The frames in a WebSocket message, or `InvalidMessage` (`frame.*`)."""
     if len(raw) < HEADER_BYTES:
         raise InvalidMessage("frame.malformed", "frame", "shorter than its header")
-    if raw[0] != FRAME_VERSION:
+    if raw[0] != version:
         raise InvalidMessage(
             "frame.version_unsupported",
             "frame.version",
-            f"frame version {raw[0]}, this release reads {FRAME_VERSION}: upgrade the older node",
+            f"frame version {raw[0]}, the greeting agreed on {version}",
         )
     kind = raw[1]
     if kind >= FIRST_KIND:

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol
 
+from p2p.versions import Release
+
 
 class Channel(Enum):
     """The two connections of a pair of peers, so that bulk never delays a vote."""
@@ -34,6 +36,7 @@ class PeerView:
 
     `since` is when the oldest open connection began and `address` where it leads; `last_error` is
     why a connection was last refused, lost or not made, and stays until another reason comes.
+    `release` and `genesis_hash` are what the peer said in its last greeting, if there was one.
     """
 
     member: str
@@ -49,6 +52,8 @@ class PeerView:
     last_heard: float | None
     last_error: str | None
     rtt_s: float | None
+    release: Release | None = None
+    genesis_hash: bytes | None = None
 
 
 class NetworkEvents(Protocol):

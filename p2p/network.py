@@ -18,16 +18,19 @@ from p2p import hello as greetings
 from p2p.connection import Connection, Socket
 from p2p.dialer import Backoff, dial
 from p2p.frames import FIRST_KIND, LAST_KIND
-from p2p.hello import GREETING, Hello, Refusal, Refused, check_hello
+from p2p.hello import GREETING, Hello, Refusal, Refused, agree, check_hello
 from p2p.limits import Limits
 from p2p.listener import Arrival, Listener, Serve
 from p2p.mesh import Channel, NetworkEvents, PeerAddress, PeerView
 from p2p.scores import MALFORMED_POINTS, Scores
 from p2p.tls import Identity, TrustedPeers
+from p2p.versions import Release
 from p2p.wire import DROPPABLE_KINDS
 
 _LOG: Final = logging.getLogger("medlock.p2p")
-_BLAMELESS: Final = frozenset({greetings.OTHER_GENESIS, "codec.version_unsupported"})
+_BLAMELESS: Final = frozenset(
+    {greetings.OTHER_GENESIS, greetings.OTHER_RELEASE, "codec.version_unsupported"}
+)
 """What a misconfigured or newer node says; it is refused, and not punished."""
 
 
@@ -52,6 +55,7 @@ class _Peer:
     bytes_out: int = 0
     last_heard: float | None = None
     last_error: str | None = None
+    greeting: Hello | None = None
 
     def connections(self) -> Iterator[Connection]:
         return (link.connection for link in self.links.values() if link.connection is not None)
@@ -65,6 +69,7 @@ class Network:
         me: str,
         identity: Identity,
         genesis_hash: bytes,
+        release: Release,
         listen: tuple[str, int],
         clock: Callable[[], float],
         wall_ms: Callable[[], int],
@@ -82,6 +87,7 @@ class Network:
         self._limits = limits
         self._events = events
         self._genesis_hash = genesis_hash
+        self._release = release
         self._instance = rng.randbytes(16)
         self._peers: dict[str, _Peer] = {}
         self._cut: frozenset[str] = frozenset()
@@ -299,6 +305,8 @@ class Network:
             last_heard=max(heard, default=None),
             last_error=peer.last_error,
             rtt_s=min(rtts, default=None),
+            release=peer.greeting.release if peer.greeting else None,
+            genesis_hash=peer.greeting.genesis_hash if peer.greeting else None,
         )
 
     # -- connections ---------------------------------------------------------------------------
@@ -360,7 +368,7 @@ class Network:
         return self._events.frame(connection.member, connection.channel, kind, payload)
 
     def _connection(
-        self, socket: Socket, greeting: Hello, *, dialler: str, address: str
+        self, socket: Socket, greeting: Hello, version: int, *, dialler: str, address: str
     ) -> Connection:
         return Connection(
             socket,
@@ -368,6 +376,7 @@ class Network:
             channel=Channel(greeting.channel),
             dialler=dialler,
             instance=greeting.instance,
+            version=version,
             address=address,
             limits=self._limits,
             clock=self._clock,
@@ -375,8 +384,8 @@ class Network:
             frame=self._frame,
         )
 
-    def _own_hello(self, channel: Channel) -> bytes:
-        return GREETING.encode(Hello(self._genesis_hash, self.me, channel.value, self._instance))
+    def _own_hello(self, channel: Channel) -> Hello:
+        return Hello(self._genesis_hash, self.me, channel.value, self._instance, self._release)
 
     async def _read_hello(self, socket: Socket, member: str, channel: Channel) -> Hello:
         first = await socket.receive()
@@ -384,9 +393,10 @@ class Network:
             if first.type in {WSMsgType.CLOSE, WSMsgType.CLOSING, WSMsgType.CLOSED}:
                 raise ConnectionAbortedError("closed before a Hello")
             raise InvalidMessage(greetings.NOT_HELLO, "greeting", "no binary message")
-        return check_hello(
-            first.data, genesis_hash=self._genesis_hash, member=member, channel=channel.value
-        )
+        greeting = check_hello(first.data, member=member, channel=channel.value)
+        if member in self._peers:
+            self._peers[member].greeting = greeting
+        return greeting
 
     def _blame_greeting(self, member: str, fault: InvalidMessage) -> None:
         if fault.code not in _BLAMELESS:
@@ -410,12 +420,23 @@ class Network:
             self._blame_greeting(member, fault)
             await self._refuse(arrival, fault.code, fault.cause)
             return None
+        ours = self._own_hello(channel)
+        try:
+            version = agree(ours, greeting)
+        except InvalidMessage as fault:
+            # A Hello and no Refusal: with it the dialler can tell its operator what differs.
+            self._blame_greeting(member, fault)
+            await socket.send_bytes(GREETING.encode(ours))
+            await socket.close()
+            return None
         refusal = self._refusal(member) or self._crossing(greeting)
         if refusal:
             await self._refuse(arrival, refusal, "")
             return None
-        await socket.send_bytes(self._own_hello(channel))
-        connection = self._connection(socket, greeting, dialler=member, address=arrival.address)
+        await socket.send_bytes(GREETING.encode(ours))
+        connection = self._connection(
+            socket, greeting, version, dialler=member, address=arrival.address
+        )
         if not self._adopt(connection):
             return None
         return lambda: self._serve(connection)
@@ -499,9 +520,11 @@ class Network:
         member = peer.address.member
         if self._trusted.member_of(certificate) != member:
             raise ConnectionRefusedError("another member answers there")
-        await socket.send_bytes(self._own_hello(link.channel))
+        ours = self._own_hello(link.channel)
+        await socket.send_bytes(GREETING.encode(ours))
         greeting = await self._read_hello(socket, member, link.channel)
-        connection = self._connection(socket, greeting, dialler=self.me, address=address)
+        version = agree(ours, greeting)
+        connection = self._connection(socket, greeting, version, dialler=self.me, address=address)
         return connection if self._adopt(connection) else None
 
     # -- time ----------------------------------------------------------------------------------

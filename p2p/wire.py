@@ -12,12 +12,10 @@ from msgspec import Meta
 from chain.block import BLOCK_BYTES_MAX
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
-from chain.transaction import ATTACHMENTS_MAX, TRANSACTION_BYTES_MAX
+from chain.transaction import ATTACHMENTS_MAX, INLINE_ATTACHMENT_BYTES_MAX, TRANSACTION_BYTES_MAX
 from chain.types import BlockHash, Hash, Height, TransactionId
 from p2p.limits import BULK_FRAME_BYTES_MAX
 
-INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10
-"""Of all attachments that travel with one transaction; larger ones are replicated beforehand."""
 BATCH_TRANSACTIONS_MAX: Final = 4_096
 ANNOUNCED_IDS_MAX: Final = 4_096
 RANGE_BLOCKS_MAX: Final = 512

@@ -78,6 +78,9 @@ class Clients:
             return
         try:
             place = await backend.committed(submission.id, ANSWER_S)
+        except (InvalidMessage, Busy) as refusal:
+            submission.state, submission.refusal = "refused", refusal.code
+            return
         except (OSError, StoreProblem) as problem:
             submission.state, submission.refusal = "unknown", str(problem)
             return

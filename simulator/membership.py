@@ -276,7 +276,7 @@ class Membership:
         cluster, machine = self._cluster, self._machine_of(change.member)
         key = cluster.consortium.keys[change.member].of(change.key)
         at_ms = max(machine.clock.wall_ms(), cluster.signing_ms(*cluster.running))
-        said = Readiness(change.member, key.public, machine.tip[0], at_ms)
+        said = Readiness(change.member, key.public, machine.tip[0], at_ms, 1)
         return (sign_readiness(said, key, cluster.genesis.hash),)
 
     def _act(self, change: Change, member: str, action: Action) -> None:

@@ -5,8 +5,8 @@ Numbers are big-endian, so that keys sort as they count.
 
 from typing import Final
 
-FORMAT_VERSION: Final = 2
-"""Of the store, and of the entries in it; stored under `FORMAT`."""
+FORMAT_VERSION: Final = 3
+"""Of a new store, and of the entries in it; stored under `FORMAT`. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"
 BUCKETS: Final = b"m/buckets"

@@ -125,6 +125,11 @@ class Store(Protocol):
         """(height, index in the block) of a committed transaction."""
         ...
 
+    def convert(self, rules_version: int) -> None:
+        """Converts the store in place to the newest format that is due under these rules. Nothing
+        else may use it meanwhile."""
+        ...
+
     def remember_recent(self, window_ms: int) -> None:
         """From now on `is_recent` knows what was committed in the last `window_ms` of block time
         without reading; costs as much as reading all those ids once."""

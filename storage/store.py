@@ -13,11 +13,11 @@ from typing import Final
 from chain.block import ZERO_HASH, Block, Header, Result
 from chain.certificate import Certificate
 from chain.transaction import SIGNED
-from storage import keyspace
+from storage import formats, keyspace
 from storage.blocks import BlockReader, Changes, block_changes
 from storage.bucket_files import BucketFolder
 from storage.buckets import Buckets, find_value, split
-from storage.errors import StoreDamaged, StoreExists, StoreTooNew, StoreTooOld
+from storage.errors import StoreDamaged, StoreExists
 from storage.known_keys import KnownKeys
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import KeyValueReader, KeyValues, Proven, StagedState, StoredTip
@@ -114,13 +114,7 @@ class LedgerStore(BlockReader):
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:
             raise StoreDamaged("store.format_lost", "the format version is gone")
-        if version[0] > keyspace.FORMAT_VERSION:
-            raise StoreTooNew(
-                "store.too_new",
-                f"the store has format {version[0]}, this release reads {keyspace.FORMAT_VERSION}",
-            )
-        if version[0] < keyspace.FORMAT_VERSION:
-            raise StoreTooOld("store.too_old", "a development version of Medlock wrote this store")
+        formats.check_format(version[0])
         if pairs.get(keyspace.TIP) is not None and pairs.get(keyspace.TRANSACTIONS_COUNT) is None:
             raise StoreDamaged("store.count_lost", "the number of transactions is gone")
         count = int.from_bytes(buckets, "big")
@@ -146,6 +140,10 @@ class LedgerStore(BlockReader):
     def transactions_count(self) -> int:
         """How many transactions the chain holds."""
         return self._count
+
+    def convert(self, rules_version: int) -> None:
+        """See `Store.convert`."""
+        formats.convert(self._all, rules_version)
 
     def remember_recent(self, window_ms: int) -> None:
         """From now on `is_recent` knows the ids in the blocks of the last `window_ms` of block time

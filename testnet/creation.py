@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from client.files import write_whole
-from client.genesis_file import save_genesis, save_member
+from client.genesis_file import save_card, save_genesis
 from client.sealing import Random
 from client.wallet import save_wallet
 from node.operator.config import load_file
@@ -91,7 +91,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
     save_genesis(testnet.genesis, genesis)
     for organization, card in zip(organizations, cards, strict=True):
         directory = _lay_out(testnet, organization, settings, random)
-        save_member(directory.card_path, card)
+        save_card(directory.card_path, card)
     _save_wallets(testnet.wallets, organizations, random)
     save_testnet(testnet)
     return testnet

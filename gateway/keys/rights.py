@@ -46,7 +46,7 @@ from ledger.schema.record import (
     release_key,
 )
 from ledger.scopes import check_fresh, is_erased, scope_of
-from ledger.state import DecodedState
+from ledger.state import DecodedState, decoded
 
 PAGE: Final = 256
 _EPOCH_BYTES: Final = 4
@@ -160,9 +160,8 @@ def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
     """True for a first epoch whose transaction may have been signed before the patient's key
     changed, and was committed after that. A seal does not show which key it is for."""
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
-    return (
-        0 < changed < _opened_ms(state, name) <= changed + queries.parameters(state).validity_ms_max
-    )
+    validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
+    return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
 
 
 def is_closed(state: DecodedState, owner: bytes, category: bytes) -> bool:

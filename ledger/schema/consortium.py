@@ -8,13 +8,32 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta
 
+from chain.card import Card
 from chain.codec import Record
 from chain.genesis import NodeEntry
 from chain.readiness import SignedReadiness
-from chain.types import MemberId, Milliseconds, PrincipalId
+from chain.types import (
+    Height,
+    MemberId,
+    Milliseconds,
+    PrincipalId,
+    ReleaseName,
+    RulesVersion,
+    Unsigned,
+)
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.encoding import entry_codec
 from ledger.schema.fields import ProposalId, ProposalStatus, Side
+
+ACTIVATION_BLOCKS: Final = 1_000
+"""The usual number of blocks from the deciding vote to the first block of new rules."""
+ACTIVATION_BLOCKS_MAX: Final = 1_000_000
+
+
+class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
+    """Makes the organisation a member. Its node becomes a peer, without a seat."""
+
+    card: Card
 
 
 class OrganizationSuspend(Record, frozen=True, tag="organization.suspend"):
@@ -46,8 +65,55 @@ class ValidatorRemove(Record, frozen=True, tag="validator.remove"):
     forced: bool
 
 
-Subject: TypeAlias = OrganizationSuspend | OrganizationReinstate | ValidatorAdmit | ValidatorRemove
+class ParameterValue(Record, frozen=True):
+    """A field of `Parameters`, and its new value."""
+
+    name: Annotated[str, Meta(pattern=r"^[a-z_]{1,32}\Z")]
+    value: Unsigned
+
+
+class ParametersChange(Record, frozen=True, tag="parameters.change"):
+    """Sets parameters, from the next height on. `values` are sorted by name; parameters that they
+    do not name keep the value that they have then."""
+
+    values: Annotated[tuple[ParameterValue, ...], Meta(min_length=1, max_length=32)]
+
+
+class RulesActivate(Record, frozen=True, tag="rules.activate"):
+    """The rules of `version` apply from `after_blocks` blocks after the deciding vote on.
+
+    `release` is the first release that has them, for the operators of older ones. `forced`: a
+    quorum of the validators, and not each of them, has to show that it has them.
+    """
+
+    version: RulesVersion
+    release: ReleaseName
+    after_blocks: Annotated[int, Meta(ge=1, le=ACTIVATION_BLOCKS_MAX)]
+    forced: bool
+
+
+Subject: TypeAlias = (
+    OrganizationAdmit
+    | OrganizationSuspend
+    | OrganizationReinstate
+    | ValidatorAdmit
+    | ValidatorRemove
+    | ParametersChange
+    | RulesActivate
+)
 """What a proposal would do."""
+
+
+def concerned(subject: Subject) -> str | None:
+    """The organisation that `subject` is about, which does not vote on it; None if it is about the
+    whole consortium."""
+    match subject:
+        case OrganizationAdmit():
+            return subject.card.id
+        case ParametersChange() | RulesActivate():
+            return None
+        case _:
+            return subject.organization
 
 
 class ProposalOpen(Record, frozen=True, tag="proposal.open"):
@@ -60,8 +126,8 @@ class ProposalOpen(Record, frozen=True, tag="proposal.open"):
 class ProposalVote(Record, frozen=True, tag="proposal.vote"):
     """A member's vote, which is final. The deciding vote enacts the proposal in its own block.
 
-    If the subject changes the validators, the deciding vote carries the `readiness` of the nodes
-    that have to be ready for it.
+    If the subject changes the validators or the rules, the deciding vote carries the `readiness` of
+    the nodes that have to be ready for it.
     """
 
     proposal: ProposalId
@@ -104,6 +170,17 @@ class VoteEntry(Record, frozen=True):
     voted_ms: Milliseconds
 
 
+class ActivationEntry(Record, frozen=True):
+    """The latest activation that was decided: `height` is that of the first block of `version`."""
+
+    version: RulesVersion
+    release: ReleaseName
+    height: Height
+
+
+ACTIVATION: Final = entry_codec(ActivationEntry, "activation")
+ACTIVATION_KEY: Final = b"activation"
+HIGHEST_PARAMETERS_KEY: Final = b"highest-parameters"
 PROPOSAL: Final = entry_codec(ProposalEntry, "proposal")
 VOTE: Final = entry_codec(VoteEntry, "vote")
 PROPOSAL_PREFIX: Final = b"proposal/"

@@ -147,7 +147,7 @@ class PrincipalEntry(Record, frozen=True):
 
 
 class StaffEntry(Record, frozen=True):
-    """The principal in the key was enrolled by the organisation in the key, after genesis."""
+    """The principal in the key is one of the staff of the organisation in the key."""
 
     kind: PrincipalKind
 

@@ -7,12 +7,11 @@ from aiohttp import web
 from chain.codec import Record
 from chain.types import PrincipalId, PrincipalKind
 from ledger import queries
-from ledger.principals import STAFF_KINDS
 from ledger.state import StateReader
 from node.api.access import Scope, scoped
 from node.api.calls import Call
 from node.api.limits import RECORDS_PAGE_MAX
-from node.api.paging import known, page
+from node.api.paging import ask, known, page
 from node.api.parameters import cursor, member, number
 from node.api.routing import Route, answers
 
@@ -33,19 +32,14 @@ class StaffPage(Record, frozen=True):
 
 
 async def staff(call: Call) -> web.Response:
-    """Those of genesis, and those who were enrolled since."""
+    """Those of its card, and those who were enrolled since."""
     wanted: str = call.arguments["member"]
-    founded = {each.id: each.principals for each in call.backend.genesis.members}.get(wanted)
-    first = [
-        each.id
-        for each in known(founded, "organization", "path.member")
-        if each.kind in STAFF_KINDS
-    ]
+    found = await ask(call, lambda state: queries.organization(state, wanted))
+    known(found, "organization", "path.member")
 
     def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, str, bool]]:
-        ids = [each for each in first if each > after]
-        ids += queries.enrolled_by(state, wanted, limit, after)
-        found = [(each, queries.principal(state, each)) for each in sorted(ids)[:limit]]
+        ids = queries.staff_of(state, wanted, limit, after)
+        found = [(each, queries.principal(state, each)) for each in ids]
         return [(each, entry.kind, entry.leased) for each, entry in found if entry is not None]
 
     return call.reply(StaffPage(*await page(call, rows, StaffDocument)))

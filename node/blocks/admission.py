@@ -14,7 +14,7 @@ from chain.codec import Value
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis, Parameters
 from chain.keys import verify
-from chain.transaction import AttachmentRef, signing_payload
+from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, AttachmentRef, signing_payload
 from ledger.execute import admissible, check
 from ledger.ids import organization_owner
 from ledger.prepare import Prepared, check_signed_within, prepare
@@ -149,7 +149,11 @@ class Admission:
         if strict:
             _check(state, context, prepared)
         refs = prepared.transaction.attachments
-        came = _named(refs, offered.attachments, parameters)
+        # A peer may have accepted it while the parameter was higher, and a block may name it.
+        bytes_max = (
+            parameters.inline_attachment_bytes_max if strict else INLINE_ATTACHMENT_BYTES_MAX
+        )
+        came = _named(refs, offered.attachments, bytes_max)
         # Of what came along, the store finds out soon what is not new.
         apart = [ref.hash for ref in refs if ref.hash not in came]
         doubtful = apart + self._attachments.awaited_among(came)
@@ -253,15 +257,14 @@ def _owners(batch: Sequence[_Believed]) -> dict[bytes, bytes]:
 
 
 def _named(
-    refs: Sequence[AttachmentRef], attachments: Sequence[bytes], parameters: Parameters
+    refs: Sequence[AttachmentRef], attachments: Sequence[bytes], bytes_max: int
 ) -> dict[bytes, bytes]:
     """What came along, by hash. Raises `InvalidMessage` for what the transaction does not name."""
-    if sum(map(len, attachments)) > parameters.inline_attachment_bytes_max:
+    if sum(map(len, attachments)) > bytes_max:
         raise InvalidMessage(
             "transaction.attachments_too_large",
             "attachments",
-            f"{parameters.inline_attachment_bytes_max} bytes travel with a transaction; "
-            "upload larger ones first",
+            f"{bytes_max} bytes travel with a transaction; upload larger ones first",
         )
     sizes = {ref.hash: ref.size for ref in refs}
     came = {sha256(raw).digest(): raw for raw in attachments}

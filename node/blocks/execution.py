@@ -68,7 +68,8 @@ class Executor:
         prepared = [entry.prepared for entry in carried]
         execution = execute_admissible(state, context, prepared)
         executed = self._assemble(tip, validators, context, proposer, prepared, execution)
-        return executed, stale
+        # If the height was decided meanwhile, they were judged on a state that is not this block's.
+        return executed, stale if self._store.header(context.height) is None else []
 
     def validate(
         self, tip: Header, validators: ValidatorSet, block: Block, entries: Sequence[Entry]

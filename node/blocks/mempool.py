@@ -78,6 +78,14 @@ class Entry:
         self.attachments = tuple([ref.hash for ref in prepared.transaction.attachments])
         self.bytes = len(prepared.raw) + (sum(map(len, inline)) if inline else 0)
 
+    def with_prepared(self, prepared: Prepared) -> "Entry":
+        """The same transaction, decoded again. Entries do not change: threads read them."""
+        if prepared is self.prepared:
+            return self
+        return Entry(
+            prepared, self.key, self.member, self.received_s, self.inline, is_own=self.is_own
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class MempoolLimits:
@@ -215,6 +223,7 @@ class Mempool:
         self.bytes = 0
         self._naming: dict[bytes, list[bytes]] = {}
         self._settled: OrderedDict[bytes, None] = OrderedDict()
+        self._fit: Callable[[Prepared], Prepared] | None = None
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -291,9 +300,13 @@ class Mempool:
 
     def add(self, entry: Entry) -> None:
         """Takes `entry` in; a known id is left as it is. Raises `Busy` where there is no room, and
-        `InvalidMessage` where a block has just committed one of its attachments."""
+        `InvalidMessage` where a block has just committed one of its attachments, or changed the
+        parameters so that it does not fit."""
         if entry.id in self._by_id:
             return
+        if self._fit is not None:
+            # A thread may have admitted it under the parameters from before the change.
+            entry = entry.with_prepared(self._fit(entry.prepared))
         for index, each in enumerate(entry.attachments):
             if each in self._settled:
                 raise InvalidMessage(
@@ -339,6 +352,18 @@ class Mempool:
                 if not naming:
                     del self._naming[each]
         return removed
+
+    def refit(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
+        """The parameters have changed: `fit` checks a transaction under the new ones, or raises
+        `InvalidMessage`. Takes out what fails, which no block could carry, and says why, by id."""
+        self._fit = fit
+        refused: dict[bytes, InvalidMessage | Busy] = {}
+        for entry in self.remove(list(self._by_id)):
+            try:
+                self.add(entry)
+            except (InvalidMessage, Busy) as refusal:
+                refused[entry.id] = refusal
+        return refused
 
     def _unqueue(self, entry: Entry) -> None:
         member = self._members[entry.member]

@@ -13,11 +13,12 @@ from consensus.replica import Replica
 
 
 def readiness(
-    replica: Replica, keys: Sequence[SigningKey], genesis_hash: bytes, at_ms: int
+    replica: Replica, keys: Sequence[SigningKey], genesis_hash: bytes, at_ms: int, rules: int
 ) -> tuple[SignedReadiness, ...]:
-    """The word for each of `keys`, which this node holds; `at_ms` is when it says so."""
+    """The word for each of `keys`, which this node holds; `at_ms` is when it says so, `rules` the
+    highest version of the rules that it has."""
     height = replica.tip.header.height
     return tuple(
-        sign_readiness(Readiness(replica.me, key.public, height, at_ms), key, genesis_hash)
+        sign_readiness(Readiness(replica.me, key.public, height, at_ms, rules), key, genesis_hash)
         for key in keys
     )

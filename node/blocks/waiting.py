@@ -24,7 +24,8 @@ class Waiting:
         self._fresh: deque[FreshBlock] = deque(maxlen=FRESH_BLOCKS_MAX)
 
     async def transaction(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
-        """Where the transaction was committed; None when the time is over. Raises `Busy`."""
+        """Where the transaction was committed; None when the time is over. Raises `Busy`, or why
+        it was `refused` meanwhile."""
         if self._count >= WAITERS_MAX:
             raise Busy("node.too_many_waiters", "too many requests wait for commits")
         future: asyncio.Future[Committed] = asyncio.get_running_loop().create_future()
@@ -53,6 +54,12 @@ class Waiting:
                         future.set_result(place)
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
+
+    def refused(self, transaction_id: bytes, refusal: Exception) -> None:
+        """A transaction has left the mempool without a block: tells who waits for it."""
+        for future in self._transactions.get(transaction_id, ()):
+            if not future.done():
+                future.set_exception(refusal)
 
     def fresh(self, height: int) -> FreshBlock | None:
         """See `Backend.fresh`."""

@@ -51,12 +51,18 @@ HARMLESS: Final = frozenset(
     {
         "attachment.committed_already",
         "attachment.erased",
+        "rules.changed",
+        "transaction.attachment_too_large",
         "transaction.expired",
+        "transaction.too_heavy",
+        "transaction.too_large",
+        "transaction.too_many_actions",
+        "transaction.too_many_attachments",
         "transaction.valid_too_long",
         "transaction.unknown_sender",
     }
 )
-"""Refusals that an honest peer can cause, because it is a little ahead or behind."""
+"""Refusals that an honest peer can cause, because it is ahead or behind."""
 FAULT_POINTS: Final = 10
 
 
@@ -311,7 +317,7 @@ class Gossip:
                 case OnChain():
                     self._protocol.forget(outcome.transaction_id)
                 case InvalidMessage() | Rejected():
-                    self._refuse(member, outcome.code)
+                    self._refuse(member, outcome)
                 case Busy():
                     self._metrics.refused.labels(code=outcome.code).inc()
         if arrived:
@@ -319,10 +325,11 @@ class Gossip:
             self._to_send.set()
             self._work_arrived()
 
-    def _refuse(self, member: str, code: str) -> None:
-        self._metrics.refused.labels(code=code).inc()
-        if code not in HARMLESS:
-            self._mesh.punish(member, FAULT_POINTS, code)
+    def _refuse(self, member: str, refusal: InvalidMessage | Rejected) -> None:
+        self._metrics.refused.labels(code=refusal.code).inc()
+        # Which actions are well-formed depends on the version of the rules, and so on the height.
+        if refusal.code not in HARMLESS and not refusal.field.startswith("actions["):
+            self._mesh.punish(member, FAULT_POINTS, refusal.code)
 
     def _take(self, item: TransactionItem, admitted: Admitted, now_s: float) -> bool:
         if admitted.prepared.id in self._mempool:

@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from chain.card import Card, check_card
 from chain.errors import InvalidMessage
-from chain.genesis import Genesis, Member
-from client.genesis_file import load_genesis, load_member
+from chain.genesis import Genesis
+from client.genesis_file import load_card, load_genesis
 from client.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import OperatorError
@@ -105,9 +106,9 @@ class Directory:
         """The wallet of the organisation's first administrator."""
         return load_administrator_wallet(self.keys_path, self.passphrase(config))
 
-    def card(self) -> Member:
-        """This member's public card."""
-        return read_card(self.card_path)
+    def card(self) -> Card:
+        """This member's card. It is unsigned if the node was added after the member joined."""
+        return read_card(self.card_path, signed=False)
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:
@@ -184,14 +185,18 @@ def read_genesis(path: Path) -> Genesis:
     return genesis
 
 
-def read_card(path: Path) -> Member:
-    """The member card in `path`; E013 says what is wrong with it."""
+def read_card(path: Path, *, signed: bool = True) -> Card:
+    """The member card in `path`, checked unless it need not be `signed`; E013 says what is wrong
+    with it."""
     try:
-        return load_member(path)
+        card = load_card(path)
+        if signed:
+            check_card(card, "card")
     except InvalidMessage as refusal:
         raise OperatorError("E013", f"{path}: {sentence(refusal)}") from None
     except OSError as error:
         raise OperatorError("E013", f"{path}: {error.strerror}") from None
+    return card
 
 
 def unusable(path: Path, error: OSError) -> OperatorError:

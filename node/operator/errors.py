@@ -239,6 +239,12 @@ ERRORS: Final[dict[str, Explained]] = {
         "reads; nothing was logged now",
         "use a node of your organisation that runs a gateway: --api URL, or --node NAME",
     ),
+    "E037": _config(
+        "this chain needs a later release of Medlock",
+        "the members have activated a version of the rules that this release does not have; "
+        "nothing is damaged",
+        "install that release and start the node again: it continues with the same store",
+    ),
     "E040": Explained(
         Exit.NO_QUORUM,
         "not committed in time",

@@ -6,8 +6,9 @@ from typing import Final
 
 import msgspec
 
+from chain.card import Card
 from chain.errors import InvalidMessage
-from chain.genesis import Genesis, Member, Parameters, check_genesis
+from chain.genesis import Genesis, Parameters, check_genesis
 from node.operator.directory import sentence
 from node.operator.errors import OperatorError
 
@@ -25,7 +26,7 @@ actions, two attachments and a weight of 4. A block has room for urgent transact
 
 
 def make_genesis(
-    cards: Sequence[Member],
+    cards: Sequence[Card],
     chain_id: str,
     first_proposer: str | None,
     parameters: Mapping[str, int],
@@ -35,7 +36,7 @@ def make_genesis(
 
     The first proposer is the first validator unless named. Raises `OperatorError` (E013).
     """
-    members = tuple(sorted(cards, key=lambda member: member.id))
+    members = tuple(sorted((card.member for card in cards), key=lambda member: member.id))
     for one, next_one in pairwise(members):
         if one.id == next_one.id:
             fix = "name each member's card once; two members need two ids"

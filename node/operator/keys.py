@@ -16,6 +16,7 @@ from nacl import pwhash, secret
 from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as SodiumRuntimeError
 
+from chain.card import Card, sign_card
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Member, NodeEntry
@@ -85,18 +86,16 @@ class Organization:
     administrator: Wallet
     node: NodeKeys | None
 
-    def card(self, addresses: tuple[str, ...]) -> Member:
-        """The public member card; `addresses` are where peers connect to the node."""
-        entry = node_entry(self.node, addresses) if self.node is not None else None
+    def card(self, addresses: tuple[str, ...]) -> Card:
+        """The signed member card; `addresses` are where peers connect to the node."""
+        keys, entry = [self.administrator.signing_key, self.service.signing_key], None
+        if self.node is not None:
+            keys += [self.node.consensus[-1], self.node.transport.key]
+            entry = node_entry(self.node, addresses)
         principals = sorted((card(self.administrator), card(self.service)), key=lambda p: p.id)
-        return Member(
-            self.id,
-            self.name,
-            self.role,
-            self.service.organization_keys[0].public,
-            tuple(principals),
-            entry,
-        )
+        encryption_key = self.service.organization_keys[0].public
+        member = Member(self.id, self.name, self.role, encryption_key, tuple(principals), entry)
+        return sign_card(member, keys)
 
 
 def new_organization(

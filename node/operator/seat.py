@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from ledger.queries import organization, validators
 from ledger.state import StateReader
+from node.condition import NOT_ADMITTED
 
 ANNOUNCE: Final = "medlock node announce --dir DIR"
 
@@ -24,7 +25,9 @@ def look(
     """The findings for `me`, whose node has the consensus keys `held` and connects with
     `certificate_der`."""
     entry = organization(state, me)
-    known = entry.node if entry is not None else None
+    if entry is None:
+        return [Finding(logging.WARNING, f"{NOT_ADMITTED.cause}; {NOT_ADMITTED.fix}")]
+    known = entry.node
     seat = validators(state).key(me)
     if seat is not None and seat not in held:
         return [

@@ -16,7 +16,7 @@ from chain.readiness import (
 KEY = SigningKey(b"k" * 32)
 OTHER = SigningKey(b"o" * 32)
 GENESIS = bytes(range(32))
-SAID = Readiness("hospital-a", KEY.public, 7, 1_700_000_000_000)
+SAID = Readiness("hospital-a", KEY.public, 7, 1_700_000_000_000, 1)
 SIGNED = sign_readiness(SAID, KEY, GENESIS)
 
 

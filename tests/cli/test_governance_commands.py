@@ -82,7 +82,7 @@ class GovernanceCommands(MemberCommands):
     def readiness(self, key: SigningKey = B_KEY, *, late_ms: int = 0) -> SignedReadiness:
         stored = self.command_node.store.tip()
         assert stored is not None
-        said = Readiness("hospital-b", key.public, stored.header.height, now_ms() + late_ms)
+        said = Readiness("hospital-b", key.public, stored.header.height, now_ms() + late_ms, 1)
         return sign_readiness(said, key, self.staffed_consortium.genesis.hash)
 
     def shown(self, *readiness: SignedReadiness) -> Path:
@@ -229,7 +229,7 @@ def test_a_forged_word_and_a_nonsensical_answer_are_left_out(cli: GovernanceComm
 
 
 def replace_height(readiness: Readiness) -> Readiness:
-    return Readiness(readiness.member, readiness.consensus_key, 9_999, readiness.at_ms)
+    return Readiness(readiness.member, readiness.consensus_key, 9_999, readiness.at_ms, 1)
 
 
 def test_a_validator_is_removed(cli: GovernanceCommands) -> None:

@@ -64,7 +64,7 @@ def check(codec: Codec[Any], raw: bytes) -> None:
 @BUDGET
 @given(st.data())
 def test_what_is_encoded_is_decoded(codec: Codec[Any], data: st.DataObject) -> None:
-    value = data.draw(values(codec._shape))
+    value = data.draw(values(codec.shape))
     assert codec.decode(codec.encode(value)) == value
 
 
@@ -73,7 +73,7 @@ def test_what_is_encoded_is_decoded(codec: Codec[Any], data: st.DataObject) -> N
 @given(st.data())
 @pytest.mark.long
 def test_damage_is_refused_or_means_what_it_says(codec: Codec[Any], data: st.DataObject) -> None:
-    check(codec, data.draw(damaged(values(codec._shape).map(codec.encode)) | garbage()))
+    check(codec, data.draw(damaged(values(codec.shape).map(codec.encode)) | garbage()))
 
 
 @every_codec
@@ -82,8 +82,8 @@ def test_damage_is_refused_or_means_what_it_says(codec: Codec[Any], data: st.Dat
 @pytest.mark.long
 def test_a_document_says_the_same(codec: Codec[Any], data: st.DataObject) -> None:
     """JSON for people and for the API, from the same shapes."""
-    value = data.draw(values(codec._shape))
-    assert from_document(codec._shape, to_document(value)) == value
+    value = data.draw(values(codec.shape))
+    assert from_document(codec.shape, to_document(value)) == value
 
 
 @pytest.fixture

@@ -82,7 +82,7 @@ def test_messages_of_the_bulk_channel(kind: int, payload: bytes) -> None:
 
 
 @BUDGET
-@given(damaged(values(GREETING._shape).map(GREETING.encode)) | garbage())
+@given(damaged(values(GREETING.shape).map(GREETING.encode)) | garbage())
 def test_greetings(raw: bytes) -> None:
     try:
         hello = check_hello(raw, genesis_hash=bytes(32), member="a")
@@ -195,7 +195,7 @@ def test_names_of_things(text: str) -> None:
 def test_json_bodies(raw: bytes) -> None:
     try:
         document = bodies.parse_json(raw)
-        from_document(SUBMISSION._shape, document)
+        from_document(SUBMISSION.shape, document)
     except (InvalidMessage, Problem):
         return
 

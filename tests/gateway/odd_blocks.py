@@ -80,7 +80,7 @@ def _prepared(world: World, action: Action) -> Prepared:
     builder.add(action)
     built = world.sign(builder)
     body = BODY.decode(built.signed.body)
-    return Prepared(built.raw, built.signed, body, built.id, (action,), Lane.NORMAL, 1)
+    return Prepared(built.raw, built.signed, body, built.id, (action,), Lane.NORMAL, 1, 1)
 
 
 def set_encryption_key(solo: Solo, principal: bytes, key: EncryptionKey) -> None:

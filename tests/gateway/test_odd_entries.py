@@ -25,10 +25,10 @@ EXPECTED = {"access/", "category/", "consent/", "principal/", "record/", "scope/
 def codecs() -> dict[str, Codec[Any]]:
     """The codec of each entry, by the name of its shape."""
     return {
-        value._shape.__name__: value
+        value.shape.__name__: value
         for path in (ROOT / "ledger" / "schema").glob("*.py")
         for value in vars(import_module(f"ledger.schema.{path.stem}")).values()
-        if isinstance(value, Codec) and isinstance(value._shape, type)
+        if isinstance(value, Codec) and isinstance(value.shape, type)
     }
 
 
@@ -79,7 +79,7 @@ async def test_an_odd_entry_of_one_patient_harms_no_other(
             tried.add(prefix)
             codec = shapes[entry]
             for key, _ in found:
-                set_entry(world.solo, key, codec.encode(odd_values(codec._shape, 3)[-1]))
+                set_entry(world.solo, key, codec.encode(odd_values(codec.shape, 3)[-1]))
             async with running(world) as gateway:
                 await settled(world, gateway)
                 assert is_served(world, bert), prefix

@@ -59,13 +59,14 @@ def node_of(member: str, number: int = 0) -> NodeEntry:
 
 
 def ready(
-    world: World, member: str, number: int = 0, *, behind: int = 0, late_ms: int = 0
+    world: World, member: str, number: int = 0, *, behind: int = 0, late_ms: int = 0, rules: int = 1
 ) -> SignedReadiness:
     """What a member's node says, under the key of that number, for the next block: it is `behind`
-    the tip, and its clock was at `late_ms` after that block's time."""
+    the tip, and its clock was at `late_ms` after that block's time. It has the `rules` up to that
+    version."""
     signing = key(votes_of(member, number))
     at_ms = world.next_block.timestamp_ms + late_ms
-    readiness = Readiness(member, signing.public, world.height - behind, at_ms)
+    readiness = Readiness(member, signing.public, world.height - behind, at_ms, rules)
     return sign_readiness(readiness, signing, genesis().hash)
 
 

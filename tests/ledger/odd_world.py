@@ -187,4 +187,4 @@ def readiness(world: World) -> SignedReadiness:
     """What the observer's node says; `OddWorld.signed` signs it."""
     public = key(f"{OBSERVER} votes").public
     at_ms = world.next_block.timestamp_ms
-    return SignedReadiness(Readiness(OBSERVER, public, world.height, at_ms), UNSIGNED)
+    return SignedReadiness(Readiness(OBSERVER, public, world.height, at_ms, 1), UNSIGNED)

@@ -110,7 +110,7 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
         def watched(self: object, key: bytes, codec: Any, *entry: Any) -> Any:
             for prefix in prefixes:
                 if key.startswith(prefix.encode("ascii")):
-                    seen[prefix].add(codec._shape.__name__)
+                    seen[prefix].add(codec.shape.__name__)
             return method(self, key, codec, *entry)
 
         return watched

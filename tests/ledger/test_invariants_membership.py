@@ -94,7 +94,7 @@ class Seats(RuleBasedStateMachine):
     def said(self, member: str, name: str, *, behind: int = 0, late_ms: int = 0) -> SignedReadiness:
         block = self.world.next_block
         height, at_ms = block.height - 1 - behind, block.timestamp_ms - late_ms
-        return SignedReadiness(Readiness(member, key(name).public, height, at_ms), bytes(64))
+        return SignedReadiness(Readiness(member, key(name).public, height, at_ms, 1), bytes(64))
 
     def submit(self, by: str, action: ProposalOpen | ProposalVote | NodeAnnounce) -> str:
         return self.world.submit(f"admin of {by}", action).code

@@ -11,7 +11,7 @@ import pytest
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from client.encrypted_file import KdfLimits
-from client.genesis_file import save_genesis, save_member
+from client.genesis_file import save_card, save_genesis
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, read_card, read_genesis
 from node.operator.errors import OperatorError
@@ -232,7 +232,7 @@ def test_documents_that_are_none_are_refused_with_their_place(tmp_path: Path) ->
             read_genesis(path)
         assert code_of(caught) == "E006"
     card = tmp_path / "card.json"
-    save_member(card, organization().card(("h:1",)))
+    save_card(card, organization().card(("h:1",)))
     assert read_card(card).id == "hospital-a"
     card.write_text(card.read_text("utf-8").replace('"hospital"', '"hotel"'), "utf-8")
     with pytest.raises(OperatorError, match="role") as caught:

@@ -55,7 +55,7 @@ NOT_FROM_OTHERS: Final = {"entry", "message", "receipt", "vote_record"}
 """Codecs of what has signatures and comes to no node by itself: files, receipts, and messages
 (they are in packets)."""
 FROM_OTHERS: Final = [
-    inspect.type_info(codec._shape)
+    inspect.type_info(codec.shape)
     for codec in all_codecs().values()
     if codec.name not in NOT_FROM_OTHERS
 ]
@@ -215,7 +215,7 @@ class Peers:
     def transaction(self) -> tuple[Record, ...]:
         """With every action that has signatures of its own, and a co-signature."""
         consensus_key = self.key("a")
-        readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms)
+        readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 1)
         ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(2)]
         actions: tuple[Action, ...] = (
             NodeAnnounce(node_entry("a", consensus_key.public), ready[0]),

@@ -313,7 +313,7 @@ class Solo:
         if not self.is_ready:
             raise NotReady("the test says so")
         validator = self.consortium.validator
-        word = Readiness(self.me, validator.public, self.status()["height"], 1)
+        word = Readiness(self.me, validator.public, self.status()["height"], 1, 1)
         return (sign_readiness(word, validator, self.genesis.hash),)
 
     def cut_links(self, members: Collection[str]) -> None:

@@ -86,7 +86,7 @@ async def test_what_is_unknown_or_not_an_id(node: Node) -> None:
 async def test_readiness_that_nobody_signed_is_refused_with_a_way_out(node: Node) -> None:
     proposal = await opened(node)
     key = node.solo.consortium.validator
-    said = Readiness("hospital-a", key.public, 1, node.clock.now_ms)
+    said = Readiness("hospital-a", key.public, 1, node.clock.now_ms, 1)
     for network, status, code in (
         (bytes(32), 400, "readiness.wrong_signature"),
         (node.solo.genesis.hash, 422, "readiness.other_member"),

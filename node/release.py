@@ -1,0 +1,77 @@
+"""This release beside the chain and the peers: what it has, where they differ, and when it has to
+stop (docs/adr/0048)."""
+
+from collections.abc import Iterator, Sequence
+from importlib.metadata import version
+from typing import Final, Literal, get_args
+
+from chain.codec import Value
+from chain.text import fingerprint
+from ledger.schema.consortium import ActivationEntry
+from ledger.versions import RULE_SETS
+from node.operator.errors import OperatorError
+from p2p.mesh import PeerView
+from p2p.versions import WIRE_VERSIONS, Release, common_version
+
+VERSION: Final = version("medlock")
+WarningCode = Literal["release.too_old", "peer.other_genesis", "peer.other_release"]
+WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
+
+
+class NodeWarning(Value, frozen=True):
+    """What an operator has to act on, although the node may still do its work."""
+
+    code: WarningCode
+    cause: str
+    fix: str
+
+
+def this_release() -> Release:
+    """What this installation has."""
+    return Release(VERSION, max(RULE_SETS), min(WIRE_VERSIONS), max(WIRE_VERSIONS))
+
+
+def check_release(release: Release, version: int, activation: ActivationEntry | None) -> None:
+    """Raises `OperatorError` (E037) if `release` lacks the rules of `version`, which is that of the
+    next block; `activation` is the latest one."""
+    if version > release.rules_version:
+        needs = f"this chain needs version {version} of the rules"
+        if activation is not None:
+            needs = _needs(activation)
+        raise OperatorError("E037", f"{needs}; install it and start again")
+
+
+def warnings_of(
+    release: Release,
+    genesis_hash: bytes,
+    activation: ActivationEntry | None,
+    peers: Sequence[PeerView],
+) -> Iterator[NodeWarning]:
+    """For a node of `release`, whose state has `activation` as its latest one."""
+    if activation is not None and activation.version > release.rules_version:
+        yield NodeWarning(
+            "release.too_old",
+            f"{_needs(activation)}; this node runs {release.name}, and will stop there",
+            "stop the node, install that release, and start the node again",
+        )
+    for peer in peers:
+        if peer.genesis_hash is not None and peer.genesis_hash != genesis_hash:
+            yield NodeWarning(
+                "peer.other_genesis",
+                f"{peer.member} has the genesis {fingerprint(peer.genesis_hash)}, and this node "
+                f"has {fingerprint(genesis_hash)}: they cannot connect",
+                "compare the fingerprints of medlock genesis show with the other members; whoever "
+                "differs needs the consortium's genesis.json, and an empty data/",
+            )
+        elif peer.release is not None and common_version(release, peer.release) is None:
+            older = peer.member if peer.release.wire_max < release.wire_min else "this node"
+            yield NodeWarning(
+                "peer.other_release",
+                f"{peer.member} runs Medlock {peer.release.name}, and this node runs "
+                f"{release.name}: they are too far apart to connect",
+                f"upgrade {older}; its store is kept",
+            )
+
+
+def _needs(activation: ActivationEntry) -> str:
+    return f"this chain needs Medlock {activation.release} or later from height {activation.height}"
