@@ -89,9 +89,12 @@ def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
     return (_MEANINGLESS if cause.startswith(_ECHOING) else cause), path
 
 
-def field_pointer(shape: Any, path: str, name: str) -> str:
-    """Turns msgspec's index path into `shape` ("[2][0]") into field names below `name`."""
-    return "".join((name, *_field_names(inspect.type_info(shape), path))).lstrip(".")
+def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
+    """Turns msgspec's index path into `shape` ("[2][0]") into field names below `name`.
+
+    Within a union of shapes only the value tells the names: give it as `packed` MessagePack.
+    """
+    return "".join((name, *_field_names(inspect.type_info(shape), path, packed))).lstrip(".")
 
 
 def _version_refused(version: int, name: str) -> InvalidMessage:
@@ -104,11 +107,11 @@ def _version_refused(version: int, name: str) -> InvalidMessage:
     return InvalidMessage("codec.malformed", name, "does not open with a format version")
 
 
-def _field_names(kind: inspect.Type, path: str) -> Iterator[str]:
+def _field_names(kind: inspect.Type, path: str, packed: bytes) -> Iterator[str]:
     for match in _INDEX.finditer(path):
-        index = match.group(1)
-        while isinstance(kind, inspect.Metadata):
-            kind = kind.type
+        index, items = match.group(1), _items(packed)
+        kind = _chosen(kind, items)
+        packed = items[int(index)] if index != "..." and int(index) < len(items) else b""
         if isinstance(kind, inspect.StructType) and index != "...":
             position = int(index) - (kind.tag is not None)
             if not 0 <= position < len(kind.fields):
@@ -122,3 +125,24 @@ def _field_names(kind: inspect.Type, path: str) -> Iterator[str]:
         else:
             yield f"[{index}]"
             kind = inspect.AnyType()
+
+
+def _items(packed: bytes) -> list[bytes]:
+    """The elements of an array, not decoded; none if it is no array."""
+    try:
+        return [bytes(each) for each in msgspec.msgpack.decode(packed, type=list[msgspec.Raw])]
+    except (msgspec.DecodeError, RecursionError):
+        return []
+
+
+def _chosen(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
+    """The type without its annotations; of a union, the shape that the array of `items` has."""
+    while isinstance(kind, inspect.Metadata):
+        kind = kind.type
+    if isinstance(kind, inspect.UnionType) and items:
+        for each in kind.types:
+            if isinstance(each, inspect.StructType) and (
+                each.tag is None or _ENCODE(each.tag) == items[0]
+            ):
+                return each
+    return kind

@@ -84,7 +84,7 @@ PARAMETER_RANGES: Final = {
     "transaction_bytes_max": Range(65_536, TRANSACTION_BYTES_MAX, "size of a transaction"),
     "transaction_weight_max": Range(512, 16_384, "state writes of a transaction"),
     "inline_attachment_bytes_max": Range(
-        0, INLINE_ATTACHMENT_BYTES_MAX, "attachments sent along with a transaction"
+        65_536, INLINE_ATTACHMENT_BYTES_MAX, "attachments sent along with a transaction"
     ),
     "attachment_bytes_max": Range(65_536, 1 << 30, "size of an attachment"),
     "validity_ms_max": Range(3_600_000, 86_400_000, "how long a transaction may be valid"),

@@ -105,6 +105,10 @@ class NodeBackend:
         parts = self._node.parts
         if isinstance(outcome, OnChain):
             return outcome.transaction_id
+        if self._node.is_stopping:
+            outcome = Busy(
+                "node.stopping", "this node is stopping; use another, or try again later"
+            )
         if isinstance(outcome, InvalidMessage | Rejected | Busy):
             parts.metrics.refused.labels(code=outcome.code).inc()
             return outcome

@@ -23,6 +23,7 @@ from chain.transaction import signing_payload
 from chain.types import ChainId, Hash
 from ledger.execute import admissible
 from ledger.prepare import Prepared, check_signed_within, prepare
+from ledger.queries import latest_activation
 from ledger.queries import parameters as parameters_of
 from ledger.queries import validators as validators_of
 from ledger.request import BlockContext
@@ -30,6 +31,7 @@ from ledger.state import decoded
 from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.operator.errors import OperatorError
+from node.release import check_release, this_release
 from storage.integrity import create_store
 from storage.store import LedgerStore
 
@@ -104,7 +106,7 @@ def verify_chain(
     done.
 
     `trusted` is a (height, block hash) that the chain must contain. Raises `OperatorError` (E050)
-    with the block and what is wrong with it.
+    with the block and what is wrong with it, or E037 if the chain needs a later release.
     """
     frames = _frames(file, progress)
     _check_head(next(frames, b""), genesis)
@@ -172,6 +174,7 @@ def _check_block(
     if result_tree(entry.results).root != header.result_root:
         raise InvalidMessage("chain.other_results", "results")
     parameters = parameters_of(store.state)
+    check_release(this_release(), parameters.rules_version, latest_activation(decoded(store.state)))
     prepared = [prepare(raw, parameters) for raw in entry.block.transactions]
     context = BlockContext(header.height, header.timestamp_ms)
     for index, each in enumerate(prepared):

@@ -100,7 +100,7 @@ def test_no_network_starts_from_these(world: World) -> None:
         "genesis.buckets": replace(
             genesis, parameters=replace(genesis.parameters, state_buckets=100)
         ),
-        "genesis.timeout": replace(
+        "parameters.out_of_range": replace(
             genesis, parameters=replace(genesis.parameters, timeout_ms_max=10)
         ),
     }

@@ -9,15 +9,16 @@ import pytest
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from client.genesis_file import (
+    load_card,
     load_genesis,
-    load_member,
     load_principal,
+    save_card,
     save_genesis,
-    save_member,
     write_document,
 )
 from client.wallet import card
 from tests.client.client_world import Consortium
+from tests.ledger.governance_world import card_of
 
 
 def refused(path: Path) -> tuple[str, str]:
@@ -31,8 +32,9 @@ def test_round_trips(tmp_path: Path, consortium: Consortium) -> None:
     save_genesis(path, consortium.genesis)
     assert load_genesis(path).hash == consortium.genesis.hash
     assert stat.S_IMODE(path.stat().st_mode) == 0o644
-    save_member(path, consortium.members[0])
-    assert load_member(path) == consortium.members[0]
+    signed = card_of("laboratory")
+    save_card(path, signed)
+    assert load_card(path) == signed
     shown = card(consortium.wallets["hospital-a"])
     write_document(path, to_document(shown))
     assert load_principal(path) == shown

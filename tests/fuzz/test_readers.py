@@ -63,12 +63,12 @@ def world() -> World:
     st.lists(st.tuples(st.integers(0, 255), st.binary(max_size=12)), max_size=5)
     .filter(lambda each: len(each) == 1 or all(kind >= frames.FIRST_KIND for kind, _ in each))
     .filter(bool)
-    .map(frames.encode)
+    .map(lambda each: frames.encode(each, 1))
     | st.binary(max_size=64)
 )
 def test_frames(raw: bytes) -> None:
-    found, refusal = attempt(lambda: frames.decode(raw, frames_max=4), InvalidMessage)
-    assert frames.encode(found) == raw if found else refusal.code.startswith("frame.")
+    found, refusal = attempt(lambda: frames.decode(raw, frames_max=4, version=1), InvalidMessage)
+    assert frames.encode(found, 1) == raw if found else refusal.code.startswith("frame.")
 
 
 @BUDGET
@@ -85,10 +85,10 @@ def test_messages_of_the_bulk_channel(kind: int, payload: bytes) -> None:
 @given(damaged(values(GREETING.shape).map(GREETING.encode)) | garbage())
 def test_greetings(raw: bytes) -> None:
     try:
-        hello = check_hello(raw, genesis_hash=bytes(32), member="a")
+        hello = check_hello(raw, member="a")
     except (InvalidMessage, Refused):
         return
-    assert GREETING.encode(hello) == raw
+    assert GREETING.decode(GREETING.encode(hello)) == hello
 
 
 @BUDGET

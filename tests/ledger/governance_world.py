@@ -3,20 +3,27 @@
 from collections.abc import Iterable
 
 from chain.block import OK, Result
+from chain.card import Card, sign_card
 from chain.genesis import NodeEntry
+from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
+from chain.types import Role
 from ledger.schema.consortium import (
     NodeAnnounce,
+    OrganizationAdmit,
     OrganizationReinstate,
     OrganizationSuspend,
+    ParametersChange,
+    ParameterValue,
     ProposalOpen,
     ProposalVote,
+    RulesActivate,
     ValidatorAdmit,
     ValidatorRemove,
 )
 from ledger.schema.fields import Side
-from tests.ledger.ledger_world import World, genesis, key, person
+from tests.ledger.ledger_world import World, genesis, key, member, person, principal
 
 ADMINISTRATORS = {
     "hospital-a": "admin-a",
@@ -41,6 +48,30 @@ def admission(name: str, member: str) -> ProposalOpen:
 
 def removal(name: str, member: str, *, forced: bool = False) -> ProposalOpen:
     return ProposalOpen(person(name), ValidatorRemove(member, forced))
+
+
+def keys_of(name: str) -> list[SigningKey]:
+    """The signing keys in the card of an organisation that is not in genesis."""
+    return [key(f"{name} {use}") for use in ("admin", "service", "votes", "connects")]
+
+
+def card_of(name: str, role: Role = "clinic") -> Card:
+    """The card of such an organisation; "laboratory admin" is the laboratory's administrator."""
+    staff = principal(f"{name} admin", "administrator"), principal(f"{name} service", "service")
+    return sign_card(member(name, role, *staff), keys_of(name))
+
+
+def joining(name: str, card: Card) -> ProposalOpen:
+    return ProposalOpen(person(name), OrganizationAdmit(card))
+
+
+def change(name: str, **values: int) -> ProposalOpen:
+    changed = tuple(ParameterValue(*each) for each in sorted(values.items()))
+    return ProposalOpen(person(name), ParametersChange(changed))
+
+
+def activation(name: str, version: int, after: int = 3, *, forced: bool = False) -> ProposalOpen:
+    return ProposalOpen(person(name), RulesActivate(version, f"0.{version}.0", after, forced))
 
 
 def vote(name: str, side: Side = "for", *readiness: SignedReadiness) -> ProposalVote:

@@ -64,7 +64,16 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.governance_world import admission, reinstatement, removal, suspension
+from tests.ledger.governance_world import (
+    activation,
+    admission,
+    card_of,
+    change,
+    joining,
+    reinstatement,
+    removal,
+    suspension,
+)
 from tests.ledger.ledger_world import (
     ENCRYPTION,
     GENERAL,
@@ -81,9 +90,11 @@ from tests.ledger.odd_world import (
     COLD,
     GTIN,
     HOUR_MS,
+    NEWCOMER,
     OBSERVER,
     ROLES,
     SUSPENDED,
+    TO_SIGN,
     UNSIGNED,
     OddWorld,
     Step,
@@ -533,6 +544,19 @@ def release_hold(_: OddWorld, run: str) -> Story:
 # What the members decide.
 
 
+def propose_newcomer(_: OddWorld, run: str) -> Story:
+    card = replace(card_of(NEWCOMER), signatures=TO_SIGN)
+    yield example("hospital-a-admin", joining(f"newcomer {run}", card))
+
+
+def propose_parameters(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", change(f"parameters {run}", key_overlap_ms_max=HOUR_MS))
+
+
+def propose_rules(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", activation(f"rules {run}", 2))
+
+
 def propose_suspension(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-admin", suspension(f"proposal {run}", "wholesaler"))
 
@@ -805,6 +829,9 @@ STORIES: Final[tuple[Telling, ...]] = (
     attest_erasure,
     place_hold,
     release_hold,
+    propose_newcomer,
+    propose_parameters,
+    propose_rules,
     propose_suspension,
     propose_reinstatement,
     propose_admission,

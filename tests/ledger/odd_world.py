@@ -5,11 +5,13 @@ example; those before it are what it needs.
 """
 
 from collections.abc import Generator
+from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
+from chain.card import sign_card
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis, Member, NodeEntry
 from chain.keys import SigningKey
@@ -30,8 +32,9 @@ from ledger.genesis import genesis_writes
 from ledger.local_log import next_head
 from ledger.prepare import check_signed_within, prepare
 from ledger.schema.consent import AccessLog
-from ledger.schema.consortium import NodeAnnounce, ProposalVote
+from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred
+from tests.ledger.governance_world import keys_of
 from tests.ledger.ledger_world import (
     ENCRYPTION,
     START_MS,
@@ -61,6 +64,7 @@ KINDS: Final[dict[str, PrincipalKind]] = {
 SUSPENDED: Final = "pharmacy"
 OBSERVER: Final = "regulator"
 """Has announced a node, and no seat."""
+NEWCOMER: Final = "laboratory"
 GTIN, COLD = "09521141012345", "09521141012352"
 A_LITTLE_MS: Final = 10
 HOUR_MS: Final = 3_600_000
@@ -126,6 +130,11 @@ class OddWorld(SupplyWorld):
                 return replace(action, readiness=self._said(action.readiness))
             case ProposalVote():
                 return replace(action, readiness=tuple(map(self._said, action.readiness)))
+            case ProposalOpen(subject=OrganizationAdmit(card=card)) if card.signatures == TO_SIGN:
+                # An odd key cannot sign; the card is then sent as it is.
+                with suppress(KeyError):
+                    card = sign_card(card.member, keys_of(NEWCOMER))
+                return replace(action, subject=OrganizationAdmit(card))
             case AccessLog(deferred=Deferred(head=head) as deferred) if head == UNSIGNED[:32]:
                 return replace(action, deferred=replace(deferred, head=next_head(action, deferred)))
             case _:
@@ -181,6 +190,8 @@ def node_of(member: str) -> NodeEntry:
 
 
 UNSIGNED: Final = b"to be signed".ljust(64)
+TO_SIGN: Final = (UNSIGNED,) * 4
+"""Stands for the signatures of the newcomer's card; `OddWorld.signed` makes them."""
 
 
 def readiness(world: World) -> SignedReadiness:

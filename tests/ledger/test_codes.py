@@ -12,8 +12,10 @@ ROOT = Path(__file__).parents[2]
 LEDGER = sorted((ROOT / "ledger").rglob("*.py"))
 FORMATS = [
     ROOT / "chain" / f"{name}.py"
-    for name in ("codec", "keys", "readiness", "transaction", "transport")
+    for name in ("card", "codec", "keys", "readiness", "text", "transaction", "transport")
 ]
+OF_CARDS = {"genesis.no_administrator", "genesis.repeated_principal"}
+"""The checks of genesis that a member card has to pass too."""
 
 
 def raised(paths: list[Path], blame: str) -> set[str]:
@@ -34,7 +36,7 @@ def test_every_code_of_a_rule_is_explained_and_no_other() -> None:
 
 
 def test_every_code_of_malformed_input_is_explained_and_no_other() -> None:
-    assert set(INVALID) == raised(LEDGER + FORMATS, "InvalidMessage")
+    assert set(INVALID) == raised(LEDGER + FORMATS, "InvalidMessage") | OF_CARDS
 
 
 def test_codes_fit_a_result_and_sentences_are_sentences() -> None:

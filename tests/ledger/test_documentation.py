@@ -16,6 +16,7 @@ from ledger.patient_queries import local_log
 from ledger.rules import RULES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
+from tests.ledger.governance_world import change, decide
 from tests.ledger.ledger_world import World, digest
 from tests.ledger.supply.quality_world import (
     CASE,
@@ -122,6 +123,7 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
         care.commit(*block)
     local_log(care.state, "hospital-a")
     a_year_of_goods(SupplyWorld())
+    assert decide(World(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
     assert seen == {prefix: {entry} for prefix, _, entry, _ in table("State")}
 
 

@@ -260,8 +260,13 @@ def test_the_threshold_and_the_time_come_from_the_state(world: World) -> None:
     assert (entry.status, entry.expires_ms - entry.opened_ms) == ("enacted", DAY_MS)
 
 
+def test_the_only_member_decides_alone_but_not_about_itself() -> None:
+    assert count([b"one"], (), {b"one": "for"}, VotingRules()).status == "enacted"
+    assert count([b"one"], {b"one"}, {b"one": "for"}, VotingRules()).status == "declined"
+
+
 @pytest.mark.parametrize(
-    ("voters", "needed"), [(0, 2), (1, 2), (2, 2), (3, 3), (4, 3), (5, 4), (6, 5), (9, 7), (99, 67)]
+    ("voters", "needed"), [(1, 2), (2, 2), (3, 3), (4, 3), (5, 4), (6, 5), (9, 7), (99, 67)]
 )
 def test_more_than_two_thirds_of_the_others(voters: int, needed: int) -> None:
     members = [bytes([number]) for number in range(voters)]

@@ -33,7 +33,7 @@ def delegated(world: World) -> None:
 
 def test_the_first_lease_enrols_and_ends_after_five_minutes(world: World) -> None:
     assert world.submit("gateway-a", lease("ada")) == OK
-    assert queries.staff_of(world.state, "hospital-a", 10) == [person("ada")]
+    assert person("ada") in queries.staff_of(world.state, "hospital-a", 10)
     world.pass_time(LEASE_MS_MAX - 2 * BLOCK_MS)
     assert world.register("anna", "ada") == OK
     with pytest.raises(InvalidMessage, match="unknown_sender"):

@@ -71,7 +71,7 @@ def test_what_is_not_there_is_none(world: World) -> None:
 def test_a_release_refuses_the_rules_of_another(world: World) -> None:
     with pytest.raises(InvalidMessage) as caught:
         genesis_writes(genesis(Parameters(rules_version=2)))
-    assert caught.value.code == "genesis.rules_version"
+    assert caught.value.code == "rules.unknown_version"
 
 
 def test_a_genesis_principal_takes_no_organisations_owner_id() -> None:
@@ -87,7 +87,7 @@ def test_a_genesis_principal_takes_no_organisations_owner_id() -> None:
         genesis_writes(changed)
     assert (caught.value.code, caught.value.field) == (
         "genesis.reserved_principal",
-        "members[0].principals[7].id",
+        "members[1].id",
     )
 
 

@@ -20,8 +20,10 @@ from p2p.limits import Limits
 from p2p.mesh import Channel, PeerAddress
 from p2p.network import Network
 from p2p.tls import Identity, TrustedPeers
+from p2p.versions import Release
 
 GENESIS = b"g" * 32
+RELEASE = Release("0.1.0", 1, 1, 1)
 LIMITS = Limits(
     tick_s=0.02,
     close_s=0.2,
@@ -77,6 +79,7 @@ class Node:
             name,
             how.get("identity", identity_of(name)),
             how.get("genesis", GENESIS),
+            how.get("release", RELEASE),
             ("127.0.0.1", how.get("port", 0)),
             (lambda: self.now_s) if clock == "fake" else clock,
             lambda: time.time_ns() // 1_000_000 + int(how.get("ahead_ms", 0)),
@@ -216,7 +219,9 @@ class RawPeer:
         instance: bytes = b"i" * 16,
     ) -> Greeting:
         await self.upgrade(channel)
-        return await self.say(GREETING.encode(Hello(genesis, member, channel.value, instance)))
+        return await self.say(
+            GREETING.encode(Hello(genesis, member, channel.value, instance, RELEASE))
+        )
 
     async def say(self, hello: bytes) -> Greeting:
         self.message(hello)

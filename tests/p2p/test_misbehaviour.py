@@ -182,7 +182,7 @@ async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(world, wait_
     received = 0
     while received < sent:
         raw = await peer.read_message()
-        received += len([f for f in frames.decode(raw, 1_024) if f[0] == 32])
+        received += len([f for f in frames.decode(raw, 1_024, 1) if f[0] == 32])
     assert node.send("mallory", payload)
 
 

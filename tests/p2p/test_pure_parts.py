@@ -40,16 +40,16 @@ MESSAGES = [
 
 @given(FRAMES)
 def test_frames_survive_their_message(sent):
-    assert frames.decode(frames.encode(sent), 8) == sent
+    assert frames.decode(frames.encode(sent, 1), 8, 1) == sent
 
 
 @given(st.binary(max_size=200) | st.binary(max_size=200).map(lambda raw: b"\x01\x02" + raw))
 def test_any_bytes_are_frames_or_refused(raw):
     try:
-        received = frames.decode(raw, 1_000)
+        received = frames.decode(raw, 1_000, 1)
     except InvalidMessage:
         return
-    assert frames.encode(received) == raw
+    assert frames.encode(received, 1) == raw
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda m: type(m).__name__)

@@ -18,6 +18,7 @@ from chain.keys import SigningKey
 from p2p.hello import GREETING, Hello, Refusal
 from p2p.mesh import Channel, PeerAddress
 from p2p.tls import Identity
+from p2p.versions import Release
 
 
 async def test_another_genesis_is_refused_by_name_and_without_points(world, wait_until):
@@ -28,6 +29,7 @@ async def test_another_genesis_is_refused_by_name_and_without_points(world, wait
     await wait_until(lambda: "other_genesis" in (bob.view("alice").last_error or ""))
     assert alice.events.ups == bob.events.ups == []
     assert alice.view("bob").score == 0
+    assert alice.view("bob").genesis_hash == b"h" * 32
 
 
 async def test_an_unknown_certificate_fails_inside_the_tls_handshake(world, wait_until, identity):
@@ -112,11 +114,11 @@ async def test_what_a_member_issued_for_somebody_else_leads_nowhere(world, wait_
 
 HELLOS = {
     "another member's name": (
-        GREETING.encode(Hello(b"g" * 32, "bob", "bulk", b"i" * 16)),
+        GREETING.encode(Hello(b"g" * 32, "bob", "bulk", b"i" * 16, Release("1", 1, 1, 1))),
         "hello.wrong_member",
     ),
     "the other channel": (
-        GREETING.encode(Hello(b"g" * 32, "mallory", "consensus", b"i" * 16)),
+        GREETING.encode(Hello(b"g" * 32, "mallory", "consensus", b"i" * 16, Release("1", 1, 1, 1))),
         "hello.wrong_channel",
     ),
     "no MessagePack": (b"\x01\xc1", "codec.malformed"),

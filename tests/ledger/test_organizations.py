@@ -1,0 +1,225 @@
+"""Organisations that join by a vote."""
+
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from chain.block import OK, Result
+from chain.card import Card, card_fingerprint, sign_card
+from chain.errors import InvalidMessage
+from chain.genesis import Genesis, Member, Parameters
+from ledger import organizations, queries
+from ledger.genesis import genesis_writes
+from ledger.ids import organization_owner
+from ledger.prepare import check_signed_within
+from ledger.schema.consortium import PROPOSAL_PREFIX, VOTE_PREFIX
+from ledger.schema.identity import VALIDATORS_KEY, PrincipalEnrol
+from tests.ledger.governance_world import (
+    admission,
+    card_of,
+    decide,
+    joining,
+    keys_of,
+    ready,
+    suspension,
+    vote,
+)
+from tests.ledger.ledger_world import (
+    ENCRYPTION,
+    START_MS,
+    DictState,
+    World,
+    genesis,
+    key,
+    members,
+    person,
+    principal,
+)
+from tests.ledger.odd_values import fields_of, odd_values, replaced, spots_of
+
+LABORATORY = card_of("laboratory")
+THREE = ("admin-a", "admin-b", "admin-w")
+CARD = "actions[0].subject.card"
+
+
+def enrolment(name: str, identifier: bytes | None = None) -> PrincipalEnrol:
+    return PrincipalEnrol(identifier or person(name), "clinician", key(name).public, ENCRYPTION)
+
+
+def resigned(**changes: object) -> Card:
+    keys = [*keys_of("laboratory"), key("hospital-a votes"), key("hospital-a connects"), key("x")]
+    return sign_card(replace(LABORATORY.member, **changes), keys)
+
+
+def opened(world: World, card: Card) -> Result:
+    """What a node says to a proposal to admit `card`, with all its checks."""
+    try:
+        prepared = world.prepared("admin-a", joining(f"at {world.height}", card))
+        check_signed_within(prepared, genesis().hash)
+    except InvalidMessage as refusal:
+        return Result(refusal.code, refusal.field)
+    return world.commit(prepared).results[0]
+
+
+def test_more_than_two_thirds_admit_an_organisation_which_then_signs_and_votes(
+    world: World,
+) -> None:
+    assert decide(world, joining("in", LABORATORY), THREE[:2]) == OK
+    assert queries.organization(world.state, "laboratory") is None
+    assert world.submit("admin-w", vote("in")) == OK
+    assert world.submit("laboratory admin", enrolment("ada")) == OK
+    assert "laboratory" not in queries.validators(world.state), "a seat takes a vote of its own"
+    assert decide(world, suspension("out", "regulator"), ("admin-a", "admin-b")) == OK
+    assert world.submit("admin-r", enrolment("bob")) == OK, "two of four are too few now"
+    assert world.submit("laboratory admin", vote("out")) == OK
+    assert world.submit("admin-r", enrolment("cleo")).code == "organization.suspended"
+
+
+def test_members_admitted_one_by_one_have_the_entries_of_a_genesis_with_all() -> None:
+    first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
+    world = World()
+    founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
+    world.state = DictState(dict(genesis_writes(founded)))
+    for count, card in enumerate(others, 1):
+        voters = [f"{name} admin" for name in "abc"[:count]]
+        assert decide(world, joining(card.id, card), voters) == OK
+    for card in others:
+        voters = [f"{name} admin" for name in "abcd" if name != card.id]
+        assert decide(
+            world, admission(f"seat {card.id}", card.id), voters, [ready(world, card.id)]
+        ).ok
+    everybody = replace(founded, members=tuple(each.member for each in (first, *others)))
+    entries = {
+        name: value
+        for name, value in world.state.entries.items()
+        if not name.startswith((PROPOSAL_PREFIX, VOTE_PREFIX))
+    }
+    assert entries == genesis_writes(everybody)
+    assert entries[VALIDATORS_KEY] != genesis_writes(founded)[VALIDATORS_KEY]
+
+
+THEIRS = members()[0].node
+assert THEIRS is not None
+assert LABORATORY.node is not None
+ADMINISTRATOR = LABORATORY.principals[0]
+REFUSED = {
+    "a member's id": (resigned(id="regulator"), "organization.exists", "id"),
+    "a principal's id": (
+        resigned(principals=(replace(ADMINISTRATOR, id=person("nurse-a")),)),
+        "principal.exists",
+        "principals[0].id",
+    ),
+    "a member's owner id": (
+        resigned(principals=(replace(ADMINISTRATOR, id=organization_owner("regulator")),)),
+        "principal.id_reserved",
+        "principals[0].id",
+    ),
+    "its own owner id": (
+        resigned(principals=(replace(ADMINISTRATOR, id=organization_owner("laboratory")),)),
+        "principal.id_reserved",
+        "principals[0].id",
+    ),
+    "a member's consensus key": (
+        resigned(node=replace(LABORATORY.node, consensus_key=THEIRS.consensus_key)),
+        "node.key_taken",
+        "node.consensus_key",
+    ),
+    "a member's certificate": (
+        resigned(node=replace(LABORATORY.node, transport_certificate=THEIRS.transport_certificate)),
+        "node.certificate_taken",
+        "node.transport_certificate",
+    ),
+    "no administrator": (
+        resigned(principals=LABORATORY.principals[1:]),
+        "genesis.no_administrator",
+        "principals",
+    ),
+    "a patient": (
+        resigned(principals=(ADMINISTRATOR, principal("x", "patient"))),
+        "card.not_staff",
+        "principals[1].kind",
+    ),
+    "nine principals": (
+        replace(LABORATORY, principals=tuple(principal(str(n), "administrator") for n in range(9))),
+        "card.too_many_principals",
+        "principals",
+    ),
+    "a signature left out": (
+        replace(LABORATORY, signatures=LABORATORY.signatures[:-1]),
+        "card.not_signed",
+        "signatures",
+    ),
+}
+
+
+@pytest.mark.parametrize("what", REFUSED)
+def test_a_card_that_names_what_is_not_its_own_is_refused(world: World, what: str) -> None:
+    card, code, field = REFUSED[what]
+    assert opened(world, card) == Result(code, f"{CARD}.{field}")
+
+
+@pytest.mark.parametrize("index", range(len(LABORATORY.signatures)))
+def test_each_signing_key_has_to_have_signed(world: World, index: int) -> None:
+    signatures = list(LABORATORY.signatures)
+    signatures[index] = card_of("other").signatures[index]
+    card = replace(LABORATORY, signatures=tuple(signatures))
+    assert opened(world, card) == Result("card.altered", f"{CARD}.signatures[{index}]")
+
+
+def odd_cards() -> Iterator[tuple[str, str, Card]]:
+    """(field in the shape, pointer to the value, card) for every odd value in every field."""
+    for spot in spots_of(LABORATORY):
+        pointer = "".join(f"[{at}]" if isinstance(at, int) else f".{at}" for at in spot.steps)
+        for value in odd_values(spot):
+            if value != spot.value:
+                yield spot.field, pointer, replaced(LABORATORY, spot.steps, value)
+
+
+def test_a_card_with_any_field_changed_in_transit_is_refused(world: World) -> None:
+    outcomes = [(field, opened(world, card)) for field, _, card in odd_cards()]
+    assert [field for field, result in outcomes if result.ok] == []
+    assert {field for field, _ in outcomes} >= fields_of(Card)
+
+
+def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable() -> None:
+    """`odd_values.txt` lists the values that are usable."""
+    refused = set()
+    for field, pointer, card in odd_cards():
+        world = World()
+        if not field.startswith("signatures"):
+            try:
+                card = sign_card(card.member, keys_of("laboratory"))  # noqa: PLW2901
+            except KeyError:
+                pointer = (pointer, ".signatures")  # noqa: PLW2901 - nobody has the odd key
+        result = opened(world, card)
+        if result.ok:
+            assert decide(world, joining("in", card), THREE) == OK
+            assert queries.organization(world.state, card.id) is not None
+            continue
+        refused.add(field)
+        if len(card.principals) > 1_000:
+            assert result == Result("codec.wrong_type", "transaction.actions[0]"), "too large"
+            continue
+        below = result.field.removeprefix(CARD)
+        holder = isinstance(pointer, str) and pointer.startswith(below) and below
+        assert below.startswith(pointer) or holder, (pointer, result)
+    assert refused >= fields_of(Card)
+
+
+def test_the_conditions_are_checked_again_at_each_vote(world: World) -> None:
+    assert decide(world, joining("in", LABORATORY), THREE[:2]) == OK
+    assert world.submit("admin-r", enrolment("x", organization_owner("laboratory"))) == OK
+    assert world.submit("admin-w", vote("in")).code == "organization.id_taken"
+
+
+def test_a_consortium_has_a_largest_size(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(organizations, "MEMBERS_MAX", len(members()) + 1)
+    assert decide(world, joining("in", LABORATORY), THREE) == OK
+    assert opened(world, card_of("sixth")).code == "organization.too_many"
+
+
+def test_a_card_has_the_fingerprint_of_its_member_in_genesis() -> None:
+    assert type(LABORATORY.member) is Member
+    assert card_fingerprint(LABORATORY) == card_fingerprint(LABORATORY.member)
+    assert card_fingerprint(LABORATORY) != card_fingerprint(resigned(name="Other"))

@@ -1,0 +1,183 @@
+"""Blocks that were recorded under each version of the rules give the same roots in every release.
+
+`recorded/rules-N` has the stories of `odd_stories`, with transactions that are rejected among them.
+If this test fails, the change would make a node part from an existing chain: it belongs to a new
+version of the rules. Only a version that is not released yet is recorded anew, with
+`--rewrite-transcripts`. Version 2 is that of `tests.next_release`.
+"""
+
+import lzma
+from collections.abc import Iterator
+from contextlib import nullcontext
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from chain.block import Block
+from chain.certificate import Certificate, Seal
+from chain.genesis import Genesis
+from chain.readiness import Readiness, sign_readiness
+from chain.transaction import BODY, SIGNED
+from ledger import queries
+from ledger.actions import kind_of
+from ledger.codes import REJECTIONS
+from ledger.execute import Execution
+from ledger.governance_queries import proposal as proposal_of
+from ledger.prepare import Prepared, prepare
+from ledger.schema.consortium import ProposalVote
+from ledger.versions import RULE_SETS
+from node.assembly import begin_chain
+from node.blocks.execution import Executed, Executor
+from node.blocks.mempool import Entry
+from storage.memory import memory_store
+from tests import next_release
+from tests.ledger.governance_world import activation, card_of, change, joining
+from tests.ledger.ledger_world import START_MS, digest, key
+from tests.ledger.odd_stories import STORIES, founding, rekey
+from tests.ledger.odd_trials import Case
+from tests.ledger.odd_values import odd_values, spots_of
+from tests.ledger.odd_world import OddWorld, Step, by, members
+
+RECORDED = Path(__file__).with_name("recorded")
+
+
+class Recording(msgspec.Struct):
+    genesis: Genesis
+    blocks: list[Block]
+
+
+class Chain:
+    """A store, and the executor of a node on it."""
+
+    def __init__(self, genesis: Genesis) -> None:
+        self.store = memory_store(genesis.parameters.state_buckets)
+        begin_chain(self.store, genesis)
+        self.executor = Executor(genesis, self.store)
+
+    def replay(self, block: Block) -> Executed:
+        """Raises `InvalidBlock` if a root differs."""
+        tip, state = self.store.tip(), self.store.state
+        prepared = [prepare(raw, queries.parameters(state)) for raw in block.transactions]
+        return self.commit(
+            self.executor.replay(tip.header, queries.validators(state), block, prepared)
+        )
+
+    def commit(self, executed: Executed) -> Executed:
+        header = executed.block.header
+        certificate = Certificate(header.height, 0, executed.block_hash, (Seal("a", bytes(64)),))
+        self.store.commit(
+            executed.block, certificate, executed.results, executed.writes, executed.staged, None
+        )
+        return executed
+
+
+class Recorder(OddWorld):
+    """Also builds a real block of everything that it commits."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.recording = Recording(
+            Genesis("net", START_MS, self.parameters, members(), "hospital-a"), []
+        )
+        self._chain = Chain(self.recording.genesis)
+        self._codes: set[str] = set()
+
+    def commit(self, *transactions: Prepared) -> Execution:
+        store, at_ms = self._chain.store, self.next_block.timestamp_ms
+        entries = [
+            Entry(each, queries.sender_keys(store.state, each.transaction.sender, at_ms)[-1], "", 0)
+            for each in transactions
+        ]
+        executed, stale = self._chain.executor.build(
+            store.tip().header, queries.validators(store.state), entries, at_ms, "hospital-a"
+        )
+        assert not stale
+        self.recording.blocks.append(self._chain.commit(executed).block)
+        return super().commit(*transactions)
+
+    def tell_all(self) -> None:
+        self.enact(self.tell(founding(self)))
+        # A new key of an organisation ends all epochs, which the other stories do not expect.
+        for run, story in enumerate(sorted(STORIES, key=lambda each: each is rekey), 1):
+            step = self.tell(story(self, str(run)))
+            for odd in self._rejected(story, step):
+                self.commit(prepare(self.signed(odd), self.parameters))
+            self.commit(prepare(self.signed(step), self.parameters))
+
+    def _rejected(self, story: object, step: Step) -> Iterator[Step]:
+        """Variants of `step`, one for each code that no earlier one was rejected with."""
+        for spot in spots_of(step.actions[-1]):
+            for number in range(len(odd_values(spot))):
+                odd = Case(story, spot.field, number).change(step)
+                code = self.outcome(odd)
+                if code in REJECTIONS and code not in self._codes:
+                    self._codes.add(code)
+                    yield odd
+
+    def decide(self, proposal, shown=()) -> None:
+        """All members that may vote do so, until it is decided."""
+        self.enact(by("hospital-a-admin", proposal))
+        for member in queries.members(self.state):
+            voter = f"{member.id}-admin"
+            cast = by(voter, ProposalVote(proposal.proposal, "for", tuple(shown)))
+            if self.outcome(cast) == "ok":
+                self.enact(cast)
+        assert proposal_of(self.state, proposal.proposal).status == "enacted"
+
+
+def record(version: int) -> Recording:
+    world = Recorder()
+    if version == 1:
+        world.tell_all()
+        world.decide(joining("in", card_of("clinic")))
+        world.decide(change("terms", term_blocks=7))
+    shown = [
+        sign_readiness(
+            Readiness(each.member, each.public_key, world.height, world.timestamp_ms, 2),
+            key(f"{each.member} votes"),
+            world.genesis_hash,
+        )
+        for each in queries.validators(world.state)
+    ]
+    world.decide(activation("two", 2, after=2), shown)
+    world.commit()
+    if version == 2:
+        world.enact(by("hospital-a-admin", next_release.NoticePost(digest("notice"))))
+    return world.recording
+
+
+def recording_of(version: int, request: pytest.FixtureRequest) -> Recording:
+    path = RECORDED / f"rules-{version}"
+    if request.config.getoption("--rewrite-transcripts"):
+        path.write_bytes(lzma.compress(msgspec.msgpack.encode(record(version))))
+    return msgspec.msgpack.decode(lzma.decompress(path.read_bytes()), type=Recording)
+
+
+@pytest.mark.parametrize(
+    ("release", "version"),
+    [
+        *((nullcontext, each) for each in RULE_SETS),
+        *((next_release.installed, each) for each in (1, 2)),
+    ],
+)
+def test_recorded_blocks_give_the_roots_in_their_headers(
+    release, version: int, request: pytest.FixtureRequest
+) -> None:
+    with release():
+        recording = recording_of(version, request)
+        chain = Chain(recording.genesis)
+        for block in recording.blocks:
+            assert chain.replay(block).block_hash == block.header.hash
+        assert queries.parameters(chain.store.state).rules_version == 2
+
+
+def test_the_recording_has_every_kind_of_action(request: pytest.FixtureRequest) -> None:
+    """An action that is added to a version that is released fails here."""
+    recorded = {
+        kind_of(action)
+        for block in recording_of(1, request).blocks
+        for raw in block.transactions
+        for action in BODY.decode(SIGNED.decode(raw).body).actions
+    }
+    assert recorded == set(RULE_SETS[1].rules)

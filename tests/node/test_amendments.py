@@ -1,0 +1,189 @@
+"""What a node does when parameters and rules change under it, in virtual time."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from chain.errors import InvalidMessage
+from chain.readiness import Readiness, sign_readiness
+from ledger.actions import Action
+from ledger.schema.consortium import (
+    ParametersChange,
+    ParameterValue,
+    ProposalOpen,
+    ProposalVote,
+    RulesActivate,
+    Subject,
+)
+from ledger.schema.identity import PrincipalEnrol
+from node.backend import Busy
+from node.in_force import InForce
+from node.node_backend import NodeBackend
+from node.operator.errors import OperatorError
+from p2p.mesh import Channel
+from p2p.wire import TransactionBatch, TransactionItem, encode
+from simulator.consortium import VALID_MS, _enrolment
+from tests import next_release
+from tests.ledger.ledger_world import ENCRYPTION, digest, key, person
+from tests.next_release import NEW, OLD, NoticePost
+from tests.node.lone_validator import OTHERS, LoneValidator
+
+HOUR_MS = 3_600_000
+DEVICE = PrincipalEnrol(person("sensor"), "device", key("sensor").public, ENCRYPTION)
+
+
+class Voted(LoneValidator):
+    """The other three decide proposals."""
+
+    def signed(self, *actions: Action, sender: str = "a", valid_ms: int = VALID_MS) -> bytes:
+        consortium = self.world.consortium
+        at_ms = self.now_ms + valid_ms - VALID_MS
+        return consortium._signed(sender, consortium._next_nonce(), at_ms, actions, ())
+
+    def enact(self, subject: Subject) -> None:
+        proposal, consortium = self.world.consortium._next_nonce(), self.world.consortium
+        shown = []
+        for member in OTHERS if isinstance(subject, RulesActivate) else ():
+            signing = consortium.keys[member].newest
+            said = Readiness(member, signing.public, 0, self.now_ms, 2)
+            shown.append(sign_readiness(said, signing, self.world.genesis.hash))
+        vote = ProposalVote(proposal, "for", tuple(shown))
+        votes = [self.signed(vote, sender=each) for each in OTHERS]
+        executed = self.executed(self.signed(ProposalOpen(proposal, subject)), *votes)
+        assert all(each.ok for each in executed.results)
+        self.decide(executed.block)
+
+    def set(self, **values: int) -> None:
+        self.enact(ParametersChange(tuple(ParameterValue(*it) for it in sorted(values.items()))))
+
+    def gossiped(self, raw: bytes) -> bool:
+        """True if the node takes what a peer sends."""
+        self.node.frame("b", Channel.BULK, *encode(TransactionBatch((TransactionItem(raw, ()),))))
+        self.settle()
+        return self.node.parts.mempool.find(raw) is not None
+
+    def awaited(self, raw: bytes):
+        """Submits a transaction; the task of the client that waits for it."""
+        backend = NodeBackend(self.node)
+        waiting = backend.committed(self.result(backend.submit(raw, ())), 60)
+        task = self.world.loop.create_task(waiting, context=self._process.context)
+        self.settle()
+        return task
+
+
+@pytest.fixture
+def one() -> Iterator[Voted]:
+    with next_release.installed(), Voted() as made:
+        yield made
+
+
+def enrolments(count: int) -> list[Action]:
+    return [_enrolment(bytes([number]) * 16) for number in range(count)]
+
+
+def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:
+    one.set(timeout_base_ms=7_000, term_blocks=2, censorship_ms=9_000)
+    replica = one.node.engine.replica
+    assert (replica.height, replica.primary) == (2, "b"), "the term of the first primary is over"
+    one.pool(one.transaction())
+    one.world.advance(4)
+    assert replica.view == 0, "it would have left the view after a second"
+    assert one.node._censorship.patience_s == 9
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "code"),
+    [
+        ({}, {"actions_max": 16}, "transaction.too_many_actions"),
+        (
+            {"validity_ms_max": 3 * HOUR_MS},
+            {"validity_ms_max": HOUR_MS},
+            "transaction.valid_too_long",
+        ),
+    ],
+)
+def test_what_waits_and_no_longer_fits_is_refused_with_a_code(
+    one: Voted, before, after, code
+) -> None:
+    if before:
+        one.set(**before)
+    valid_ms = 2 * HOUR_MS if before else VALID_MS
+    fitting = one.pool(one.transaction())
+    client = one.awaited(one.signed(*enrolments(17), valid_ms=valid_ms))
+    one.set(**after)
+    assert client.exception().code == code
+    assert [entry.id for entry in one.node.parts.mempool] == [fitting.id]
+
+
+def test_what_a_thread_admitted_before_a_change_is_checked_again(one: Voted) -> None:
+    entry = one.pool(one.signed(*enrolments(17)))
+    one.set(actions_max=16)
+    with pytest.raises(InvalidMessage, match="too_many_actions"):
+        one.node.parts.mempool.add(entry)
+
+
+def test_a_transaction_is_not_repeated_after_its_validity_was_raised_and_lowered(
+    one: Voted,
+) -> None:
+    one.set(validity_ms_max=12 * HOUR_MS)
+    raw = one.signed(*enrolments(1), valid_ms=10 * HOUR_MS)
+    executed = one.executed(raw)
+    one.decide(executed.block)
+    one.set(validity_ms_max=HOUR_MS)
+    begun_ms = one.now_ms
+    for hours in (3, 6, 9):
+        one.decide(one.executed(time_ms=begun_ms + hours * HOUR_MS + 60_000).block)
+    store, repeated = one.node.parts.store, executed.prepared[0].id
+    assert store.is_recent(repeated)
+    store.remember_recent(InForce(store, OLD).window_ms)
+    assert store.is_recent(repeated), "also after a restart"
+
+
+def test_larger_attachments_of_earlier_blocks_are_still_fetched(one: Voted) -> None:
+    one.set(attachment_bytes_max=65_536)
+    assert one.node.replication._bytes_max() == 1 << 30
+
+
+def test_a_peer_with_other_parameters_or_rules_is_not_punished(one: Voted) -> None:
+    one.set(actions_max=16)
+    for raw in (one.signed(*enrolments(17)), one.signed(NoticePost(digest("notice")))):
+        assert not one.gossiped(raw)
+    assert one.punished == []
+    assert not one.gossiped(one.transaction()[:-1] + b"?")
+    assert one.punished == [("b", "transaction.wrong_signature")]
+
+
+def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> None:
+    usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
+    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    assert strict.exception().code == next_release.STRICTER
+    (waiting,) = one.node.parts.mempool
+    one.decide(one.executed(waiting.prepared.raw, one.signed(NoticePost(digest("n")))).block)
+    assert usual.result().result.ok
+
+
+def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rules(
+    one: Voted,
+) -> None:
+    store = one.node.parts.store
+    one.enact(RulesActivate(2, NEW.name, 2, forced=True))
+    one.node.in_force = InForce(store, OLD)
+    (warning,) = one.node.health.warnings()
+    assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from height 3;")
+    one.decide(one.executed().block)
+    assert one.node.health.warnings() == ()
+    with pytest.raises(OperatorError, match=r"E037.*from height 3; install it and start again"):
+        InForce(store, OLD)
+
+
+def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(one: Voted) -> None:
+    raw = one.transaction()
+    client = one.awaited(raw)
+    handing = one.world.loop.create_task(one.node.hand_over(), context=one._process.context)
+    one.world.advance(0.5)
+    assert not handing.done()
+    with pytest.raises(Busy, match=r"node\.stopping"):
+        one.result(NodeBackend(one.node).submit(one.transaction(), ()))
+    one.decide(one.executed(raw).block)
+    assert handing.done()
+    assert client.result().result.ok

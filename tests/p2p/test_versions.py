@@ -1,0 +1,54 @@
+"""Nodes of different releases on real sockets."""
+
+import msgspec
+import pytest
+
+from p2p.hello import GREETING, Hello
+from p2p.mesh import Channel
+from p2p.versions import Release
+from p2p.wire import Kind, TransactionBatch, TransactionItem, encode
+from tests import next_release
+from tests.next_release import NEW, OLD
+
+_, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
+
+
+@pytest.mark.parametrize(
+    ("releases", "version"), [((OLD, OLD), 1), ((OLD, NEW), 1), ((NEW, OLD), 1), ((NEW, NEW), 2)]
+)
+async def test_two_nodes_speak_the_highest_version_that_both_have(
+    world, wait_until, releases, version
+):
+    with next_release.installed():
+        alice = await world.node("alice", release=releases[0])
+        bob = await world.node("bob", release=releases[1])
+        alice.network.set_members([bob.card])
+        bob.network.set_members([type(alice.card)("alice", alice.card.certificate_der, ())])
+        await wait_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
+        assert alice.network.send("bob", Channel.BULK, Kind.TRANSACTIONS, BATCH)
+        await wait_until(lambda: bob.payloads == [BATCH])
+        # The header, the batch, and in version 2 one byte for its new field.
+        assert bob.view("alice").bytes_in == 2 + len(BATCH) + (version == 2)
+        assert (alice.view("bob").release, bob.view("alice").release) == releases[::-1]
+
+
+async def test_releases_too_far_apart_do_not_connect_and_both_know_why(world, wait_until):
+    later = Release("0.3.0", 3, 2, 3)
+    alice, bob = await world.node("alice", release=OLD), await world.node("bob", release=later)
+    alice.network.set_members([bob.card])
+    bob.network.set_members([type(alice.card)("alice", alice.card.certificate_der, ())])
+    for node, peer in ((alice, "bob"), (bob, "alice")):
+        await wait_until(lambda: "too far apart" in (node.view(peer).last_error or ""))  # noqa: B023
+        assert node.view(peer).score == 0
+        assert node.events.ups == []
+    assert (alice.view("bob").release, bob.view("alice").release) == (later, OLD)
+
+
+async def test_a_hello_with_fields_of_a_later_release_is_understood(world, wait_until):
+    node = await world.node_that_knows("mallory")
+    peer = await world.raw_peer(node)
+    await peer.upgrade()
+    known = GREETING.encode(Hello(b"g" * 32, "mallory", "bulk", b"i" * 16, NEW))
+    longer = known[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(known[1:]), ["more"]])
+    assert isinstance(await peer.say(longer), Hello)
+    await wait_until(lambda: node.events.ups)

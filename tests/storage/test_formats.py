@@ -1,0 +1,49 @@
+"""Conversions of a store in place."""
+
+import pytest
+
+from storage import formats, keyspace
+from storage.errors import StoreTooNew
+from storage.memory import MemoryKeyValues
+from storage.store import LedgerStore
+from tests import next_release
+
+
+@pytest.fixture
+def pairs() -> MemoryKeyValues:
+    made = MemoryKeyValues()
+    LedgerStore.create(made, 16)
+    return made
+
+
+def test_the_previous_release_reads_a_store_until_the_new_rules_are_active(pairs) -> None:
+    with next_release.installed():
+        LedgerStore.open(pairs).convert(1)
+    assert pairs.get(next_release.CONVERTED) is None
+    LedgerStore.open(pairs)
+    with next_release.installed():
+        LedgerStore.open(pairs).convert(2)
+        LedgerStore.open(pairs)
+    assert pairs.get(next_release.CONVERTED) is not None
+    with pytest.raises(StoreTooNew):
+        LedgerStore.open(pairs)
+
+
+def test_a_conversion_that_was_interrupted_is_taken_up_again(pairs, monkeypatch) -> None:
+    calls = []
+
+    def batches(_):
+        calls.append(len(calls))
+        yield [(b"m/first", b"1")]
+        if len(calls) == 1:
+            raise OSError("no power")
+        yield [(b"m/second", b"2")]
+
+    monkeypatch.setitem(
+        formats.CONVERSIONS, keyspace.FORMAT_VERSION, formats.Conversion(1, batches)
+    )
+    with pytest.raises(OSError, match="no power"):
+        LedgerStore.open(pairs).convert(1)
+    for _ in range(2):
+        LedgerStore.open(pairs).convert(1)
+    assert (pairs.get(b"m/second"), calls) == (b"2", [0, 1])
