@@ -30,7 +30,7 @@ from cli.options import (
     until_options,
 )
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, member_command, personal_command
 from client.accesses import ListedAccess
 from client.api import Listed
 from client.builder import Provision
@@ -149,7 +149,7 @@ def requests_command(invocation: Invocation, patient: str | None) -> None:
     is_flag=True,
     help="Release the keys now, so that records open even while the author's node is down.",
 )
-@member_command
+@personal_command
 def decide(  # noqa: PLR0913 - one a flag, called by click
     *,
     invocation: Invocation,
@@ -250,7 +250,7 @@ async def _week_ago_ms(session: Session) -> int:
 
 
 @access.command()
-@member_command
+@personal_command
 def disputes(invocation: Invocation) -> None:
     """List the disputed accesses that your organisation has to judge, as an auditor."""
     names: dict[bytes, str | None] = {}
@@ -287,7 +287,7 @@ def _print_accesses(found: list[dict[str, Any]], none: str) -> None:
 @access.command()
 @click.argument("access_id", metavar="ACCESS")
 @note_option
-@member_command
+@personal_command
 def dispute(invocation: Invocation, access_id: str, note_file: Path | None) -> None:
     """Dispute a logged access; a privacy officer must answer."""
     wanted = identifier(access_id, 40, "ACCESS")
@@ -310,7 +310,7 @@ def dispute(invocation: Invocation, access_id: str, note_file: Path | None) -> N
 @click.argument("access_id", metavar="ACCESS")
 @outcome_option
 @note_option
-@member_command
+@personal_command
 def resolve(
     invocation: Invocation, access_id: str, outcome: Outcome, note_file: Path | None
 ) -> None:

@@ -1,5 +1,6 @@
 """Arguments that several commands share. A malformed identifier is a usage error."""
 
+import functools
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -11,9 +12,11 @@ from chain.transport import check_address as check_node_address
 from client.verifier import parse_trusted
 from client.wire import from_hex
 from node.operator.config import split_address
+from node.operator.directory import Directory
 from node.operator.errors import OperatorError
 
 Command = TypeVar("Command", bound=Callable[..., Any])
+R = TypeVar("R")
 DURATION_S_MAX: Final = 86_400
 EXISTING_FILE: Final = click.Path(path_type=Path, exists=True, dir_okay=False)
 
@@ -30,13 +33,39 @@ def node_directory(command: Command) -> Command:
     )(command)
 
 
-def proof_file(command: Command) -> Command:
-    """FILE, `--genesis` and `--trusted` of a command that verifies without a network."""
-    trusted = click.option("--trusted", help="A block known to be valid, as HEIGHT:HASH.")
-    genesis = click.option(
-        "--genesis", type=EXISTING_FILE, required=True, help="The network's genesis file."
+def proof_file(command: Callable[..., R]) -> Callable[..., R]:
+    """FILE, `--trusted`, and `--genesis` or `--dir` of a command that verifies without a network.
+    It gets the path of the genesis file as `genesis`."""
+
+    @click.argument("file", type=EXISTING_FILE)
+    @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
+    @directory_instead("--genesis")
+    @click.option("--trusted", help="A block known to be valid, as HEIGHT:HASH.")
+    @functools.wraps(command)
+    def wrapped(*, genesis: Path | None, directory: Path | None, **given: Any) -> R:
+        return command(genesis=genesis_file(genesis, directory, "--genesis FILE"), **given)
+
+    return wrapped
+
+
+def directory_instead(of: str) -> Callable[[Command], Command]:
+    """`--dir` as `directory`, for a command that reads one public file of a node."""
+    return click.option(
+        "--dir",
+        "directory",
+        type=click.Path(path_type=Path),
+        envvar="MEDLOCK_DIR",
+        help=f"A node's directory, instead of {of}.",
     )
-    return click.argument("file", type=EXISTING_FILE)(genesis(trusted(command)))
+
+
+def genesis_file(file: Path | None, directory: Path | None, usage: str) -> Path:
+    """`file`, else the genesis file in `directory`; `usage` is how the command takes `file`."""
+    if file is not None:
+        return file
+    if directory is None:
+        raise OperatorError("E070", "no genesis file is given", fix=f"give {usage} or --dir DIR")
+    return Directory(directory).genesis_path
 
 
 class Duration(click.ParamType[float]):

@@ -127,7 +127,6 @@ class BundleSubmitter:
 
     @staticmethod
     async def open(endpoint: Endpoint, api: Api) -> "BundleSubmitter":
-        assert endpoint.unlocked.path is not None, "the wallet must be a file"
         status = await api.get_document("/v1/status")
         network = Network(status["chain_id"], bytes.fromhex(status["genesis_hash"]))
         return BundleSubmitter(endpoint, api, endpoint.unlocked.path, network)

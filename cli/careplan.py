@@ -26,7 +26,7 @@ from cli.options import (
 )
 from cli.output import print_document, table
 from cli.record_opening import RELEASE_S, Claim, open_record
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, member_command, personal_command
 from client.api import Listed, ListedRecord
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
@@ -65,7 +65,7 @@ def careplan() -> None:
 @click.argument("file", type=EXISTING_FILE)
 @click.option("--patient", required=True, help="The patient's pseudonym.")
 @_CATEGORY
-@member_command
+@personal_command
 def propose(
     invocation: Invocation, file: Path, patient: str, category_name_given: str | None
 ) -> None:
@@ -95,7 +95,7 @@ def propose(
 @click.argument("plan_id", metavar="PLAN")
 @click.argument("file", type=EXISTING_FILE)
 @_CATEGORY
-@member_command
+@personal_command
 def revise(
     invocation: Invocation, plan_id: str, file: Path, category_name_given: str | None
 ) -> None:
@@ -189,7 +189,7 @@ def show(invocation: Invocation, plan_id: str) -> None:
 )
 @click.option("--version", type=click.IntRange(min=1), help="The version that the answer is for.")
 @note_option
-@member_command
+@personal_command
 def respond(
     *,
     invocation: Invocation,
@@ -299,11 +299,9 @@ async def _put_in(
     key = place.key_in(builder)
     record = builder.put(content, key)
     await session.commit(builder)
-    path = unlocked.path
-    assert path is not None, "it was opened from a file"
     await asyncio.to_thread(
         update_wallet,
-        path,
+        unlocked.path,
         unlocked.passphrase,
         os.urandom,
         lambda kept: kept.with_category_key(key),

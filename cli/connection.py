@@ -4,22 +4,25 @@ import functools
 import os
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 import aiohttp
 import click
 
 from cli.arguments import Duration
+from cli.output import say
 from client.api import Api
-from client.passphrase import read_passphrase
+from client.errors import WalletError
+from client.passphrase import forbid_core_dumps, read_passphrase
 from client.transport import RetryPolicy, Transport
 from client.wallet import Wallet, load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
+from node.operator.keys import ADMINISTRATOR_WALLET, SERVICE_WALLET, check_wallet_file
 from testnet.state import (
     DEFAULT_DIRECTORY,
     PASSPHRASE,
@@ -30,11 +33,15 @@ from testnet.state import (
 
 TIMEOUT_S_DEFAULT: Final = 30.0
 R = TypeVar("R")
+OwnWallet = Literal["service", "administrator"]
+OWN_WALLETS: Final = {"service": SERVICE_WALLET, "administrator": ADMINISTRATOR_WALLET}
+"""The wallets in a node's directory, by the names that `--as` takes for them."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionOptions:
-    """The options as given."""
+    """The options as given. `default_wallet` is the directory's wallet that stands in for a missing
+    `--as`; None where the command is a person's own."""
 
     api: str | None
     node: str | None
@@ -42,37 +49,40 @@ class ConnectionOptions:
     wallet: str | None
     passphrase_fd: int | None
     timeout_s: float
+    default_wallet: OwnWallet | None = "service"
 
 
 @dataclass(frozen=True, slots=True)
 class UnlockedWallet:
-    """An opened wallet; `path` and `passphrase` to write it again, where it is a member's file.
+    """An opened wallet, with `path` and `passphrase` to write it again.
 
     A `demo` wallet is one of a test network's, under the random passphrase beside it.
     """
 
     wallet: Wallet
-    path: Path | None = None
-    passphrase: bytes = field(default=b"", repr=False)
+    path: Path
+    passphrase: bytes = field(repr=False)
     demo: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
-    """A node's API with the wallet to authenticate as; `testnet` if the node belongs to one."""
+class Address:
+    """Where a node's API answers, and how long to wait for it."""
 
     base: str
-    unlocked: UnlockedWallet
-    testnet: Testnet | None
     tls: ssl.SSLContext | None
     timeout_s: float
     public_url: str | None = None
     """The address under which the node signs callers in, where it has one beside `base`."""
 
+    def elsewhere(self, base: str) -> "Address":
+        """The address `base`, which may be that of another member's node."""
+        return self if base == self.base else Address(base, None, self.timeout_s)
+
     @asynccontextmanager
-    async def connect(self) -> AsyncIterator[tuple[Api, Transport]]:
-        """The node's calls, and the transport below them."""
-        identity = (self.unlocked.wallet.principal, self.unlocked.wallet.signing_key)
+    async def connect(self, wallet: Wallet | None = None) -> AsyncIterator[tuple[Api, Transport]]:
+        """The node's calls, and the transport below them; without `wallet`, the public ones."""
+        identity = None if wallet is None else (wallet.principal, wallet.signing_key)
         patience = RetryPolicy(deadline_s=self.timeout_s)
         async with aiohttp.ClientSession(
             timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
@@ -83,7 +93,20 @@ class Endpoint:
             yield Api(transport), transport
 
 
-_OPTIONS: Final = (
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """A node's API with the wallet to authenticate as; `testnet` if the node belongs to one."""
+
+    address: Address
+    unlocked: UnlockedWallet
+    testnet: Testnet | None
+
+    def connect(self) -> AbstractAsyncContextManager[tuple[Api, Transport]]:
+        """The node's calls, and the transport below them."""
+        return self.address.connect(self.unlocked.wallet)
+
+
+_NODE_OPTIONS: Final = (
     click.option("--api", envvar="MEDLOCK_API", help="The node's address: http(s)://HOST:PORT."),
     click.option("--node", envvar="MEDLOCK_NODE", help="A node of the test network, by name."),
     click.option(
@@ -93,12 +116,8 @@ _OPTIONS: Final = (
         envvar="MEDLOCK_DIR",
         help="The directory of a node or a test network (default .medlock/testnet).",
     ),
-    click.option(
-        "--as",
-        "wallet",
-        envvar="MEDLOCK_AS",
-        help="The wallet to use: a file, or the name of a demo wallet of the test network.",
-    ),
+)
+_LAST_OPTIONS: Final = (
     click.option(
         "--passphrase-fd",
         type=int,
@@ -115,7 +134,9 @@ _OPTIONS: Final = (
 )
 
 
-def connection_options(command: Callable[..., R]) -> Callable[..., R]:
+def connection_options(
+    command: Callable[..., R], default_wallet: OwnWallet | None = "service"
+) -> Callable[..., R]:
     """`--api`, `--node`, `--dir`, `--as`, …; passed to the command as one `options`."""
 
     @functools.wraps(command)
@@ -127,31 +148,50 @@ def connection_options(command: Callable[..., R]) -> Callable[..., R]:
             given.pop("wallet"),
             given.pop("passphrase_fd"),
             given.pop("timeout_s"),
+            default_wallet,
         )
+        if options.wallet is None and default_wallet is None:
+            raise _no_wallet(options)  # before the command asks for a note or reads a file
         return command(options=options, **given)
 
+    default = f" (default: the {default_wallet}'s in --dir)" if default_wallet else ""
+    wallet = click.option(
+        "--as",
+        "wallet",
+        envvar="MEDLOCK_AS",
+        help=f"The wallet to use: a file, or the name of a demo wallet{default}.",
+    )
     result: Callable[..., R] = wrapped
-    for option in reversed(_OPTIONS):
+    for option in reversed((*_NODE_OPTIONS, wallet, *_LAST_OPTIONS)):
         result = option(result)
     return result
 
 
 def resolve(options: ConnectionOptions) -> Endpoint:
-    """Resolves the options. Without `--as`, uses the service wallet of the node's directory."""
+    """The node and the wallet. Of a test network, the first node and its service are the last
+    resort."""
     testnet = find_testnet(options)
     directory = _node_directory(options, testnet)
-    unlocked = unlock_wallet(options, testnet) if options.wallet is not None else None
     if directory is None and options.api is None:
         assert testnet is not None, "else a directory was found or an error raised"
-        directory = _default_node(testnet, unlocked)
-    config = _config(directory)
-    if unlocked is None:
-        if directory is None:
-            raise OperatorError("E070", "--api needs --as", fix="give --as WALLET, or --dir")
-        unlocked = UnlockedWallet(directory.load_wallet(config))
-    base = options.api or (_base_of(directory, config) if directory else "")
-    public_url = config.api_public_url if options.api is None else None
-    return Endpoint(base, unlocked, testnet, trust(config), options.timeout_s, public_url)
+        named = None if options.wallet is None else _unlock(options, testnet, None)
+        directory = _default_node(testnet, named)
+        unlocked = named or _unlock(options, testnet, directory)
+    else:
+        unlocked = _unlock(options, testnet, directory)
+    return Endpoint(_address(options, directory), unlocked, testnet)
+
+
+def resolve_member(options: ConnectionOptions) -> Endpoint:
+    """Like `resolve`, but it never guesses which member of a test network acts."""
+    if not has_wallet(options):
+        raise _no_wallet(options)
+    return resolve(options)
+
+
+def has_wallet(options: ConnectionOptions) -> bool:
+    """True where `--as` names a wallet, or `--dir` or `--node` a directory with wallets."""
+    return options.wallet is not None or _node_directory(options, find_testnet(options)) is not None
 
 
 def find_testnet(options: ConnectionOptions) -> Testnet | None:
@@ -163,31 +203,91 @@ def find_testnet(options: ConnectionOptions) -> Testnet | None:
     return None
 
 
-def unlock_wallet(options: ConnectionOptions, testnet: Testnet | None) -> UnlockedWallet:
-    """Opens the wallet of `--as`. The passphrase of demo wallets is stored beside them."""
-    assert options.wallet is not None, "the caller has checked"
-    path = find_wallet(options.wallet, testnet)
-    beside = path.parent / PASSPHRASE
-    demo = options.passphrase_fd is None and testnet is not None and _is_demo(path, testnet)
-    if demo:
-        passphrase = beside.read_bytes().strip()
-    else:
-        passphrase = read_passphrase(
-            f"Passphrase of {path.name}", os.environ, descriptor=options.passphrase_fd
-        )
-    return UnlockedWallet(load_wallet(path, passphrase), path, passphrase, demo)
+def unlock_wallet(options: ConnectionOptions) -> UnlockedWallet:
+    """Opens the wallet of `--as`, or of `--dir`, for a command that needs no node."""
+    testnet = find_testnet(options)
+    return _unlock(options, testnet, _named_directory(options, testnet))
 
 
-def find_wallet(named: str, testnet: Testnet | None) -> Path:
-    """A file, or a demo wallet by its name."""
+def _unlock(
+    options: ConnectionOptions, testnet: Testnet | None, directory: Directory | None
+) -> UnlockedWallet:
+    """Asks for a passphrase only where none that is stored opens the wallet."""
+    path = _find_wallet(options, testnet, directory)
+    if options.passphrase_fd is None and testnet is not None and _is_demo(path, testnet):
+        passphrase = (path.parent / PASSPHRASE).read_bytes().strip()
+        return UnlockedWallet(load_wallet(path, passphrase), path, passphrase, demo=True)
+    if (unlocked := _unlock_in_directory(path)) is not None:
+        return unlocked
+    passphrase = read_passphrase(
+        f"Passphrase of {path.name}", os.environ, descriptor=options.passphrase_fd
+    )
+    return UnlockedWallet(load_wallet(path, passphrase), path, passphrase)
+
+
+def _unlock_in_directory(path: Path) -> UnlockedWallet | None:
+    """None unless `path` lies among the keys of a node's directory, and their passphrase opens it:
+    an administrator may have given theirs another one."""
+    home = Directory(path.absolute().parent.parent)
+    if path.absolute().parent != home.keys_path or not home.config_path.is_file():
+        return None
+    check_wallet_file(path)
+    config = _config(home)
+    if not home.has_passphrase(config):
+        return None
+    forbid_core_dumps()
+    passphrase = home.passphrase(config)
+    try:
+        return UnlockedWallet(load_wallet(path, passphrase), path, passphrase)
+    except WalletError:
+        return None
+
+
+def _find_wallet(
+    options: ConnectionOptions, testnet: Testnet | None, directory: Directory | None
+) -> Path:
+    """A file; by its name, a demo wallet or one of `directory`."""
+    named = options.wallet
+    if named is None:
+        if directory is None or options.default_wallet is None:
+            raise _no_wallet(options)
+        return _own_wallet(directory, options.default_wallet)
     if testnet is not None and (demo := testnet.wallet(named)) is not None:
         return demo
-    path = Path(named)
-    if not path.is_file():
-        names = sorted(each.stem for each in testnet.wallets.glob("*.wallet")) if testnet else []
-        known = f"; demo wallets are {', '.join(names)}" if names else ""
-        raise OperatorError("E070", f"there is no wallet {named!r}{known}")
+    if directory is not None and named in OWN_WALLETS:
+        return _own_wallet(directory, named)
+    if Path(named).is_file():
+        return Path(named)
+    known = ""
+    if testnet is not None:
+        names = sorted(each.stem for each in testnet.wallets.glob("*.wallet"))
+        known = f"; demo wallets are {', '.join(names)}"
+    elif directory is not None:
+        known = f"; those of {directory.path} are {' and '.join(OWN_WALLETS)}"
+    raise OperatorError("E070", f"there is no wallet {named!r}{known}")
+
+
+def _own_wallet(directory: Directory, name: str) -> Path:
+    _config(directory)  # If this is no node's directory, that is the better message.
+    path = directory.keys_path / OWN_WALLETS[name]
+    check_wallet_file(path)
     return path
+
+
+def _no_wallet(options: ConnectionOptions) -> OperatorError:
+    if options.default_wallet is None:
+        return OperatorError(
+            "E070",
+            "no wallet is given",
+            why="a person does this with their own wallet, which is not in a node's directory",
+            fix="give --as WALLET, a file or a demo wallet",
+        )
+    return OperatorError(
+        "E070",
+        "no wallet is given",
+        why="the command acts as somebody, and cannot tell as whom",
+        fix="give --as WALLET, a file or a demo wallet; or --dir DIR, your node's directory",
+    )
 
 
 def _is_demo(path: Path, testnet: Testnet) -> bool:
@@ -196,19 +296,25 @@ def _is_demo(path: Path, testnet: Testnet) -> bool:
     )
 
 
-def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
-    """The directory of the node; None if only `--api`, or nothing, identifies it."""
+def _named_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
+    """The node's directory that `--node` or `--dir` names, if one does."""
     if options.node is not None:
         if testnet is None:
             raise OperatorError("E060", f"--node {options.node} names a node of a test network")
         return testnet.directory(options.node)
     if options.directory is not None and testnet is None:
         return Directory(options.directory)
-    if options.directory is None and testnet is None and options.api is None:
+    return None
+
+
+def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
+    """The directory of the node; None if only `--api`, or a test network, identifies it."""
+    directory = _named_directory(options, testnet)
+    if directory is None and testnet is None and options.api is None:
         raise OperatorError(
             "E070", "no node is given", fix="give --api URL, --dir DIR or --node NAME"
         )
-    return None
+    return directory
 
 
 def _default_node(testnet: Testnet, unlocked: UnlockedWallet | None) -> Directory:
@@ -218,13 +324,32 @@ def _default_node(testnet: Testnet, unlocked: UnlockedWallet | None) -> Director
     return testnet.directory(chosen.name)
 
 
-def _config(directory: Directory | None) -> NodeConfig:
-    return directory.load_config({}, os.environ).config if directory else NodeConfig()
+def _config(directory: Directory) -> NodeConfig:
+    return directory.load_config({}, os.environ).config
 
 
-def _base_of(directory: Directory, config: NodeConfig) -> str:
+def _address(options: ConnectionOptions, directory: Directory | None) -> Address:
+    config = NodeConfig() if directory is None else _config(directory)
+    if options.api is not None:
+        return Address(options.api, _trust(config, also_others=True), options.timeout_s)
+    assert directory is not None, "the caller has found one"
+    if not directory.has_node():
+        raise OperatorError(
+            "E070",
+            f"{directory.path} has no node",
+            why="a member without a node uses that of another member",
+            fix="give --api URL too, the API of that node",
+        )
+    if directory.running() is None:
+        say(f"No node runs in {directory.path}; waiting up to {options.timeout_s:g} s for it.")
+    return own_address(directory, config, options.timeout_s)
+
+
+def own_address(directory: Directory, config: NodeConfig, timeout_s: float) -> Address:
+    """The API of the node of `directory`."""
     running = directory.running()
-    return running.api if running else base_url(config)
+    base = running.api if running else base_url(config)
+    return Address(base, _trust(config, also_others=False), timeout_s, config.api_public_url)
 
 
 def base_url(config: NodeConfig) -> str:
@@ -233,8 +358,12 @@ def base_url(config: NodeConfig) -> str:
     return f"{scheme}://{config.api_listen}"
 
 
-def trust(config: NodeConfig) -> ssl.SSLContext | None:
-    """The node's own certificate if it is on this machine, else the system's trust store."""
+def _trust(config: NodeConfig, *, also_others: bool) -> ssl.SSLContext | None:
+    """The node's own certificate, and the system's trust store if `also_others`; None stands for
+    that store alone."""
     if config.api_tls_certificate is None:
         return None
-    return ssl.create_default_context(cafile=str(config.api_tls_certificate))
+    context = ssl.create_default_context(cafile=str(config.api_tls_certificate))
+    if also_others:
+        context.load_default_certs()
+    return context

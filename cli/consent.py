@@ -23,7 +23,7 @@ from cli.options import (
     until_options,
 )
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, member_command, personal_command
 from client.api import ExplainedDecision, Listed
 from client.builder import Provision, TransactionBuilder
 from client.category import CategoryKey, CategoryName, Recipient
@@ -65,7 +65,7 @@ def consent() -> None:
     is_flag=True,
     help="Release the keys now, so that records open even while the author's node is down.",
 )
-@member_command
+@personal_command
 def grant(  # noqa: PLR0913 - one a flag, called by click
     *,
     invocation: Invocation,
@@ -130,7 +130,7 @@ def grant(  # noqa: PLR0913 - one a flag, called by click
 
 @consent.command()
 @click.argument("consent_id", metavar="CONSENT")
-@member_command
+@personal_command
 def revoke(invocation: Invocation, consent_id: str) -> None:
     """Revoke a consent, from the next block on."""
     wanted = identifier(consent_id, 48, "CONSENT")

@@ -20,7 +20,7 @@ from cli.options import (
     read_note,
 )
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, member_command, personal_command
 from client.api import Listed
 from client.privacy_api import PrivacyApi
 from ledger.ids import owner_of
@@ -38,7 +38,7 @@ def emergency() -> None:
 @click.option("--patient", required=True, help="The patient's pseudonym.")
 @category_option
 @note_option
-@member_command
+@personal_command
 def open_command(
     invocation: Invocation, patient: str, categories: tuple[str, ...], note_file: Path | None
 ) -> None:
@@ -71,7 +71,7 @@ def open_command(
 
 @emergency.command()
 @click.argument("emergency_id", metavar="EMERGENCY")
-@member_command
+@personal_command
 def close(invocation: Invocation, emergency_id: str) -> None:
     """Close emergency access early, as a clinician of the organisation that opened it."""
     wanted = identifier(emergency_id, 32, "EMERGENCY")
@@ -83,7 +83,7 @@ def close(invocation: Invocation, emergency_id: str) -> None:
 @click.argument("emergency_id", metavar="EMERGENCY")
 @outcome_option
 @note_option
-@member_command
+@personal_command
 def review(
     invocation: Invocation, emergency_id: str, outcome: Outcome, note_file: Path | None
 ) -> None:

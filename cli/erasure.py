@@ -1,5 +1,6 @@
 """`medlock erasure`: requested by the patient, approved by a steward, attested by every member."""
 
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -8,7 +9,7 @@ from cli.arguments import identifier
 from cli.category import category_word
 from cli.options import moment, named_category, patient_option
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command, personal_command
 from client.api import ListedErasure
 from client.wallet import Wallet
 from ledger.ids import owner_of
@@ -30,7 +31,7 @@ def erasure() -> None:
 @click.option(
     "--category", "category_name", help="Erase this category only: general, or a category's id."
 )
-@member_command
+@personal_command
 def request(
     invocation: Invocation, patient: str | None, record_id: str | None, category_name: str | None
 ) -> None:
@@ -60,7 +61,7 @@ def request(
 
 @erasure.command()
 @click.argument("erasure_id", metavar="ERASURE")
-@member_command
+@administrator_command
 def approve(invocation: Invocation, erasure_id: str) -> None:
     """Approve an erasure, as an administrator or auditor of the patient's hospital or of a
     regulator. Submits as many transactions as the erasure takes. The members then delete the
@@ -98,16 +99,16 @@ def status(invocation: Invocation, erasure_id: str) -> None:
     still has keys that should be deleted."""
     wanted = identifier(erasure_id, 32, "ERASURE")
 
-    async def act(session: Session) -> dict[str, Any]:
-        return _document(session, await _find(session, wanted))
+    async def act(session: Session) -> tuple[dict[str, Any], Path]:
+        return _document(session, await _find(session, wanted)), session.endpoint.unlocked.path
 
-    document = invocation.run(act)
+    document, wallet = invocation.run(act)
     rows = [
         (each["organization"], moment(each["attested_ms"])) for each in document["attestations"]
     ]
     left = ""
     if document["keys_in_wallet"]:
-        command = _forget_command(document, str(invocation.options.wallet))
+        command = _forget_command(document, invocation.options.wallet or str(wallet))
         left = f"\nthis wallet still has keys of what is erased; delete them: {command}"
     print_document(
         document,

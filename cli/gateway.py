@@ -13,7 +13,7 @@ from cli.arguments import node_directory
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.key_replacement import required_gateway_service
 from cli.output import json_option, lines, print_document
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command
 from client.files import read_bounded, write_whole
 from gateway.backup import BACKUP_BYTES_MAX, back_up, restore_from
 from gateway.database import Database, DatabaseProblem
@@ -50,7 +50,7 @@ def reindex(options: ConnectionOptions) -> None:
 @gateway.command("allow-sign-in")
 @click.argument("kinds", metavar="[KIND]...", nargs=-1, type=click.Choice(get_args(LeasedKind)))
 @click.option("--nobody", is_flag=True, help="Withdraw the permission for all kinds.")
-@member_command
+@administrator_command
 def allow_sign_in(*, invocation: Invocation, kinds: tuple[LeasedKind, ...], nobody: bool) -> None:
     """Let the gateway sign in these kinds of staff with OpenID Connect, and no others, as an
     administrator. A KIND is clinician, auditor or administrator."""

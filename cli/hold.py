@@ -17,7 +17,7 @@ from cli.options import (
     read_note,
 )
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.api import Listed
 from ledger.ids import owner_of
 from ledger.schema.care import HoldEntry, HoldRelease
@@ -34,7 +34,7 @@ def hold() -> None:
     "--category", "category_name", help="Hold this category only: general, or a category's id."
 )
 @note_option
-@member_command
+@administrator_command
 def place(
     invocation: Invocation, patient: str, category_name: str | None, note_file: Path | None
 ) -> None:
@@ -64,7 +64,7 @@ def place(
 
 @hold.command()
 @click.argument("hold_id", metavar="HOLD")
-@member_command
+@administrator_command
 def release(invocation: Invocation, hold_id: str) -> None:
     """Release a hold, as an administrator or auditor of the organisation that placed it, or of a
     regulator."""

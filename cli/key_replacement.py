@@ -134,7 +134,7 @@ async def replace_organization_key(
         await session.api.get_document(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
         return made
     options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
-    service = unlock_wallet(options, session.endpoint.testnet)
+    service = unlock_wallet(options)
     if service.wallet.organization != member or service.wallet.kind != "service":
         raise OperatorError("E070", f"--service-wallet is not the wallet of a service of {member}")
     (current,) = [each.encryption_key for each in await session.api.members() if each.id == member]
@@ -202,5 +202,4 @@ def _holding(endpoint: Endpoint, wallet: Wallet) -> Endpoint:
 
 
 def _update(unlocked: UnlockedWallet, change: Callable[[Wallet], Wallet]) -> Wallet:
-    assert unlocked.path is not None, "a wallet that is named is a file"
     return update_wallet(unlocked.path, unlocked.passphrase, os.urandom, change)

@@ -17,9 +17,8 @@ from cli.connection import (
     TIMEOUT_S_DEFAULT,
     ConnectionOptions,
     Endpoint,
-    UnlockedWallet,
     base_url,
-    trust,
+    own_address,
     unlock_wallet,
 )
 from cli.output import json_option, print_document
@@ -133,25 +132,11 @@ def announce(
         check_peer_address(address)
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
-    options = ConnectionOptions(
-        api, None, path, None if wallet is None else str(wallet), passphrase_fd, timeout_s
-    )
-    unlocked = (
-        unlock_wallet(options, None)
-        if wallet is not None
-        else UnlockedWallet(directory.administrator(config))
-    )
-    running = directory.running()
-    own = Endpoint(
-        running.api if running is not None else base_url(config),
-        unlocked,
-        None,
-        trust(config),
-        timeout_s,
-        config.api_public_url,
-    )
+    named = None if wallet is None else str(wallet)
+    options = ConnectionOptions(api, None, path, named, passphrase_fd, timeout_s, "administrator")
+    own = Endpoint(own_address(directory, config, timeout_s), unlock_wallet(options), None)
     announcer = _Announcer(directory, config, own, addresses)
-    via = own if api is None else replace(own, base=api, tls=None, public_url=None)
+    via = own if api is None else replace(own, address=own.address.elsewhere(api))
     made = asyncio.run(announcer.announce(via))
     print_document(made, _sentence(made))
 

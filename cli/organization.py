@@ -10,7 +10,7 @@ from cli.arguments import EXISTING_FILE
 from cli.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.output import print_document, say, table
 from cli.proposal import propose
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.governance_api import Consortium, GovernanceApi
 from ledger.schema.consortium import OrganizationAdmit, OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import OrganizationEntry
@@ -73,7 +73,7 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
 
 @organization.command()
 @click.argument("name", metavar="ORG")
-@member_command
+@administrator_command
 def suspend(invocation: Invocation, name: str) -> None:
     """Propose to suspend ORG, as an administrator of any member."""
     propose(invocation, OrganizationSuspend(name))
@@ -81,7 +81,7 @@ def suspend(invocation: Invocation, name: str) -> None:
 
 @organization.command()
 @click.argument("name", metavar="ORG")
-@member_command
+@administrator_command
 def reinstate(invocation: Invocation, name: str) -> None:
     """Propose to lift the suspension of ORG, as an administrator of any member."""
     propose(invocation, OrganizationReinstate(name))
@@ -100,7 +100,7 @@ def reinstate(invocation: Invocation, name: str) -> None:
     show_default=True,
     help="Seconds for which transactions that are sealed to the old key may still be under way.",
 )
-@member_command
+@administrator_command
 def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: int) -> None:
     """Replace the organisation's encryption key, as its administrator.
 

@@ -23,7 +23,7 @@ from cli.key_replacement import (
     replace_own_keys,
 )
 from cli.output import print_document, say, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.errors import ApiError
 from client.files import read_bounded
 from ledger.principals import STAFF_KINDS
@@ -40,7 +40,7 @@ def principal() -> None:
 
 @principal.command()
 @click.argument("card", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
-@member_command
+@administrator_command
 def enrol(invocation: Invocation, card: Path) -> None:
     """Enrol the owner of a card, as an administrator of their organisation. CARD is a file with the
     output of `medlock wallet show --card --json`; - reads from stdin."""
@@ -81,7 +81,7 @@ def show(invocation: Invocation, principal_id: str) -> None:
 
 
 @principal.command("list")
-@member_command
+@administrator_command
 def list_command(invocation: Invocation) -> None:
     """List the people, devices and services of an organisation, as its administrator."""
 
@@ -129,7 +129,7 @@ def list_command(invocation: Invocation) -> None:
     show_default=True,
     help="Seconds for which the old signing key still counts. Leave it at 0 after a theft.",
 )
-@member_command
+@administrator_command
 def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, overlap_s: int) -> None:
     """Replace the keys of a wallet, of staff who have lost theirs, or of the gateway's service.
 
@@ -162,7 +162,7 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
 
 @principal.command()
 @click.argument("principal_id", metavar="ID")
-@member_command
+@administrator_command
 def block(invocation: Invocation, principal_id: str) -> None:
     """End the signing keys of a person, device or service at once, as their administrator.
     `rotate-key --card` lets them in again."""

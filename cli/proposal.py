@@ -17,7 +17,7 @@ from cli.arguments import EXISTING_FILE, identifier
 from cli.error_mapping import explain
 from cli.options import moment
 from cli.output import lines, print_document, say, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.api import Listed
 from client.errors import ClientError
 from client.files import read_bounded
@@ -107,7 +107,7 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     help="The API of a node to ask for its readiness; may be repeated (default, without "
     "--readiness: all nodes of the test network, or the node that takes the vote).",
 )
-@member_command
+@administrator_command
 def vote(
     invocation: Invocation,
     proposal_id: str,
@@ -206,20 +206,17 @@ async def _gathered(
     if not nodes and not files:
         network = session.endpoint.testnet
         known = network.nodes if network is not None else ()
-        nodes = [each.api for each in known if each.org in required_keys] or [session.endpoint.base]
+        own = session.endpoint.address.base
+        nodes = [each.api for each in known if each.org in required_keys] or [own]
     answers = await asyncio.gather(*(_shown_by(session, base) for base in nodes))
     return [each for answer in answers for each in answer]
 
 
 async def _shown_by(session: Session, base: str) -> tuple[SignedReadiness, ...]:
-    endpoint = session.endpoint
-    tls, timeout_s = (
-        (endpoint.tls if base == endpoint.base else None),
-        min(endpoint.timeout_s, ASK_S_MAX),
-    )
-    there = dataclasses.replace(endpoint, base=base, tls=tls, timeout_s=timeout_s)
+    address = session.endpoint.address.elsewhere(base)
+    there = dataclasses.replace(address, timeout_s=min(address.timeout_s, ASK_S_MAX))
     try:
-        async with there.connect() as (api, _):
+        async with there.connect(session.wallet) as (api, _):
             return await GovernanceApi(api).readiness()
     except ClientError as error:
         say(f"{base} did not prove readiness: {explain(error).cause}")

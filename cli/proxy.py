@@ -17,7 +17,7 @@ from cli.options import (
     until_options,
 )
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, member_command, personal_command
 from client.api import Listed
 from client.builder import ProxyScope
 from client.cosigning import Invitation
@@ -44,7 +44,7 @@ def proxy() -> None:
 @until_options
 @click.option("--guardian", is_flag=True, help="Let the proxy object to a recovery of your keys.")
 @fingerprint_option
-@member_command
+@personal_command
 def appoint(
     *,
     invocation: Invocation,
@@ -83,7 +83,7 @@ def appoint(
 @proxy.command()
 @click.argument("proxy_id", metavar="PROXY")
 @patient_option
-@member_command
+@personal_command
 def revoke(invocation: Invocation, proxy_id: str, patient: str | None) -> None:
     """Revoke an appointment, as the patient or as the proxy."""
     wanted = identifier(proxy_id, 16, "PROXY")

@@ -9,7 +9,7 @@ import click
 from cli.arguments import identifier
 from cli.bundle_submission import Destination, put_bundle
 from cli.category import GENERAL
-from cli.connection import ConnectionOptions, Endpoint, connection_options, resolve
+from cli.connection import ConnectionOptions, connection_options, resolve_member
 from cli.options import moment
 from cli.output import json_option, print_content, print_document, table
 from cli.record_opening import RELEASE_S, Claim, open_record
@@ -18,7 +18,6 @@ from client.api import ListedRecord
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from ledger.schema.fields import Purpose
-from node.operator.errors import OperatorError
 
 
 @click.group()
@@ -56,7 +55,7 @@ def put(
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
     about = None if patient is None else identifier(patient, 16, "--patient")
     destination = Destination(about, category, demo_wallet=not no_demo_wallet)
-    done = asyncio.run(put_bundle(_member(options), raw, destination))
+    done = asyncio.run(put_bundle(resolve_member(options), raw, destination))
     rows = [(each["type"], each["id"], each["patient"] or "-") for each in done["records"]]
     text = f"transaction {done['transaction']} at height {done['height']}\n"
     print_document(done, text + table(("type", "record", "patient"), rows))
@@ -112,7 +111,7 @@ def get(
 @json_option
 def list_command(options: ConnectionOptions, patient: str | None) -> None:
     """List the current versions of all records of a patient or an organisation."""
-    endpoint = _member(options)
+    endpoint = resolve_member(options)
     owner = identifier(patient, 16, "--patient") if patient else endpoint.unlocked.wallet.author
 
     async def read() -> list[ListedRecord]:
@@ -132,20 +131,13 @@ def history(options: ConnectionOptions, record_id: str) -> None:
     wanted = identifier(record_id, 32, "ID")
 
     async def read() -> list[ListedRecord]:
-        async with _member(options).connect() as (api, _):
+        async with resolve_member(options).connect() as (api, _):
             return list(await api.record_versions(wanted))
 
     found = asyncio.run(read())
     print_document(
         {"id": record_id, "versions": [_document(each) for each in found]}, _listing(found)
     )
-
-
-def _member(options: ConnectionOptions) -> Endpoint:
-    """Requires `--as`: records are never read or written without naming the wallet."""
-    if options.wallet is None:
-        raise OperatorError("E070", "as whom?", fix="give --as WALLET, a file or a demo wallet")
-    return resolve(options)
 
 
 def _document(listed: ListedRecord) -> dict[str, Any]:

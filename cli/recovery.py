@@ -12,12 +12,12 @@ import click
 from chain.document import to_document
 from chain.genesis import GenesisPrincipal
 from cli.arguments import identifier
-from cli.connection import ConnectionOptions, find_testnet, unlock_wallet
+from cli.connection import ConnectionOptions, unlock_wallet
 from cli.error_mapping import refused
 from cli.inviting import enact_together, fingerprint_option
 from cli.options import moment, patient_option
 from cli.output import json_option, print_document, say
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, member_command, personal_command
 from cli.wallet import directory_option, passphrase_option
 from client.answers import part, shaped
 from client.cosigning import Invitation, fingerprint
@@ -52,7 +52,7 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
     """Print the code of a recovery sheet. It is as secret as the wallet with its passphrase, and
     valid until the keys are replaced."""
     options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
-    wallet = unlock_wallet(options, find_testnet(options)).wallet
+    wallet = unlock_wallet(options).wallet
     if wallet.kind not in PROXY_KINDS:
         raise OperatorError(
             "E070",
@@ -138,7 +138,7 @@ def complete(invocation: Invocation, patient: str | None) -> None:
 
 @recovery.command()
 @patient_option
-@member_command
+@personal_command
 def overrule(invocation: Invocation, patient: str | None) -> None:
     """Set a thief's objection aside, as a privacy officer from outside the hospital who has checked
     the patient's identity again. The waiting time starts again."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cli.arguments import identifier
 from cli.options import moment, note_option, one_line, read_note
 from cli.output import print_document, say, table, wants_json
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from cli.supply_words import (
     as_class,
     as_item,
@@ -77,7 +77,7 @@ def recall() -> None:
     "command lists it and asks.",
 )
 @note_option
-@member_command
+@administrator_command
 def open_command(
     invocation: Invocation,
     scope: tuple[str, ...],
@@ -186,7 +186,7 @@ def acknowledge(
 @click.option(
     "--lift", is_flag=True, help="Declare the recall a mistake, which releases the goods."
 )
-@member_command
+@administrator_command
 def close(invocation: Invocation, recall_id: str, lift: bool) -> None:  # noqa: FBT001 - click's
     """Close a recall, as the organisation that opened it or as a regulator. Without --lift, the
     goods stay blocked."""
@@ -308,7 +308,7 @@ def place(
     "organization",
     help="The organisation that placed the quarantine; for regulators (default: your own).",
 )
-@member_command
+@administrator_command
 def release(invocation: Invocation, subject: str, organization: str | None) -> None:
     """Release goods from quarantine, as the organisation that placed it or as a regulator."""
     wanted = as_subject(subject)
@@ -335,7 +335,7 @@ def excursion() -> None:
 @click.argument("item")
 @click.argument("disposal", type=click.Choice(get_args(Disposal)))
 @note_option
-@member_command
+@administrator_command
 def dispose(invocation: Invocation, item: str, disposal: Disposal, note_file: Path | None) -> None:
     """Release goods that were outside their temperature range or not measured, or have them
     destroyed. Only the manufacturer's quality unit may decide."""
@@ -418,7 +418,7 @@ def ask(invocation: Invocation, item: str, lot: str | None, expiry: str | None) 
 @click.argument("verification_id", metavar="VERIFICATION")
 @click.argument("verdict", type=click.Choice(get_args(Verdict)))
 @note_option
-@member_command
+@administrator_command
 def answer(
     invocation: Invocation, verification_id: str, verdict: Verdict, note_file: Path | None
 ) -> None:

@@ -6,7 +6,7 @@ import click
 
 from chain.errors import InvalidMessage
 from cli.output import print_document
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from cli.supply_words import scanned
 from client.category import Recipient
 from client.scanned import scan
@@ -168,7 +168,7 @@ def party() -> None:
 
 @party.command("register")
 @click.argument("gln")
-@member_command
+@administrator_command
 def register_party(invocation: Invocation, gln: str) -> None:
     """Register a Global Location Number of your organisation, as its administrator."""
     wanted = _gln(gln)

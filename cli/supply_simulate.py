@@ -261,7 +261,6 @@ async def _member(testnet: Testnet, member: str, context: LedgerContext) -> Asyn
         key, opened = await keys.shared_key(builder)
         if opened:
             await _commit(api, builder)
-        assert endpoint.unlocked.path is not None, "a demo wallet is a file"
         await asyncio.to_thread(
             update_wallet,
             endpoint.unlocked.path,

@@ -3,7 +3,7 @@
 import click
 
 from cli.proposal import propose
-from cli.session import Invocation, member_command
+from cli.session import Invocation, administrator_command
 from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 
 
@@ -14,7 +14,7 @@ def validator() -> None:
 
 @validator.command()
 @click.argument("name", metavar="ORG")
-@member_command
+@administrator_command
 def admit(invocation: Invocation, name: str) -> None:
     """Propose to add ORG's node to the validators, as an administrator of any member. ORG must have
     announced its node. The vote that decides has to show that the node has caught up."""
@@ -28,7 +28,7 @@ def admit(invocation: Invocation, name: str) -> None:
     is_flag=True,
     help="Do not require that the remaining validators show that they are ready.",
 )
-@member_command
+@administrator_command
 def remove(invocation: Invocation, name: str, *, forced: bool) -> None:
     """Propose to remove ORG's node from the validators, as an administrator of any member. ORG
     stays a member, and its node continues to follow the chain."""

@@ -13,7 +13,7 @@ from chain.document import to_document
 from chain.keys import Suite
 from chain.types import PrincipalKind
 from cli.arguments import identifier
-from cli.connection import ConnectionOptions, find_testnet, unlock_wallet
+from cli.connection import ConnectionOptions, unlock_wallet
 from cli.output import json_option, print_document, say
 from cli.supply_words import as_item
 from client.encrypted_file import MODERATE
@@ -39,13 +39,13 @@ R = TypeVar("R")
 
 
 def _wallet(command: Callable[..., R]) -> Callable[..., R]:
-    """The wallet, as an argument or, as in other commands, with --as."""
+    """The wallet, as an argument or, as in other commands, with --as; else None."""
 
     @click.argument("named", metavar="[WALLET]", required=False)
-    @click.option("--as", "named_as", help="The wallet, as in other commands.")
+    @click.option("--as", "named_as", help="The wallet (default: the administrator's in --dir).")
     @functools.wraps(command)
     def wrapped(*, named: str | None, named_as: str | None, **given: Any) -> R:
-        if (named is None) == (named_as is None):
+        if named is not None and named_as is not None:
             raise OperatorError("E070", "name one wallet, as an argument or with --as")
         return command(named=named or named_as, **given)
 
@@ -63,7 +63,7 @@ directory_option = click.option(
     "directory",
     type=click.Path(path_type=Path),
     envvar="MEDLOCK_DIR",
-    help=f"The test network of a demo wallet (default {DEFAULT_DIRECTORY}).",
+    help=f"The directory of a node or a test network (default {DEFAULT_DIRECTORY}).",
 )
 
 
@@ -155,7 +155,9 @@ def new(  # noqa: PLR0913 - one a flag, called by click
 @directory_option
 @passphrase_option
 @json_option
-def show(*, named: str, only_card: bool, directory: Path | None, passphrase_fd: int | None) -> None:
+def show(
+    *, named: str | None, only_card: bool, directory: Path | None, passphrase_fd: int | None
+) -> None:
     """Show the public part of a wallet: pseudonym and public keys."""
     unlocked = _hold(named, directory, passphrase_fd)
     print_document(to_document(card(unlocked)) if only_card else show_document(unlocked))
@@ -180,7 +182,7 @@ def show(*, named: str, only_card: bool, directory: Path | None, passphrase_fd: 
 @json_option
 def export_command(
     *,
-    named: str,
+    named: str | None,
     output: Path,
     new_passphrase_fd: int | None,
     directory: Path | None,
@@ -203,7 +205,9 @@ def export_command(
 
 @wallet.command()
 @click.argument("patient", metavar="PSEUDONYM")
-@click.option("--as", "named", required=True, help="The wallet to delete the keys from.")
+@click.option(
+    "--as", "named", help="The wallet to delete the keys from (default: the service's in --dir)."
+)
 @click.option("--category", help="Delete the keys of this category only: its id.")
 @directory_option
 @passphrase_option
@@ -211,7 +215,7 @@ def export_command(
 def forget(
     *,
     patient: str,
-    named: str,
+    named: str | None,
     category: str | None,
     directory: Path | None,
     passphrase_fd: int | None,
@@ -221,8 +225,7 @@ def forget(
     forgotten = identifier(patient, 16, "PSEUDONYM")
     only = None if category is None else identifier(category, 16, "--category")
     options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
-    unlocked = unlock_wallet(options, find_testnet(options))
-    assert unlocked.path is not None, "it was opened from a file"
+    unlocked = unlock_wallet(options)
     if unlocked.wallet.principal == forgotten:
         raise OperatorError(
             "E070", "this is the patient's own wallet", fix="delete the wallet's file instead"
@@ -243,6 +246,6 @@ def _testnet(directory: Path | None) -> Testnet:
     return load_testnet(directory or DEFAULT_DIRECTORY)
 
 
-def _hold(named: str, directory: Path | None, passphrase_fd: int | None) -> Wallet:
-    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
-    return unlock_wallet(options, find_testnet(options)).wallet
+def _hold(named: str | None, directory: Path | None, passphrase_fd: int | None) -> Wallet:
+    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0, "administrator")
+    return unlock_wallet(options).wallet

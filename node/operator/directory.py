@@ -22,9 +22,9 @@ from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import OperatorError
 from node.operator.keys import (
     NODE_KEYS,
+    PASSPHRASE,
     NodeKeys,
     find_passphrase,
-    load_administrator_wallet,
     load_node_keys,
     load_service_wallet,
 )
@@ -72,9 +72,13 @@ class Directory:
         except OSError as error:
             raise unusable(self.path, error) from None
 
+    def has_node(self) -> bool:
+        """False for the directory of a member without a node."""
+        return (self.keys_path / NODE_KEYS).exists()
+
     def holds_member(self, org: str) -> bool:
         """True where `init --no-node` made this directory for `org`, and no node was added."""
-        if not self.card_path.exists() or (self.keys_path / NODE_KEYS).exists():
+        if not self.card_path.exists() or self.has_node():
             return False
         return self.card().id == org
 
@@ -101,10 +105,6 @@ class Directory:
     def load_wallet(self, config: NodeConfig) -> Wallet:
         """The wallet of the organisation's service."""
         return load_service_wallet(self.keys_path, self.passphrase(config))
-
-    def administrator(self, config: NodeConfig) -> Wallet:
-        """The wallet of the organisation's first administrator."""
-        return load_administrator_wallet(self.keys_path, self.passphrase(config))
 
     def card(self) -> Card:
         """This member's card. It is unsigned if the node was added after the member joined."""
@@ -142,6 +142,10 @@ class Directory:
         finally:
             os.close(descriptor)
         return None
+
+    def has_passphrase(self, config: NodeConfig) -> bool:
+        """False where the file of the passphrase is not there, such as an unmounted secret."""
+        return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:
         """The passphrase of the keys."""

@@ -219,27 +219,24 @@ def add_consensus_key(
 
 def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
     """The wallet with which the node's own organisation calls its API."""
-    return _load_wallet(keys_path / SERVICE_WALLET, passphrase)
-
-
-def load_administrator_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
-    """The administrator's wallet, created by `init`."""
-    return _load_wallet(keys_path / ADMINISTRATOR_WALLET, passphrase)
-
-
-def _load_wallet(path: Path, passphrase: bytes) -> Wallet:
-    if not path.exists():
-        raise OperatorError(
-            "E009",
-            f"{path} is not there",
-            why="the directory was created for a node only, without wallets",
-            fix="name the wallet to use: --as FILE",
-        )
-    _read_private(path)
+    path = keys_path / SERVICE_WALLET
+    check_wallet_file(path)
     try:
         return load_wallet(path, passphrase)
     except WalletError as error:
         raise OperatorError("E009", f"{path}: {error.cause}") from None
+
+
+def check_wallet_file(path: Path) -> None:
+    """Raises `OperatorError` (E009, E010) unless the wallet is there, for its owner only."""
+    if not path.exists():
+        raise OperatorError(
+            "E009",
+            f"{path} is not there",
+            why="the wallet is kept elsewhere, or the directory was created for a node only",
+            fix="name the wallet to use: --as FILE",
+        )
+    _read_private(path)
 
 
 def _read_private(path: Path) -> bytes:

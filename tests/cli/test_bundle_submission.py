@@ -13,7 +13,7 @@ from aiohttp import web
 
 from chain.block import Result
 from cli import bundle_submission
-from cli.connection import Endpoint, UnlockedWallet
+from cli.connection import Address, Endpoint, UnlockedWallet
 from client.intent import Intent, IntentFile
 from client.wallet import Wallet, load_wallet, save_wallet
 from client.wire import SUBMISSION
@@ -73,7 +73,7 @@ class Clinic:
 
     async def put(self, patient: str = "ana") -> dict[str, Any]:
         unlocked = UnlockedWallet(self.wallet, self.file, PASSPHRASE)
-        endpoint = Endpoint(self.node.base, unlocked, self.testnet, None, self.timeout_s)
+        endpoint = Endpoint(Address(self.node.base, None, self.timeout_s), unlocked, self.testnet)
         return await bundle_submission.put_bundle(endpoint, bundle(patient))
 
     async def refused(self, **options: str) -> OperatorError:
@@ -284,7 +284,7 @@ async def test_another_bundle_of_the_same_patient_waits_for_the_first(clinic: Cl
     raw = await stall(clinic)
     other = bundle("ana").replace(b'"Observation"', b'"Condition"')
     unlocked = UnlockedWallet(clinic.wallet, clinic.file, PASSPHRASE)
-    endpoint = Endpoint(clinic.node.base, unlocked, None, None, clinic.timeout_s)
+    endpoint = Endpoint(Address(clinic.node.base, None, clinic.timeout_s), unlocked, None)
     clinic.node.recognise = lambda: clinic.patients()[0]
     printed = await bundle_submission.put_bundle(endpoint, other, None)
     assert transaction_id(clinic, raw) in {each.hex() for each in clinic.node.ledger.committed}

@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -20,6 +19,7 @@ from node.operator.directory import Directory, read_card, read_genesis
 from storage.attachments import AttachmentStore
 from storage.integrity import create_store
 from testnet.creation import Settings, make_testnet
+from tests.cli.command_tree import COMMANDS
 from tests.cli.terminal import Terminal, forget_settings
 
 ROOT = Path(__file__).parents[2]
@@ -34,46 +34,20 @@ def medlock(
     return Terminal(capsys)
 
 
-def every_command(group: click.Group, path: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        assert command is not None
-        if isinstance(command, click.Group):
-            yield from every_command(command, (*path, name))
-        else:
-            yield (*path, name)
-
-
-def find(path: tuple[str, ...]) -> click.Command:
-    command: click.Command = cli
-    for name in path:
-        assert isinstance(command, click.Group)
-        found = command.get_command(click.Context(command), name)
-        assert found is not None
-        command = found
-    return command
-
-
-COMMANDS = sorted(every_command(cli, ()))
-
-
-@pytest.mark.parametrize("path", COMMANDS, ids=" ".join)
-def test_every_command_has_help_and_takes_json(medlock: Terminal, path: tuple[str, ...]) -> None:
-    shown = medlock.run(*path, "--help")
+@pytest.mark.parametrize("name", COMMANDS)
+def test_every_command_has_help_and_takes_json(medlock: Terminal, name: str) -> None:
+    shown = medlock.run(*name.split(), "--help")
     assert shown.code == 0
     assert "--json" in shown.out
-    assert find(path).help
+    assert COMMANDS[name].help
 
 
-@pytest.mark.parametrize("path", COMMANDS, ids=" ".join)
-def test_every_command_reports_usage_errors_as_json(
-    medlock: Terminal, path: tuple[str, ...]
-) -> None:
-    outcome = medlock.run(*path, "--json", "--no-such-option")
+@pytest.mark.parametrize("name", COMMANDS)
+def test_every_command_reports_usage_errors_as_json(medlock: Terminal, name: str) -> None:
+    outcome = medlock.run(*name.split(), "--json", "--no-such-option")
     # Of `simulate`, 2 says that a goal was not reached.
-    assert (outcome.code, outcome.out) == (4 if path == ("simulate",) else 2, "")
-    assert outcome.error["code"] == ("E080" if path == ("simulate",) else "E070")
+    assert (outcome.code, outcome.out) == (4 if name == "simulate" else 2, "")
+    assert outcome.error["code"] == ("E080" if name == "simulate" else "E070")
     assert outcome.error["exit_code"] == outcome.code
     assert outcome.error["fix"]
 
@@ -90,12 +64,13 @@ def test_the_names_that_tools_call_are_there() -> None:
         careplan.show careplan.respond erasure.request erasure.status
         receipt.get receipt.verify chain.export chain.verify
     """
-    assert set(wanted.split()) <= {".".join(path) for path in COMMANDS}
+    assert set(wanted.split()) <= {name.replace(" ", ".") for name in COMMANDS}
 
 
 def test_the_summaries_match_the_commands() -> None:
     for name, entry in ALL_COMMANDS.items():
-        command = find((name,))
+        command = cli.get_command(click.Context(cli), name)
+        assert command is not None
         assert command.name == name
         assert entry.summary.endswith(".")
 

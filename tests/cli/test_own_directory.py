@@ -1,0 +1,275 @@
+"""`--dir DIR` is enough for every command: it finds the node, the right wallet and the
+passphrase."""
+
+import asyncio
+import json
+import os
+import shutil
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import click
+import jwt
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from chain.document import to_document
+from cli.main import main
+from client.wallet import Wallet, card, load_wallet, save_wallet
+from client.wire import DISCOVERY_PATH, TOKEN_PATH
+from node.operator.directory import Directory
+from node.operator.keys import RANDOM_PASSPHRASE
+from tests.cli.command_tree import COMMANDS, options_of
+from tests.cli.terminal import Outcome, Terminal, forget_settings
+
+ROOT = Path(__file__).parents[2]
+BY_ADMINISTRATORS = {
+    *("erasure approve", "hold place", "hold release", "gateway allow-sign-in", "node announce"),
+    *("principal block", "principal enrol", "principal list", "principal rotate-key"),
+    *("organization rotate-key", "proposal vote"),
+    *("supply excursion dispose", "supply quarantine release", "supply party register"),
+    *("supply recall close", "supply recall open", "supply verification answer"),
+    *(name for name, each in COMMANDS.items() if (each.help or "").startswith("Propose to")),
+}
+BY_PERSONS = {
+    *("access decide", "access dispute", "access disputes", "access resolve"),
+    *("careplan propose", "careplan respond", "careplan revise", "consent grant", "consent revoke"),
+    *("emergency close", "emergency open", "emergency review", "erasure request"),
+    *("proxy appoint", "proxy revoke", "recovery overrule", "recovery sheet"),
+}
+"""Patients, proxies, clinicians and auditors: a node's directory has no wallet of theirs."""
+WITHOUT_DIRECTORY = {"bench", "cosign", "genesis create", "recovery restore", "simulate"}
+OFFLINE = {"wallet export", "wallet forget", "wallet show"}
+WITH_WALLET = {name for name in COMMANDS if "--as" in options_of(name)}
+
+ID, LONG_ID, PACK = "ab" * 16, "ab" * 32, "urn:epc:id:sgtin:0614141.107346.2017"
+EVENT = {
+    "@context": ["https://ref.gs1.org/standards/epcis/epcis-context.jsonld"],
+    "type": "ObjectEvent",
+    "action": "OBSERVE",
+    "eventTime": "2026-01-01T00:00:00Z",
+    "eventTimeZoneOffset": "+00:00",
+    "epcList": [PACK],
+}
+VALUES = {
+    **dict.fromkeys(("patient", "pseudonym", "into", "principal_id", "proposal_id"), ID),
+    **dict.fromkeys(("recall_id", "verification_id", "proxy_id"), ID),
+    **dict.fromkeys(("record_id", "transaction", "erasure_id", "hold_id", "plan_id"), LONG_ID),
+    **dict.fromkeys(("access_id", "emergency_id", "request_id"), LONG_ID),
+    **dict.fromkeys(("item", "item_or_lot", "subject"), PACK),
+    "gtin": "10614141073464",
+    "scope": "01/10614141073464/10/A1",
+    **dict.fromkeys(("name", "member", "grantee"), "hospital-b"),
+    "consent_id": "ab" * 48,
+    "gln": "0614141000005",
+    "output": "output",
+    "card": "principal.json",
+    "file": str(ROOT / "configs" / "samples" / "demo-patient.json"),
+}
+"""What a required argument is given, by its name, where it is no choice."""
+ARGUMENTS = {
+    "gateway allow-sign-in": ["clinician"],
+    "supply capture": ["event.json"],
+}
+"""All arguments of the commands for which `VALUES` are not enough."""
+
+
+def arguments_of(name: str) -> list[str]:
+    if name in ARGUMENTS:
+        return ARGUMENTS[name]
+    words = []
+    for each in COMMANDS[name].params:
+        if each.required and not {"--dir", "--as"} & set(each.opts):
+            is_choice = isinstance(each.type, click.Choice)
+            value = each.type.choices[0] if is_choice else VALUES[str(each.name)]  # type: ignore[attr-defined]
+            words += [each.opts[0], value] if isinstance(each, click.Option) else [value]
+    return words
+
+
+@dataclass
+class Doorman:
+    """Stands in for a node: notes who signs in, and refuses them."""
+
+    url: str = ""
+    callers: list[str] = field(default_factory=list)
+
+    async def respond(self, request: web.Request) -> web.Response:
+        if request.path == DISCOVERY_PATH:
+            return web.json_response({"token_endpoint": self.url + TOKEN_PATH})
+        if request.path == TOKEN_PATH:
+            assertion = str((await request.post())["client_assertion"])
+            self.callers.append(jwt.decode(assertion, options={"verify_signature": False})["iss"])
+        return web.json_response({"code": "doorman.refuses"}, status=403)
+
+
+@pytest.fixture(scope="module")
+def doorman() -> Iterator[Doorman]:
+    made, loop = Doorman(), asyncio.new_event_loop()
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", made.respond)
+    server = TestServer(app)
+    loop.run_until_complete(server.start_server())
+    made.url = f"http://127.0.0.1:{server.port}"
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    yield made
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.run_until_complete(server.close())
+    loop.close()
+
+
+@pytest.fixture(scope="module")
+def founded(doorman: Doorman, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A node's directory whose passphrase lies elsewhere, as `init` advises."""
+    path = tmp_path_factory.mktemp("founded") / "hospital-a"
+    listen = doorman.url.removeprefix("http://")
+    for command in (
+        f"init --org hospital-a --role hospital --dir {path} --api-listen {listen}",
+        f"genesis create {path}/card.json -o {path}/genesis.json",
+    ):
+        with pytest.raises(SystemExit, match="0"):
+            main(command.split())
+    moved = (path / "keys" / "passphrase").rename(path.parent / "secret")
+    with (path / "node.toml").open("a") as file:
+        file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
+    return path
+
+
+@dataclass
+class Operator:
+    """Types commands beside a copy of the directory."""
+
+    terminal: Terminal
+    doorman: Doorman
+    path: Path
+
+    def wallet(self, kind: str) -> Wallet:
+        directory = Directory(self.path)
+        passphrase = directory.passphrase(directory.load_config({}, {}).config)
+        return load_wallet(directory.keys_path / f"{kind}.wallet", passphrase)
+
+    def run(self, name: str, *options: object) -> Outcome:
+        self.doorman.callers.clear()
+        return self.terminal.run(*name.split(), *arguments_of(name), *options, "--json")
+
+    def caller(self, name: str, *options: object) -> str:
+        """The principal as which a command signs in."""
+        outcome = self.run(name, *options)
+        assert self.doorman.callers, outcome.err
+        return self.doorman.callers[0]
+
+    def id_of(self, kind: str) -> str:
+        return self.wallet(kind).principal.hex()
+
+
+@pytest.fixture
+def operator(
+    founded: Path,
+    doorman: Doorman,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> Operator:
+    monkeypatch.chdir(tmp_path)
+    forget_settings(monkeypatch)
+    made = Operator(Terminal(capsys), doorman, shutil.copytree(founded, tmp_path / "node"))
+    Path(VALUES["card"]).write_text(json.dumps(to_document(card(made.wallet("service")))), "utf-8")
+    Path("event.json").write_text(json.dumps(EVENT), "utf-8")
+    return made
+
+
+def descriptor(passphrase: bytes) -> int:
+    readable, writable = os.pipe()
+    os.write(writable, passphrase)
+    os.close(writable)
+    return readable
+
+
+def test_every_command_that_has_to_do_with_a_node_takes_its_directory() -> None:
+    assert {name for name in COMMANDS if "--dir" not in options_of(name)} == WITHOUT_DIRECTORY
+
+
+@pytest.mark.parametrize("name", sorted(WITH_WALLET - BY_PERSONS - OFFLINE))
+def test_every_command_signs_in_with_the_right_wallet_of_the_directory(
+    operator: Operator, name: str
+) -> None:
+    kind = "administrator" if name in BY_ADMINISTRATORS else "service"
+    assert operator.caller(name, "--dir", operator.path) == operator.id_of(kind)
+
+
+def test_what_the_help_leaves_to_administrators_is_signed_by_one() -> None:
+    for name in WITH_WALLET - BY_ADMINISTRATORS:
+        words = " ".join((COMMANDS[name].help or "").split())
+        assert not any(f"as {who} administrator" in words for who in ("an", "its", "their")), name
+
+
+@pytest.mark.parametrize("name", sorted(BY_PERSONS))
+def test_the_organisation_never_stands_in_for_a_person(operator: Operator, name: str) -> None:
+    refused = operator.run(name, "--dir", operator.path)
+    assert (refused.code, operator.doorman.callers) == (2, [])
+    assert "--as" in refused.error["fix"] + refused.error["cause"]
+
+
+def test_the_wallet_commands_need_no_passphrase_for_the_directory(operator: Operator) -> None:
+    here = ("--dir", operator.path)
+    assert operator.run("wallet show", "--card", *here).document["kind"] == "administrator"
+    assert operator.run("wallet show", "service", "--card", *here).document["kind"] == "service"
+    assert operator.run("wallet forget", *here).document["file"].endswith("service.wallet")
+
+
+@pytest.mark.parametrize("kind", ["service", "administrator"])
+def test_as_names_a_wallet_of_the_directory_by_kind_or_file(operator: Operator, kind: str) -> None:
+    for named in (kind, operator.path / "keys" / f"{kind}.wallet", f"node/keys/{kind}.wallet"):
+        options = ("--dir", operator.path, "--as", named)
+        assert operator.caller("organization list", *options) == operator.id_of(kind)
+
+
+def test_the_file_of_a_wallet_leads_to_the_passphrase_of_its_directory(operator: Operator) -> None:
+    options = ("--api", operator.doorman.url, "--as", "node/keys/administrator.wallet")
+    assert operator.caller("organization list", *options) == operator.id_of("administrator")
+
+
+def test_the_directory_signs_at_another_members_node(operator: Operator) -> None:
+    config = operator.path / "node.toml"
+    listen = operator.doorman.url.removeprefix("http://")
+    config.write_text(config.read_text("utf-8").replace(listen, "127.0.0.1:1"), "utf-8")
+    options = ("--dir", operator.path, "--api", operator.doorman.url)
+    assert operator.caller("proposal vote", *options) == operator.id_of("administrator")
+
+
+def test_an_administrators_own_passphrase_is_asked_for(operator: Operator) -> None:
+    administrator = operator.wallet("administrator")
+    path = operator.path / "keys" / "administrator.wallet"
+    path.unlink()
+    save_wallet(path, administrator, b"mine", os.urandom, RANDOM_PASSPHRASE)
+    unasked = operator.run("proposal vote", "--dir", operator.path)
+    assert unasked.error["cause"].startswith("passphrase.none")
+    options = ("--dir", operator.path, "--passphrase-fd", descriptor(b"mine"))
+    assert operator.caller("proposal vote", *options) == administrator.principal.hex()
+
+
+def test_without_the_administrators_wallet_it_still_reads(operator: Operator) -> None:
+    (operator.path / "keys" / "administrator.wallet").unlink()
+    assert operator.caller("proposal list", "--dir", operator.path) == operator.id_of("service")
+    refused = operator.run("proposal vote", "--dir", operator.path).error
+    assert "administrator.wallet" in refused["cause"]
+    assert "--as" in refused["fix"]
+
+
+def test_a_member_without_a_node_is_told_to_name_one(operator: Operator) -> None:
+    operator.terminal.run("init", "--org", "b", "--role", "clinic", "--no-node", "--dir", "b")
+    refused = operator.run("organization list", "--dir", "b", "--timeout", "0.1").error
+    assert "--api URL" in refused["fix"]
+    assert operator.caller("organization list", "--dir", "b", "--api", operator.doorman.url)
+
+
+@pytest.mark.parametrize("group", ["receipt", "chain"])
+def test_proofs_are_verified_against_the_genesis_of_the_directory(
+    operator: Operator, group: str
+) -> None:
+    assert operator.run(f"{group} verify", "--dir", operator.path).error["code"] == "E050"
+    assert "--genesis" in operator.run(f"{group} verify").error["fix"]
