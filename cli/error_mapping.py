@@ -30,6 +30,40 @@ _WHY: Final = {
 }
 """Replaces the general explanation of the error code where that would mislead."""
 
+_MEMBERS: Final = "Check the id; medlock organization list shows the members."
+_LOCATE: Final = "medlock supply locate ITEM shows where it is."
+_FIX: Final = {
+    "access.basis_not_in_force": (
+        "medlock consent explain says why. Cite a basis that is in force, or ask the patient for "
+        "consent."
+    ),
+    "auth.not_verified": (
+        "use a current wallet of this consortium. A new member's wallets count once it is admitted "
+        "and the node has caught up: medlock status shows whether it has"
+    ),
+    "http.body_too_large": "split the file into smaller ones",
+    "item.names_a_product": "name one of its lots; medlock supply locate PRODUCT shows who has any",
+    "organization.unknown": _MEMBERS,
+    "product.unknown_organization": _MEMBERS,
+    "readiness.other_key": (
+        "Fetch it from the node again; medlock organization list --json shows the key that the "
+        "ledger expects."
+    ),
+    "supply.not_custodian": (
+        "medlock supply locate ITEM shows who. Have that member capture the event, or ship the "
+        "item to you first."
+    ),
+    "supply.not_in_container": _LOCATE,
+    "supply.not_in_transit": _LOCATE,
+    "supply.unknown_receiver": _MEMBERS,
+    "transaction.timeout": "medlock why-stalled says which votes are missing",
+    "validator.not_ready": (
+        "Let their nodes catch up, and vote again with --ask URL for the API of each. An urgent "
+        "removal can be proposed with --forced."
+    ),
+}
+"""What to type, where the API's own advice is meant for programs."""
+
 
 def explain(error: Exception) -> OperatorError:
     """The error to print for an exception that a command has raised."""
@@ -57,7 +91,7 @@ def refused(code: str, field: str, rule_now: str = "") -> OperatorError:
         "E033",
         f"rejected: {code}{location}",
         why=rule_now or (rule.rule if rule else None),
-        fix=rule.fix if rule else None,
+        fix=_FIX.get(code, rule.fix if rule else None),
     )
 
 
@@ -76,7 +110,7 @@ def _other(error: Exception) -> OperatorError:
 
 def _client(code: str, error: ClientError) -> OperatorError:
     cause = _at(error.code, error.field, error.cause)
-    return OperatorError(code, cause, why=_WHY.get(error.code), fix=error.fix or None)
+    return OperatorError(code, cause, why=_WHY.get(error.code), fix=_FIX.get(error.code, error.fix))
 
 
 def _client_code(error: ClientError) -> str:

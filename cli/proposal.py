@@ -97,7 +97,8 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     "files",
     type=EXISTING_FILE,
     multiple=True,
-    help="A file with a node's response to GET /v1/readiness; may be repeated.",
+    help="Instead of --ask: a file with a node's signed readiness, as its API gives it; may be "
+    "repeated.",
 )
 @click.option(
     "--ask",

@@ -105,7 +105,7 @@ async def readiness(call: Call) -> web.Response:
     try:
         return call.reply(ReadinessDocument(call.backend.readiness()))
     except NotReady as refusal:
-        fix = "GET /v1/why-stalled says what is missing"
+        fix = "medlock why-stalled says what is missing"
         raise Problem(503, "node.not_ready", refusal.cause, fix=fix, headers=_SOON) from None
 
 
