@@ -184,14 +184,22 @@ def resolve(options: ConnectionOptions) -> Endpoint:
 
 def resolve_member(options: ConnectionOptions) -> Endpoint:
     """Like `resolve`, but it never guesses which member of a test network acts."""
-    if not has_wallet(options):
+    if options.wallet is None and _node_directory(options, find_testnet(options)) is None:
         raise _no_wallet(options)
     return resolve(options)
 
 
-def has_wallet(options: ConnectionOptions) -> bool:
-    """True where `--as` names a wallet, or `--dir` or `--node` a directory with wallets."""
-    return options.wallet is not None or _node_directory(options, find_testnet(options)) is not None
+def resolve_visitor(options: ConnectionOptions) -> tuple[Address, Wallet | None]:
+    """Like `resolve`, for a command that can do without a wallet where the options lead to none."""
+    directory = _node_directory(options, find_testnet(options))
+    if directory is None:
+        has_default = options.api is None
+    else:
+        has_default = (directory.keys_path / SERVICE_WALLET).exists()
+    if options.wallet is None and not has_default:
+        return _address(options, directory), None
+    endpoint = resolve(options)
+    return endpoint.address, endpoint.unlocked.wallet
 
 
 def find_testnet(options: ConnectionOptions) -> Testnet | None:

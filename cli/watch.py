@@ -1,22 +1,108 @@
 """`medlock status`, `peers` and `why-stalled`: the state of a running node."""
 
 import asyncio
-from typing import Any
+from http import HTTPStatus
+from typing import Any, Final
 
 import click
+import msgspec
 
-from cli.connection import ConnectionOptions, connection_options, resolve
+from cli.connection import Address, ConnectionOptions, connection_options, resolve, resolve_visitor
 from cli.options import moment
 from cli.output import json_option, lines, print_document, table
 from cli.rules import summary
+from client.errors import ApiError
+from client.transport import Call, unusable
+from client.wallet import Wallet
+from node.operator.errors import Exit, OperatorError
+
+_READY: Final = "/readyz"
+
+
+class _Reason(msgspec.Struct):
+    """Its code may be of a later release than this one."""
+
+    code: str
+    cause: str
+    fix: str
+
+
+class _NotReady(msgspec.Struct):
+    reasons: list[_Reason]
+
+
+class _Network(msgspec.Struct):
+    member: str
+    chain_id: str
+    genesis_hash: str
 
 
 @click.command()
+@click.option("--wait", is_flag=True, help="First wait until the node is ready, up to --timeout.")
 @connection_options
 @json_option
-def status(options: ConnectionOptions) -> None:
-    """Show a node's height, state root, view, peers and mempool."""
-    document = _get(options, "/v1/status")
+def status(*, options: ConnectionOptions, wait: bool) -> int:
+    """Show a node's height, state root, view, peers and mempool.
+
+    Without a wallet, or with that of a member whom the node does not know yet, show what is public:
+    whether the node is ready, and why not. The exit code is then 1 if it is not ready.
+    """
+    address, wallet = resolve_visitor(options)
+    if wait:
+        asyncio.run(_await_ready(address))
+    if wallet is None:
+        return _print_public(asyncio.run(_public_status(address)))
+    try:
+        document = asyncio.run(_get_as(address, wallet, "/v1/status"))
+    except ApiError as error:
+        if error.code != "auth.not_verified":
+            raise
+        public = asyncio.run(_public_status(address))
+        if public["ready"]:  # It has caught up, so the fault is the wallet's.
+            raise
+        return _print_public(public)
+    _print_status(document)
+    return Exit.OK
+
+
+async def _await_ready(address: Address) -> None:
+    async with address.connect() as (api, _):
+        try:
+            await api.get_document(_READY)  # which is repeated while the node is not
+        except ApiError as error:
+            if error.code != "node.not_ready":
+                raise
+            cause = f"the node is not ready after {address.timeout_s:g} s"
+            raise OperatorError("E041", cause, why=error.cause, fix=error.fix) from None
+
+
+async def _public_status(address: Address) -> dict[str, Any]:
+    async with address.connect() as (_, transport):
+        about = await transport.call(Call("GET", "/v1/network"))
+        answer = await transport.call(
+            Call("GET", _READY, expected=(HTTPStatus.SERVICE_UNAVAILABLE,))
+        )
+    is_ready = answer.status == HTTPStatus.OK
+    try:
+        network = msgspec.convert(about.document(), _Network)
+        reasons = [] if is_ready else msgspec.convert(answer.document(), _NotReady).reasons
+    except msgspec.ValidationError:
+        raise unusable("the answer does not say whether the node is ready") from None
+    return {
+        "node": network.member,
+        "chain_id": network.chain_id,
+        "genesis_hash": network.genesis_hash,
+        "ready": is_ready,
+        "reasons": msgspec.to_builtins(reasons),
+    }
+
+
+def _print_public(document: dict[str, Any]) -> Exit:
+    print_document(document, lines(document | {"reasons": _reasons(document)}))
+    return Exit.OK if document["ready"] else Exit.CHECK_FAILED
+
+
+def _print_status(document: dict[str, Any]) -> None:
     shown: dict[str, Any] = {name: _short(value) for name, value in document.items()}
     shown["reasons"] = _reasons(document)
     shown["warnings"] = _reasons(document, "warnings")
@@ -92,11 +178,13 @@ def why_stalled(options: ConnectionOptions) -> None:
 
 
 def _get(options: ConnectionOptions, path: str) -> dict[str, Any]:
-    async def get() -> dict[str, Any]:
-        async with resolve(options).connect() as (api, _):
-            return await api.get_document(path)
+    endpoint = resolve(options)
+    return asyncio.run(_get_as(endpoint.address, endpoint.unlocked.wallet, path))
 
-    return asyncio.run(get())
+
+async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]:
+    async with address.connect(wallet) as (api, _):
+        return await api.get_document(path)
 
 
 def _short(value: object) -> object:

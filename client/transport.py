@@ -86,13 +86,15 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A request. `path` is below the node's base URL, percent-encoded."""
+    """A request. `path` is below the node's base URL, percent-encoded. `expected` are statuses
+    beside 2xx that answer the question, and so are neither retried nor raised."""
 
     method: str
     path: str
     query: Mapping[str, str] = field(default_factory=dict)
     body: Body | None = field(default=None, repr=False)
     headers: Mapping[str, str] = field(default_factory=dict)
+    expected: tuple[int, ...] = ()
 
 
 class _Retry(Exception):  # noqa: N818 - a signal inside this module
@@ -213,7 +215,8 @@ class Transport:
         if answer.status == HTTPStatus.UNAUTHORIZED and self._token is not None:
             self._token = None
             answer = await self._authorized(call, deadline_s)
-        if HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
+        is_success = HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES
+        if is_success or answer.status in call.expected:
             return answer
         if answer.status in _TRY_AGAIN:
             raise _Retry(_problem(answer), answer.retry_after_s)

@@ -290,7 +290,7 @@ def test_which_node_and_as_whom_have_to_be_said(medlock: Terminal) -> None:
         ("status", "--node", "hospital-a"),
         ("record", "list", "--api", "http://127.0.0.1:1"),
         ("record", "list", "--api", "http://127.0.0.1:1", "--as", "nobody"),
-        ("status", "--api", "http://127.0.0.1:1"),
+        ("peers", "--api", "http://127.0.0.1:1"),
     ):
         outcome = medlock.run(*arguments, "--json")
         assert (outcome.code, bool(outcome.error["fix"])) == (2, True), arguments

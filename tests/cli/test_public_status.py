@@ -1,0 +1,99 @@
+"""`medlock status` shows what is public where it has no wallet that the node knows."""
+
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from node.condition import Reason
+from tests.cli.member_commands import CommandNode, StaffedConsortium, serve_node
+from tests.cli.terminal import Outcome, Terminal, forget_settings
+
+OUT_OF_REACH = Reason("quorum.out_of_reach", "1 of 3 are connected", "medlock peers says who")
+CLOCK = Reason("clock.differs", "the clock is behind", "set it")
+
+
+@dataclass
+class Watched:
+    """A node, and somebody who has none of its wallets."""
+
+    terminal: Terminal
+    node: CommandNode
+    url: str
+    reasons: tuple[Reason, ...] = ()
+
+    def status(self, *options: object) -> Outcome:
+        return self.terminal.run("status", *options)
+
+    def stranger(self) -> Path:
+        """The directory of an organisation that is no member, as if this were its node."""
+        listen = ("--api-listen", self.url.removeprefix("http://"))
+        self.terminal.run("init", "--org", "new", "--role", "clinic", "--dir", "new", *listen)
+        return Path("new")
+
+
+@pytest.fixture
+def watched(
+    staffed_consortium: StaffedConsortium,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> Iterator[Watched]:
+    monkeypatch.chdir(tmp_path)
+    forget_settings(monkeypatch)
+    with serve_node(staffed_consortium, tmp_path) as (node, url):
+        made = Watched(Terminal(capsys), node, url)
+        monkeypatch.setattr(node, "reasons", lambda: made.reasons)
+        yield made
+
+
+def test_an_address_alone_tells_that_a_node_is_ready(watched: Watched) -> None:
+    shown = watched.status("--api", watched.url, "--json")
+    assert shown.code == 0
+    assert shown.document == {
+        "node": "hospital-a",
+        "chain_id": "test-chain",
+        "genesis_hash": watched.node.genesis.hash.hex(),
+        "ready": True,
+        "reasons": [],
+    }
+
+
+def test_a_node_that_is_not_ready_gives_all_reasons_and_exit_code_1(watched: Watched) -> None:
+    watched.reasons = (OUT_OF_REACH, CLOCK)
+    shown = watched.status("--api", watched.url)
+    assert shown.code == 1
+    assert ["ready", "no"] in [line.split() for line in shown.out.splitlines()]
+    assert "quorum.out_of_reach: 1 of 3 are connected; medlock peers says who" in shown.out
+    assert "clock.differs: the clock is behind; set it" in shown.out
+
+
+def test_a_directory_whose_wallet_is_not_known_yet_shows_what_is_public(watched: Watched) -> None:
+    watched.reasons = (OUT_OF_REACH,)
+    shown = watched.status("--dir", watched.stranger(), "--json")
+    assert (shown.code, shown.document["reasons"][0]["code"]) == (1, "quorum.out_of_reach")
+
+
+def test_a_ready_node_that_refuses_the_wallet_is_an_error(watched: Watched) -> None:
+    refused = watched.status("--dir", watched.stranger(), "--json")
+    assert (refused.code, refused.error["code"]) == (5, "E030")
+    assert "admitted" in refused.error["fix"]
+
+
+def test_a_directory_without_wallets_shows_what_is_public(watched: Watched) -> None:
+    path = watched.stranger()
+    (path / "keys" / "service.wallet").unlink()
+    assert watched.status("--dir", path, "--json").document["ready"]
+
+
+def test_wait_returns_when_the_node_is_ready_or_says_why_it_is_not(watched: Watched) -> None:
+    watched.reasons = (OUT_OF_REACH,)
+    late = watched.status("--api", watched.url, "--wait", "--timeout", "0.2", "--json")
+    assert (late.code, late.error["code"]) == (6, "E041")
+    assert OUT_OF_REACH.cause in late.error["why"]
+    recovery = threading.Timer(0.2, setattr, (watched, "reasons", ()))
+    recovery.start()
+    assert watched.status("--api", watched.url, "--wait", "--json").document["ready"]
+    recovery.join()
