@@ -4,7 +4,7 @@ from typing import Final
 
 from node.backend import Busy
 
-_REBUILD: Final = 'rebuild the database from the chain (docs/operating.md, "Rebuilding")'
+_REBUILD: Final = 'rebuild the database from the chain (docs/gateway.md, "Rebuilding")'
 PROBLEMS: Final = {
     "database.unreachable": (
         "cannot be reached",
