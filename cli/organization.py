@@ -54,7 +54,7 @@ def list_command(invocation: Invocation) -> None:
     "expected",
     help="The fingerprint that the organisation has told you; another card is refused.",
 )
-@member_command
+@administrator_command
 def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
     """Propose to admit the organisation of CARD, as an administrator of any member. Its node then
     follows the chain; `medlock validator admit` gives it a seat."""

@@ -10,7 +10,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import PARAMETER_RANGES, check_parameters
 from cli.output import print_document, table
 from cli.proposal import open_proposal, print_opened
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.governance_api import GovernanceApi
 from ledger.amendments import changed
 from ledger.schema.consortium import ParametersChange, ParameterValue
@@ -43,7 +43,7 @@ def show(invocation: Invocation) -> None:
 
 @parameters.command()
 @click.argument("settings", metavar="KEY=VALUE...", nargs=-1, required=True)
-@member_command
+@administrator_command
 def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
     """Propose new values, as an administrator of any member. They apply from the block after the
     deciding vote on; waiting transactions that no longer fit are refused then."""

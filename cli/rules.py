@@ -7,7 +7,7 @@ import click
 
 from cli.output import print_document, table
 from cli.proposal import propose
-from cli.session import Invocation, member_command
+from cli.session import Invocation, administrator_command, member_command
 from ledger.schema.consortium import ACTIVATION_BLOCKS, ACTIVATION_BLOCKS_MAX, RulesActivate
 from ledger.versions import RULE_SETS
 from node.operator.errors import OperatorError
@@ -54,7 +54,7 @@ def show(invocation: Invocation) -> None:
     help="Require only a quorum of the validators to have the version. The others stop at its "
     "first block.",
 )
-@member_command
+@administrator_command
 def activate(invocation: Invocation, version: int, after_blocks: int, *, forced: bool) -> None:
     """Propose to activate VERSION, as an administrator of any member. The vote that decides has to
     show that every validator has it. An activation cannot be undone."""

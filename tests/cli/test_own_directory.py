@@ -32,7 +32,8 @@ BY_ADMINISTRATORS = {
     *("organization rotate-key", "proposal vote"),
     *("supply excursion dispose", "supply quarantine release", "supply party register"),
     *("supply recall close", "supply recall open", "supply verification answer"),
-    *(name for name, each in COMMANDS.items() if (each.help or "").startswith("Propose to")),
+    *("organization admit", "organization reinstate", "organization suspend"),
+    *("parameters propose", "rules activate", "validator admit", "validator remove"),
 }
 BY_PERSONS = {
     *("access decide", "access dispute", "access disputes", "access resolve"),
@@ -72,6 +73,9 @@ VALUES = {
 """What a required argument is given, by its name, where it is no choice."""
 ARGUMENTS = {
     "gateway allow-sign-in": ["clinician"],
+    "organization admit": ["node/card.json"],
+    "parameters propose": ["term_blocks=5"],
+    "rules activate": ["1"],
     "supply capture": ["event.json"],
 }
 """All arguments of the commands for which `VALUES` are not enough."""
