@@ -1,6 +1,7 @@
 """Arguments that several commands share. A malformed identifier is a usage error."""
 
 import functools
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -8,6 +9,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from chain.errors import InvalidMessage
+from chain.text import fingerprint
 from chain.transport import check_address as check_node_address
 from client.verifier import parse_trusted
 from client.wire import from_hex
@@ -86,6 +88,21 @@ class Duration(click.ParamType[float]):
                 f"expected a number of seconds above 0 and at most {DURATION_S_MAX:,}", param, ctx
             )
         return seconds
+
+
+class Fingerprint(click.ParamType[str]):
+    """A fingerprint as somebody wrote it down: in either case, with or without separators."""
+
+    name = "fingerprint"
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> str:
+        """The fingerprint as Medlock prints it, or a usage error."""
+        digits = re.sub(r"[-\s]", "", str(value).lower())
+        if not re.fullmatch("[0-9a-f]{40}", digits):
+            self.fail("expected ten groups of four hex digits", param, ctx)
+        return fingerprint(bytes.fromhex(digits))
 
 
 def check_address(option: str, text: str) -> None:

@@ -1,20 +1,26 @@
-"""`medlock genesis create`: builds the genesis file of a network from member cards."""
+"""`medlock genesis`: builds the genesis file of a network from member cards, and shows it."""
 
 import time
 from pathlib import Path
+from typing import Any
 
 import click
+from msgspec.structs import asdict
 
-from cli.output import json_option, print_document
+from chain.card import card_fingerprint
+from chain.genesis import Genesis, Member
+from chain.text import fingerprint
+from cli.arguments import EXISTING_FILE, directory_instead, genesis_file
+from cli.output import json_option, lines, print_document, say, table
 from client.genesis_file import save_genesis
-from node.operator.directory import read_card
+from node.operator.directory import Directory, read_card, read_genesis
 from node.operator.errors import OperatorError
 from node.operator.founding import PARAMETERS, make_genesis
 
 
 @click.group()
 def genesis() -> None:
-    """Create the genesis file of a network."""
+    """Create or show the genesis file of a network."""
 
 
 @genesis.command()
@@ -65,15 +71,77 @@ def create(
         time.time_ns() // 1_000_000,
     )
     save_genesis(output, made)
-    document = {
-        "chain_id": made.chain_id,
-        "genesis_hash": made.hash.hex(),
-        "members": [member.id for member in made.members],
-        "validators": list(made.validators.members),
-        "quorum": made.validators.quorum,
-        "file": str(output),
+    document = _document(made)
+    print_document({**document, "file": str(output)}, _summary(document))
+    say(f"Next: send {output} to every member, and tell them its fingerprint by phone.")
+
+
+@genesis.command()
+@click.argument("file", type=EXISTING_FILE, required=False)
+@directory_instead("FILE")
+@json_option
+def show(file: Path | None, directory: Path | None) -> None:
+    """Show the fingerprint, the founders and the first parameters of a network. With --dir, check
+    that it has a founder's card unchanged. Later votes do not change the file: see `medlock
+    organization list` and `medlock parameters show` for the present."""
+    found = read_genesis(genesis_file(file, directory, "FILE"))
+    if file is None and directory is not None:
+        _check_own_card(found, Directory(directory))
+    document = _document(found)
+    print_document(document, f"{_summary(document)}\n\n{lines(document['parameters'])}")
+
+
+def member_document(member: Member) -> dict[str, Any]:
+    """What people need to know of a card: not its keys, but their fingerprint."""
+    return {
+        "org": member.id,
+        "name": member.name,
+        "role": member.role,
+        "addresses": [] if member.node is None else list(member.node.addresses),
+        "fingerprint": card_fingerprint(member),
     }
-    print_document(document)
+
+
+def _check_own_card(found: Genesis, directory: Directory) -> None:
+    if not directory.card_path.exists():
+        return
+    own = directory.card().member
+    for member in found.members:
+        if member.id == own.id and member != own:
+            raise OperatorError(
+                "E007",
+                f"genesis has another card for {own.id}, with the fingerprint "
+                f"{card_fingerprint(member)}",
+                why=f"{directory.card_path} has {card_fingerprint(own)}; whoever made the other "
+                "card would act in your name",
+                fix="send your card again, and have the genesis file created anew",
+            )
+
+
+def _document(found: Genesis) -> dict[str, Any]:
+    return {
+        "chain_id": found.chain_id,
+        "genesis_hash": found.hash.hex(),
+        "fingerprint": fingerprint(found.hash),
+        "members": [member_document(each) for each in found.members],
+        "validators": list(found.validators.members),
+        "quorum": found.validators.quorum,
+        "parameters": asdict(found.parameters),
+    }
+
+
+def _summary(document: dict[str, Any]) -> str:
+    head = {
+        "chain_id": document["chain_id"],
+        "fingerprint": document["fingerprint"],
+        "validators": ", ".join(document["validators"]),
+        "quorum": document["quorum"],
+    }
+    rows = [
+        (each["org"], each["role"], ", ".join(each["addresses"]) or "-", each["fingerprint"])
+        for each in document["members"]
+    ]
+    return f"{lines(head)}\n\n{table(('member', 'role', 'node', 'fingerprint of its card'), rows)}"
 
 
 def _parameter(text: str) -> tuple[str, int]:

@@ -87,7 +87,7 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     multiple=True,
     metavar="HOST:PORT",
     help="HOST:PORT at which peers reach the node; may be repeated (default: as announced before, "
-    "else as in card.json).",
+    "else as given to init).",
 )
 @click.option(
     "--api",
@@ -179,8 +179,14 @@ class _Announcer:
             return await session.enact(builder, {**made, "announced": True})
 
     def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
-        known = member.node or self.directory.card().node
-        addresses = self.addresses or (known.addresses if known is not None else ())
+        known, given = member.node, self.directory.address()
+        is_this_node = known and known.transport_certificate == keys.transport.certificate_der
+        if self.addresses:
+            addresses = self.addresses
+        elif given is not None and not is_this_node:
+            addresses = (given,)
+        else:
+            addresses = known.addresses if known is not None else ()
         if not addresses:
             raise OperatorError(
                 "E070",

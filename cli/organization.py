@@ -6,15 +6,16 @@ from typing import Any
 import click
 
 from chain.card import card_fingerprint
-from cli.arguments import EXISTING_FILE
+from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead
+from cli.genesis import member_document
 from cli.key_replacement import OVERLAP_S_MAX, replace_organization_key
-from cli.output import print_document, say, table
+from cli.output import json_option, lines, print_document, say, table
 from cli.proposal import propose
 from cli.session import Invocation, Session, administrator_command, member_command
 from client.governance_api import Consortium, GovernanceApi
 from ledger.schema.consortium import OrganizationAdmit, OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import OrganizationEntry
-from node.operator.directory import read_card
+from node.operator.directory import Directory, read_card
 from node.operator.errors import OperatorError
 
 
@@ -47,11 +48,29 @@ def list_command(invocation: Invocation) -> None:
     print_document({"organizations": found}, table(titles, rows))
 
 
+@organization.command("card")
+@click.argument("path", metavar="[CARD]", type=EXISTING_FILE, required=False)
+@directory_instead("CARD")
+@json_option
+def card_command(path: Path | None, directory: Path | None) -> None:
+    """Check the signatures of a member card, and show it with its fingerprint. Compare that with
+    its author by phone: anybody can make a card in any name."""
+    if path is None:
+        if directory is None:
+            raise OperatorError("E070", "no card is given", fix="give CARD or --dir DIR")
+        path = Directory(directory).card_path
+    document = member_document(read_card(path))
+    print_document(
+        document, lines(document | {"addresses": ", ".join(document["addresses"]) or None})
+    )
+
+
 @organization.command()
 @click.argument("path", metavar="CARD", type=EXISTING_FILE)
 @click.option(
     "--fingerprint",
     "expected",
+    type=Fingerprint(),
     help="The fingerprint that the organisation has told you; another card is refused.",
 )
 @administrator_command
@@ -60,7 +79,7 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
     follows the chain; `medlock validator admit` gives it a seat."""
     card = read_card(path)
     found = card_fingerprint(card)
-    if expected is not None and expected.lower() != found:
+    if expected not in {None, found}:
         raise OperatorError(
             "E013",
             f"{path} has the fingerprint {found}",

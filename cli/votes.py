@@ -48,7 +48,7 @@ def accept_loss_command(
             )
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
-    if directory.card().node is None:
+    if not directory.has_node():
         raise OperatorError("E070", "this member has no node, and so no vote record")
     with (
         directory.lock(base_url(config)),

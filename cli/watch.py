@@ -2,11 +2,12 @@
 
 import asyncio
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import click
 import msgspec
 
+from chain.text import fingerprint
 from cli.connection import Address, ConnectionOptions, connection_options, resolve, resolve_visitor
 from cli.options import moment
 from cli.output import json_option, lines, print_document, table
@@ -34,7 +35,7 @@ class _NotReady(msgspec.Struct):
 class _Network(msgspec.Struct):
     member: str
     chain_id: str
-    genesis_hash: str
+    genesis_hash: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
 
 @click.command()
@@ -91,7 +92,7 @@ async def _public_status(address: Address) -> dict[str, Any]:
     return {
         "node": network.member,
         "chain_id": network.chain_id,
-        "genesis_hash": network.genesis_hash,
+        "genesis_fingerprint": fingerprint(bytes.fromhex(network.genesis_hash)),
         "ready": is_ready,
         "reasons": msgspec.to_builtins(reasons),
     }

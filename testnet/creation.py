@@ -127,7 +127,9 @@ def _lay_out(
     directory = Directory(path)
     directory.create()
     save_organization(directory.keys_path, organization, None, random)
-    if organization.node is not None:
+    if organization.node is None:
+        write_whole(directory.config_path, node_toml({}).encode())
+    else:
         node = testnet.node(organization.id)
         write_whole(directory.config_path, node_toml(_node_settings(node, settings)).encode())
         load_file(directory.config_path, {}, {})

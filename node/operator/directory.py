@@ -1,6 +1,7 @@
 """A node's directory: its layout, permissions, and the lock that admits one process at a time.
 
-Must not know the content of the files, except for the public ones (genesis.json, card.json).
+Must not know the content of the files, except for the public ones (genesis.json, card.json,
+address).
 """
 
 import contextlib
@@ -16,6 +17,7 @@ from typing import Final
 from chain.card import Card, check_card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from client.files import write_whole
 from client.genesis_file import load_card, load_genesis
 from client.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
@@ -50,6 +52,7 @@ class Directory:
         self.config_path = path / "node.toml"
         self.genesis_path = path / "genesis.json"
         self.card_path = path / "card.json"
+        self.address_path = path / "address"
         self.keys_path = path / "keys"
         self.votes_path = path / "votes"
         self.data_path = path / "data"
@@ -107,8 +110,18 @@ class Directory:
         return load_service_wallet(self.keys_path, self.passphrase(config))
 
     def card(self) -> Card:
-        """This member's card. It is unsigned if the node was added after the member joined."""
-        return read_card(self.card_path, signed=False)
+        """The card with which this member joined."""
+        return read_card(self.card_path)
+
+    def address(self) -> str | None:
+        """The address for peers that `init` was given; it counts until the node is announced."""
+        if not self.address_path.exists():
+            return None
+        return self.address_path.read_text("utf-8", errors="replace").strip()
+
+    def save_address(self, address: str) -> None:
+        """See `address`."""
+        write_whole(self.address_path, f"{address}\n".encode(), 0o644)
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:
@@ -189,13 +202,11 @@ def read_genesis(path: Path) -> Genesis:
     return genesis
 
 
-def read_card(path: Path, *, signed: bool = True) -> Card:
-    """The member card in `path`, checked unless it need not be `signed`; E013 says what is wrong
-    with it."""
+def read_card(path: Path) -> Card:
+    """The checked member card in `path`; E013 says what is wrong with it."""
     try:
         card = load_card(path)
-        if signed:
-            check_card(card, "card")
+        check_card(card, "card")
     except InvalidMessage as refusal:
         raise OperatorError("E013", f"{path}: {sentence(refusal)}") from None
     except OSError as error:

@@ -108,7 +108,7 @@ ERRORS: Final[dict[str, Explained]] = {
     ),
     "E013": _config(
         "a member card is refused",
-        "genesis takes exactly what `medlock init` wrote into card.json",
+        "a card counts only as `medlock init` wrote it into card.json",
         "ask the member for the card again",
     ),
     "E014": _config(

@@ -10,7 +10,7 @@ import pytest
 from chain.genesis import Genesis
 from cli.main import cli
 from node.assembly import begin_chain
-from node.operator.directory import Directory, read_card, read_genesis
+from node.operator.directory import Directory, read_genesis
 from node.operator.keys import add_consensus_key, find_passphrase, load_node_keys
 from storage.integrity import create_store
 from storage.votes import VoteStore
@@ -58,17 +58,14 @@ class TestInit:
         made = medlock.run(
             "init", "--org", "pharmacy", "--genesis", genesis, "--dir", path, *address, "--json"
         )
-        assert made.document["role"] == "pharmacy"
+        assert made.document["org"] == "pharmacy"
         assert {each.name for each in (path / "keys").iterdir()} == {"node.keys", "passphrase"}
         assert read_genesis(path / "genesis.json") == read_genesis(genesis)
         votes = VoteStore(path / "votes")
         assert votes.load().condition == "ok"
         votes.close()
-        card = read_card(path / "card.json")
-        assert card.principals == read_card(testnet / "pharmacy" / "card.json").principals
-        assert card.node is not None
-        assert [card.node.consensus_key] == keys_of(path)
-        assert card.node.addresses == ("pharmacy.example:7071",)
+        assert not (path / "card.json").exists()
+        assert Directory(path).address() == "pharmacy.example:7071"
 
     def test_a_member_that_was_made_without_a_node_gets_one_beside_its_wallets(
         self, medlock: Terminal, testnet: Path

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from chain.text import fingerprint
 from node.condition import Reason
 from tests.cli.member_commands import CommandNode, StaffedConsortium, serve_node
 from tests.cli.terminal import Outcome, Terminal, forget_settings
@@ -55,7 +56,7 @@ def test_an_address_alone_tells_that_a_node_is_ready(watched: Watched) -> None:
     assert shown.document == {
         "node": "hospital-a",
         "chain_id": "test-chain",
-        "genesis_hash": watched.node.genesis.hash.hex(),
+        "genesis_fingerprint": fingerprint(watched.node.genesis.hash),
         "ready": True,
         "reasons": [],
     }

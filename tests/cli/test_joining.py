@@ -1,0 +1,149 @@
+"""Fingerprints that people compare, and the directories of members that genesis does not name."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chain.card import card_fingerprint
+from chain.text import fingerprint
+from node.operator.directory import Directory, read_card, read_genesis
+from tests.cli.terminal import Terminal, forget_settings
+
+GENESIS = Path("genesis.json")
+
+
+@pytest.fixture
+def medlock(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Terminal:
+    """In a folder with the genesis of `a`, which has a node, and of `b`, which has none."""
+    monkeypatch.chdir(tmp_path)
+    forget_settings(monkeypatch)
+    terminal = Terminal(capsys)
+    init(terminal, "a", "--role", "hospital", "--address", "a.example:7071")
+    init(terminal, "b", "--role", "regulator", "--no-node")
+    assert terminal.run("genesis", "create", "a/card.json", "b/card.json", "-o", GENESIS).code == 0
+    return terminal
+
+
+def init(medlock: Terminal, org: str, *options: object, path: str | None = None) -> Any:
+    """The document, or the error."""
+    outcome = medlock.run("init", "--org", org, "--dir", path or org, *options, "--json")
+    return outcome.error if outcome.code else outcome.document
+
+
+def of_card(org: str) -> str:
+    return card_fingerprint(read_card(Path(org, "card.json")))
+
+
+def of_genesis() -> str:
+    return fingerprint(read_genesis(GENESIS).hash)
+
+
+def files(path: str) -> set[str]:
+    return {each.name for each in Path(path).iterdir()}
+
+
+class TestFingerprints:
+    def test_init_and_the_card_command_print_that_of_the_card(self, medlock: Terminal) -> None:
+        made = medlock.run("init", "--org", "c", "--role", "clinic", "--dir", "c")
+        assert of_card("c") in made.out
+        for where in (("c/card.json",), ("--dir", "c")):
+            shown = medlock.run("organization", "card", *where, "--json").document
+            assert (shown["org"], shown["role"]) == ("c", "clinic")
+            assert shown["fingerprint"] == of_card("c") != of_card("a")
+
+    def test_an_altered_card_has_none(self, medlock: Terminal) -> None:
+        card = Path("a/card.json")
+        card.write_text(json.dumps(json.loads(card.read_bytes()) | {"role": "regulator"}), "utf-8")
+        refused = medlock.run("organization", "card", card)
+        assert (refused.code, refused.out) == (3, "")
+        assert "changed after it was signed" in refused.err
+
+    def test_genesis_shows_its_own_and_that_of_each_card(self, medlock: Terminal) -> None:
+        shown = medlock.run("genesis", "show", GENESIS, "--json").document
+        assert (shown["chain_id"], shown["fingerprint"]) == ("medlock", of_genesis())
+        assert [(each["org"], each["role"], each["fingerprint"]) for each in shown["members"]] == [
+            ("a", "hospital", of_card("a")),
+            ("b", "regulator", of_card("b")),
+        ]
+        assert (shown["validators"], shown["parameters"]["term_blocks"]) == (["a"], 1_000)
+        text = medlock.run("genesis", "show", GENESIS).out
+        for expected in (of_genesis(), of_card("a"), of_card("b"), "a.example:7071", "term_blocks"):
+            assert expected in text
+
+    def test_who_creates_genesis_sees_the_same(self, medlock: Terminal) -> None:
+        made = medlock.run("genesis", "create", "a/card.json", "-o", GENESIS, "--force").out
+        assert of_genesis() in made
+        assert of_card("a") in made
+
+    def test_a_founder_learns_that_genesis_has_another_card_in_their_name(
+        self, medlock: Terminal
+    ) -> None:
+        Path("a/genesis.json").write_bytes(GENESIS.read_bytes())
+        assert of_genesis() in medlock.run("genesis", "show", "--dir", "a").out
+        init(medlock, "a", "--role", "hospital", path="impostor")
+        medlock.run("genesis", "create", "impostor/card.json", "-o", "a/genesis.json", "--force")
+        refused = medlock.run("genesis", "show", "--dir", "a", "--json").error
+        assert refused["code"] == "E007"
+        assert of_card("impostor") in refused["cause"]
+
+    @pytest.mark.parametrize("command", ["genesis show", "organization card"])
+    def test_a_file_or_a_directory_is_needed(self, medlock: Terminal, command: str) -> None:
+        assert "--dir DIR" in medlock.run(*command.split(), "--json").error["fix"]
+
+
+class TestNewcomer:
+    def test_gets_everything_before_it_is_admitted(self, medlock: Terminal) -> None:
+        made = medlock.run(
+            *("init", "--org", "lab", "--role", "clinic", "--dir", "lab", "--genesis", GENESIS)
+        )
+        assert of_genesis() in made.out
+        assert of_card("lab") in made.out
+        assert "medlock organization admit" in made.err
+        assert files("lab/keys") >= {"node.keys", "service.wallet", "administrator.wallet"}
+        assert read_card(Path("lab/card.json")).node is not None
+        assert medlock.run("inspect", "--dir", "lab").code == 0
+        assert of_genesis() in medlock.run("genesis", "show", "--dir", "lab").out
+
+    def test_another_genesis_than_the_one_it_was_told_of_is_refused(
+        self, medlock: Terminal
+    ) -> None:
+        options = ("--role", "clinic", "--genesis", GENESIS, "--fingerprint")
+        refused = init(medlock, "lab", *options, of_card("a"))
+        assert (refused["code"], Path("lab").exists()) == ("E006", False)
+        assert init(medlock, "lab", *options, of_genesis()[:-1])["code"] == "E070"
+        as_dictated = of_genesis().upper().replace("-", " ")
+        assert init(medlock, "lab", *options, as_dictated)["genesis_fingerprint"] == of_genesis()
+
+    def test_without_a_role_it_is_told_both_ways(self, medlock: Terminal) -> None:
+        refused = init(medlock, "lab", "--genesis", GENESIS)
+        assert "--role" in refused["fix"]
+        assert "--admitted" in refused["fix"]
+        assert not Path("lab").exists()
+
+    def test_adds_a_node_later_and_keeps_its_card(self, medlock: Terminal) -> None:
+        init(medlock, "lab", "--role", "clinic", "--genesis", GENESIS, "--no-node")
+        before = of_card("lab")
+        assert "node.keys" not in files("lab/keys")
+        init(medlock, "lab", "--genesis", GENESIS, "--address", "lab.example:7071")
+        assert "node.keys" in files("lab/keys")
+        assert Directory(Path("lab")).address() == "lab.example:7071"
+        assert of_card("lab") == before
+
+    def test_makes_a_node_again_after_losing_its_directory(self, medlock: Terminal) -> None:
+        init(medlock, "lab", "--genesis", GENESIS, "--admitted")
+        assert files("lab/keys") == {"node.keys", "passphrase"}
+        assert Directory(Path("lab")).genesis() == read_genesis(GENESIS)
+        assert medlock.run("inspect", "--dir", "lab").code == 0
+
+    def test_an_added_node_gets_the_passphrase_that_was_moved_away(self, medlock: Terminal) -> None:
+        moved = Path("b/keys/passphrase").rename("secret").resolve()
+        with Path("b/node.toml").open("a") as file:
+            file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
+        assert init(medlock, "b", "--genesis", GENESIS)["org"] == "b"
+        directory = Directory(Path("b"))
+        config = directory.load_config({}, {}).config
+        assert directory.load_keys(config).member == directory.load_wallet(config).organization
