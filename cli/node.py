@@ -17,9 +17,8 @@ from cli.connection import (
     TIMEOUT_S_DEFAULT,
     ConnectionOptions,
     Endpoint,
-    UnlockedWallet,
     base_url,
-    trust,
+    own_address,
     unlock_wallet,
 )
 from cli.output import json_option, print_document
@@ -88,7 +87,7 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     multiple=True,
     metavar="HOST:PORT",
     help="HOST:PORT at which peers reach the node; may be repeated (default: as announced before, "
-    "else as in card.json).",
+    "else as given to init).",
 )
 @click.option(
     "--api",
@@ -133,25 +132,11 @@ def announce(
         check_peer_address(address)
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
-    options = ConnectionOptions(
-        api, None, path, None if wallet is None else str(wallet), passphrase_fd, timeout_s
-    )
-    unlocked = (
-        unlock_wallet(options, None)
-        if wallet is not None
-        else UnlockedWallet(directory.administrator(config))
-    )
-    running = directory.running()
-    own = Endpoint(
-        running.api if running is not None else base_url(config),
-        unlocked,
-        None,
-        trust(config),
-        timeout_s,
-        config.api_public_url,
-    )
+    named = None if wallet is None else str(wallet)
+    options = ConnectionOptions(api, None, path, named, passphrase_fd, timeout_s, "administrator")
+    own = Endpoint(own_address(directory, config, timeout_s), unlock_wallet(options), None)
     announcer = _Announcer(directory, config, own, addresses)
-    via = own if api is None else replace(own, base=api, tls=None, public_url=None)
+    via = own if api is None else replace(own, address=own.address.elsewhere(api))
     made = asyncio.run(announcer.announce(via))
     print_document(made, _sentence(made))
 
@@ -194,8 +179,14 @@ class _Announcer:
             return await session.enact(builder, {**made, "announced": True})
 
     def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
-        known = member.node or self.directory.card().node
-        addresses = self.addresses or (known.addresses if known is not None else ())
+        known, given = member.node, self.directory.address()
+        is_this_node = known and known.transport_certificate == keys.transport.certificate_der
+        if self.addresses:
+            addresses = self.addresses
+        elif given is not None and not is_this_node:
+            addresses = (given,)
+        else:
+            addresses = known.addresses if known is not None else ()
         if not addresses:
             raise OperatorError(
                 "E070",

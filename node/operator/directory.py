@@ -1,6 +1,7 @@
 """A node's directory: its layout, permissions, and the lock that admits one process at a time.
 
-Must not know the content of the files, except for the public ones (genesis.json, card.json).
+Must not know the content of the files, except for the public ones (genesis.json, card.json,
+address).
 """
 
 import contextlib
@@ -16,15 +17,16 @@ from typing import Final
 from chain.card import Card, check_card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from client.files import write_whole
 from client.genesis_file import load_card, load_genesis
 from client.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import OperatorError
 from node.operator.keys import (
     NODE_KEYS,
+    PASSPHRASE,
     NodeKeys,
     find_passphrase,
-    load_administrator_wallet,
     load_node_keys,
     load_service_wallet,
 )
@@ -50,6 +52,7 @@ class Directory:
         self.config_path = path / "node.toml"
         self.genesis_path = path / "genesis.json"
         self.card_path = path / "card.json"
+        self.address_path = path / "address"
         self.keys_path = path / "keys"
         self.votes_path = path / "votes"
         self.data_path = path / "data"
@@ -72,9 +75,13 @@ class Directory:
         except OSError as error:
             raise unusable(self.path, error) from None
 
+    def has_node(self) -> bool:
+        """False for the directory of a member without a node."""
+        return (self.keys_path / NODE_KEYS).exists()
+
     def holds_member(self, org: str) -> bool:
         """True where `init --no-node` made this directory for `org`, and no node was added."""
-        if not self.card_path.exists() or (self.keys_path / NODE_KEYS).exists():
+        if not self.card_path.exists() or self.has_node():
             return False
         return self.card().id == org
 
@@ -102,13 +109,19 @@ class Directory:
         """The wallet of the organisation's service."""
         return load_service_wallet(self.keys_path, self.passphrase(config))
 
-    def administrator(self, config: NodeConfig) -> Wallet:
-        """The wallet of the organisation's first administrator."""
-        return load_administrator_wallet(self.keys_path, self.passphrase(config))
-
     def card(self) -> Card:
-        """This member's card. It is unsigned if the node was added after the member joined."""
-        return read_card(self.card_path, signed=False)
+        """The card with which this member joined."""
+        return read_card(self.card_path)
+
+    def address(self) -> str | None:
+        """The address for peers that `init` was given; it counts until the node is announced."""
+        if not self.address_path.exists():
+            return None
+        return self.address_path.read_text("utf-8", errors="replace").strip()
+
+    def save_address(self, address: str) -> None:
+        """See `address`."""
+        write_whole(self.address_path, f"{address}\n".encode(), 0o644)
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:
@@ -142,6 +155,10 @@ class Directory:
         finally:
             os.close(descriptor)
         return None
+
+    def has_passphrase(self, config: NodeConfig) -> bool:
+        """False where the file of the passphrase is not there, such as an unmounted secret."""
+        return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:
         """The passphrase of the keys."""
@@ -185,13 +202,11 @@ def read_genesis(path: Path) -> Genesis:
     return genesis
 
 
-def read_card(path: Path, *, signed: bool = True) -> Card:
-    """The member card in `path`, checked unless it need not be `signed`; E013 says what is wrong
-    with it."""
+def read_card(path: Path) -> Card:
+    """The checked member card in `path`; E013 says what is wrong with it."""
     try:
         card = load_card(path)
-        if signed:
-            check_card(card, "card")
+        check_card(card, "card")
     except InvalidMessage as refusal:
         raise OperatorError("E013", f"{path}: {sentence(refusal)}") from None
     except OSError as error:
