@@ -159,6 +159,10 @@ class Api:
         try:
             answer = await self._transport.call(call)
         except ApiError as error:
+            if error.code == "transaction.attachments_too_large" and attachments:
+                # The consortium's limit is lower than the usual one.
+                self._inline_bytes_max = sum(map(len, attachments)) - 1
+                return await self.submit(raw, attachments, wait)
             return await self._earlier(raw, error)
         return _submitted(answer)
 

@@ -282,13 +282,15 @@ class ProposalPage(Record, frozen=True):
 
 class CountedProposal(Record, frozen=True):
     """A proposal with its votes. Were they counted now: of `voters` members who may vote, `needed`
-    have to be for it. A vote of a member that has been suspended since is listed all the same."""
+    have to be for it. A vote of a member that has been suspended since is listed all the same.
+    `fingerprint` is that of the card, if an organisation is to be admitted."""
 
     id: ProposalId
     proposal: ProposalEntry
     votes: tuple[VoteEntry, ...]
     voters: Unsigned
     needed: Unsigned
+    fingerprint: str | None
 
 
 class PrincipalDocument(Record, frozen=True):

@@ -5,10 +5,12 @@
 
 from aiohttp import web
 
+from chain.card import card_fingerprint
 from client.card_code import card_code
 from ledger import governance_queries, patient_queries, queries
 from ledger.ids import organization_owner, owner_of
 from ledger.proxies import PROXY_KINDS
+from ledger.schema.consortium import OrganizationAdmit
 from ledger.schema.record import CategoryEntry, RecordEntry
 from ledger.state import StateReader
 from node.api.calls import Call
@@ -72,7 +74,9 @@ async def proposal(call: Call) -> web.Response:
             return None
         count = governance_queries.count_on(state, wanted, entry)
         votes = governance_queries.votes_on(state, wanted)
-        return CountedProposal(wanted, entry, votes, count.voters, count.needed)
+        subject = entry.subject
+        card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
+        return CountedProposal(wanted, entry, votes, count.voters, count.needed, card)
 
     return call.reply(known(await ask(call, read), "proposal", "path.id"))
 

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from ledger.queries import organization, validators
 from ledger.state import StateReader
-from node.condition import NOT_ADMITTED
 
 ANNOUNCE: Final = "medlock node announce --dir DIR"
 
@@ -26,7 +25,11 @@ def look(
     `certificate_der`."""
     entry = organization(state, me)
     if entry is None:
-        return [Finding(logging.WARNING, f"{NOT_ADMITTED.cause}; {NOT_ADMITTED.fix}")]
+        waiting = (
+            f"waiting to be admitted: {me} is no member as far as this node knows the chain; send "
+            "card.json to a member. The node goes on by itself after the vote"
+        )
+        return [Finding(logging.WARNING, waiting)]
     known = entry.node
     seat = validators(state).key(me)
     if seat is not None and seat not in held:

@@ -15,6 +15,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from chain.block import OK
+from chain.card import card_fingerprint
 from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.keys import SigningKey
@@ -23,8 +24,10 @@ from chain.transport import transport_certificate
 from cli.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
 from client.builder import TransactionBuilder
+from client.genesis_file import save_card
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger.schema.consortium import NodeAnnounce
+from tests import next_release
 from tests.cli.member_commands import (
     MemberCommands,
     StaffedConsortium,
@@ -33,9 +36,11 @@ from tests.cli.member_commands import (
     settings,
 )
 from tests.cli.terminal import Terminal
+from tests.ledger.governance_world import card_of
 
 B_KEY = SigningKey(b"b" * 32)
 OTHER_KEY = SigningKey(b"o" * 32)
+MEMBERS = ("hospital-a", "hospital-b", "regulator")
 NO_NODE = "http://192.0.2.1:1"
 """Where no token is sent: it would travel readable. So nothing is waited for."""
 
@@ -277,3 +282,59 @@ def test_what_is_mistyped_is_a_usage_error(cli: GovernanceCommands) -> None:
     assert unknown["code"] == "E034"
     by_doctor = cli.refused("validator", "admit", "hospital-b", "--as", "hospital-b-doctor")
     assert by_doctor["cause"].startswith("rejected: proposal.not_administrator")
+
+
+def test_members_admit_the_organisation_of_a_card(cli: GovernanceCommands) -> None:
+    card, path = card_of("clinic"), cli.file("card.json", "")
+    save_card(path, card)
+    admitting = ("organization", "admit", path, "--as", "regulator-administrator", "--fingerprint")
+    other = cli.refused(*admitting, card_fingerprint(card_of("other")))
+    assert other["cause"] == f"{path} has the fingerprint {card_fingerprint(card)}"
+    proposal = cli.ok(*admitting, card_fingerprint(card))["proposal"]
+    assert card_fingerprint(card) in cli.output("proposal", "show", proposal, "--as", "hospital-a")
+    assert "organization.admit  clinic" in cli.output("proposal", "list", "--as", "hospital-a")
+    assert [cli.vote(proposal, by)["status"] for by in MEMBERS] == ["open", "open", "enacted"]
+    assert cli.organizations()["clinic"]["validator"] is False
+
+
+def test_members_change_parameters(cli: GovernanceCommands) -> None:
+    proposal = cli.proposed("parameters", "propose", "term_blocks=7", "actions_max=64")
+    assert "actions_max=64 term_blocks=7" in cli.output("proposal", "list", "--as", "hospital-a")
+    for by in MEMBERS:
+        cli.vote(proposal, by)
+    shown = cli.output("parameters", "show", "--as", "hospital-b-administrator").splitlines()
+    assert ["actions_max", "64", "16", "4096"] in [line.split()[:4] for line in shown]
+
+
+@pytest.mark.parametrize(
+    ("setting", "cause"),
+    [
+        ("timeout_ms_max=1", "timeout_ms_max has to be at least timeout_base_ms"),
+        ("term_blocks=0", "term_blocks has to be between 1 and 1000000"),
+        (f"term_blocks={10**30}", "term_blocks is at most 1000000"),
+        ("term_blocks=many", "term_blocks=many is refused"),
+        ("state_buckets=16", "no parameter that a vote can change is named 'state_buckets'"),
+    ],
+)
+def test_a_parameter_outside_its_limits_is_refused_with_them(
+    cli: GovernanceCommands, setting: str, cause: str
+) -> None:
+    proposing = ("parameters", "propose", setting, "--as", "regulator-administrator")
+    assert cli.refused(*proposing)["cause"] == cause
+
+
+def test_rules_are_proposed_by_a_release_that_has_them(cli: GovernanceCommands) -> None:
+    activating = ("rules", "activate", 2, "--as", "regulator-administrator")
+    assert "up to version 1, not 2" in cli.refused(*activating)["cause"]
+    with next_release.installed():
+        made = cli.ok(*activating)
+    assert made["subject"] == {
+        "type": "rules.activate",
+        "version": 2,
+        "release": "0.2.0",
+        "after_blocks": 1_000,
+        "forced": False,
+    }
+    cli.vote(made["proposal"], "regulator")
+    cli.vote(made["proposal"], "hospital-b")
+    assert "rules.not_ready" in cli.refused_vote(made["proposal"], "hospital-a")

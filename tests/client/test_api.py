@@ -119,6 +119,16 @@ async def test_large_attachments_go_ahead(
     assert uploads == [f"PUT /v1/attachments/{sha256(a).hexdigest()}" for a in built.attachments]
 
 
+async def test_attachments_go_ahead_if_the_consortium_has_lowered_the_limit(
+    api: Api, node: Node, built: BuiltTransaction
+) -> None:
+    node.interruptions.append(answering(400, "transaction.attachments_too_large"))
+    assert (await api.submit(built.raw, built.attachments)).status == "committed"
+    assert len([each for each in node.requests if each.startswith("PUT ")]) == len(
+        built.attachments
+    )
+
+
 @pytest.mark.parametrize("status", [429, 502, 503, 504])
 async def test_a_busy_node_is_asked_again(
     api: Api, node: Node, built: BuiltTransaction, status: int

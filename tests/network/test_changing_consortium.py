@@ -24,12 +24,12 @@ from chain.transaction import SIGNED, Transaction, sign_transaction
 from client.api import Api, connect
 from client.errors import ApiError
 from client.genesis_file import load_genesis
-from client.transport import RetryPolicy
-from client.wallet import Wallet
+from client.transport import Call, RetryPolicy
+from client.wallet import Wallet, load_wallet
 from ledger.actions import ACTION
 from ledger.schema.consortium import ProposalVote
 from ledger.schema.identity import PrincipalEnrol
-from node.operator.directory import Directory
+from node.operator.keys import ADMINISTRATOR_WALLET, find_passphrase
 from testnet import creation
 from testnet.plan import free_ports, plan_members
 from tests.ledger.ledger_world import ENCRYPTION, key
@@ -114,8 +114,8 @@ class Consortium:
 
     def administrator(self, name: str) -> Wallet:
         if name not in self._wallets:
-            directory = Directory(self.paths[name])
-            self._wallets[name] = directory.administrator(directory.load_config({}, {}).config)
+            keys = self.paths[name] / "keys"
+            self._wallets[name] = load_wallet(keys / ADMINISTRATOR_WALLET, find_passphrase(keys))
         return self._wallets[name]
 
     @asynccontextmanager
@@ -194,6 +194,19 @@ class Consortium:
         return await until(agreed)
 
 
+async def failing_routes(consortium: Consortium, node: str) -> list[str]:
+    """Of the documents that a node serves, those for which it meets an unexpected error."""
+    failing = []
+    async with consortium.api(node, deadline_s=1) as api:
+        for path, methods in (await api.get_document("/openapi.json"))["paths"].items():
+            if "get" in methods and "{" not in path and path not in {"/v1/events", "/readyz"}:
+                try:
+                    await api._transport.call(Call("GET", path))
+                except ApiError as error:
+                    failing += [path] if error.status == 500 else []
+    return failing
+
+
 def enrolment() -> PrincipalEnrol:
     return PrincipalEnrol(os.urandom(16), "clinician", key("anybody").public, ENCRYPTION)
 
@@ -229,6 +242,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
     (waiting,) = (await until(lambda: consortium.status(NEW)))["reasons"]
     assert waiting["code"] == "member.not_admitted"
     assert "waiting to be admitted" in consortium.log(NEW)
+    assert await failing_routes(consortium, NEW) == []
 
     async with consortium.load():
         altered = path.parent / "altered.json"
@@ -246,7 +260,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
         deciding = ("proposal", "vote", opened["proposal"], "for", *consortium.asking(NEW))
         assert (await consortium.by(MAKER, *deciding))["status"] == "enacted"
 
-        reading = ("record", "get", record["record"], "--dir", path)
+        reading = ("record", "get", record["id"], "--dir", path)
         await consortium.medlock(*reading, exit_code=5)
         patient = f"patient-{record['patient']}"
         await consortium.medlock("consent", "grant", NEW, "--as", patient, *testnet)

@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from chain.card import card_fingerprint
+from client.genesis_file import save_card
 from testnet.network import partition
 from testnet.state import load_testnet
+from tests.ledger.governance_world import card_of
 from tests.web.checks import check
 from tests.web.world import ROOT, Consortium, Devices, wait
 
@@ -159,3 +162,21 @@ def test_a_validator_is_removed_and_admitted_with_proofs_of_readiness(
         page.get_by_role("link", name="Members").click()
         expect(page.locator(".answer")).to_contain_text(f"{validators} of them confirm blocks")
     check(page)
+
+
+def test_proposals_about_members_and_limits_say_what_they_would_do(
+    devices: Devices, consortium: Consortium, tmp_path: Path
+) -> None:
+    card = card_of("clinic")
+    save_card(tmp_path / "card.json", card)
+    consortium.do(ADMINISTRATOR, "organization", "admit", str(tmp_path / "card.json"))
+    consortium.do(ADMINISTRATOR, "parameters", "propose", "term_blocks=500")
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    expect(page.get_by_role("heading", name="Change limits: term_blocks = 500")).to_be_visible()
+    joining = page.get_by_role("article").filter(has_text="Admit Clinic to the consortium")
+    expect(joining).to_contain_text(card_fingerprint(card))
+    check(page)
+    joining.get_by_role("radio", name="In favour").check()
+    joining.get_by_role("button", name="Cast the vote").click()
+    expect(joining).to_contain_text("Hospital A: In favour")
+    page.screenshot(path="/tmp/votes.png", full_page=True)

@@ -13,6 +13,7 @@ from ledger.supply.evidence import EVIDENCE
 from node.api.verdict import STEPS, FindingCode, ScannerFault, Step
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, Unaccepted, reasons
+from node.release import WARNING_CODES
 from tests.web.test_source import WORDS
 
 ENGLISH = WORDS["en"]
@@ -26,6 +27,7 @@ GROUPS: dict[str, Iterable[str]] = {
     "network.subjects": SUBJECTS,
     "network.effects": SUBJECTS,
     "network.reasons": [f"{code}.{part}" for code in CODES for part in ("cause", "fix")],
+    "network.warnings": WARNING_CODES,
     "network.alerts": [kind for kind, _ in EVIDENCE.values()],
     "network.alerts.goods": [each.replace(".", "_") for each in get_args(SupplyAlertKind)],
 }

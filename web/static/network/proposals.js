@@ -28,6 +28,13 @@ export async function proposalsFor(session) {
   };
 }
 
-/** "Suspend Hospital B". @param {Session} session @param {{type: string, organization: string, forced?: boolean}} subject */
-export const subjectText = (session, { type, organization, forced }) =>
-  t(`network.subjects.${forced ? "forced" : type}`, { who: session.nameOf(organization) });
+/** "Suspend Hospital B". @param {Session} session @param {any} subject */
+export function subjectText(session, subject) {
+  const { type, organization, forced, card, values } = subject;
+  if (card) return t(`network.subjects.${type}`, { who: card.name });
+  if (!organization) {
+    const what = values?.map((/** @type {any} */ each) => `${each.name} = ${each.value}`);
+    return t(`network.subjects.${type}`, { ...subject, what: what?.join(", ") });
+  }
+  return t(`network.subjects.${forced ? "forced" : type}`, { who: session.nameOf(organization) });
+}

@@ -44,9 +44,10 @@ export default function Votes({ session }) {
   <//>`;
 }
 
-/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean}}} props */
+/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean, fingerprint: string | null}}} props */
 function Proposal({ session, consortium, reload, found }) {
-  const { id, proposal, votes, voters, needed, isWaiting } = found;
+  const { id, proposal, votes, voters, needed, isWaiting, fingerprint } = found;
+  const { card, type, forced } = proposal.subject;
   const keys = keysAsked(consortium, proposal.subject);
   const { member } = session.network;
   const count = votes.filter(
@@ -61,7 +62,7 @@ function Proposal({ session, consortium, reload, found }) {
       .submit([{ type: "proposal.vote", proposal: id, side, readiness }])
       .catch(async (error) => {
         // Others may have voted since the page was loaded, which made this vote the deciding one.
-        if (error.code === "validator.not_ready") await reload();
+        if (error.code?.endsWith(".not_ready")) await reload();
         throw error;
       });
     await reload();
@@ -71,7 +72,15 @@ function Proposal({ session, consortium, reload, found }) {
 
   return html`<article class="card">
     <h2>${subjectText(session, proposal.subject)}</h2>
-    <p>${t(`network.effects.${proposal.subject.type}`)}</p>
+    <p>${t(`network.effects.${type}`, proposal.subject)}</p>
+    ${type === "rules.activate" && forced && html`<p><strong>${t("network.votes.forced_rules")}</strong></p>`}
+    ${
+      card &&
+      html`<p>
+        ${t("network.votes.card", { id: card.id, role: t(`network.members.roles.${card.role}`) })}
+        <br /><code>${fingerprint}</code>
+      </p>`
+    }
     <p class="muted">
       ${t("network.votes.opened", { who: session.nameOf(proposal.organization), until: dateTime(proposal.expires_ms) })}
     </p>
@@ -101,10 +110,11 @@ function Proposal({ session, consortium, reload, found }) {
 
 /** The members whose readiness a vote on `subject` shows, with their consensus keys. @param {Consortium} consortium @param {any} subject */
 function keysAsked({ members, validators }, { type, organization, forced }) {
-  const isAsked = (/** @type {string} */ id) =>
-    type === "validator.admit"
-      ? id === organization
-      : type === "validator.remove" && !forced && id !== organization && validators.includes(id);
+  const isAsked = (/** @type {string} */ id) => {
+    if (type === "validator.admit") return id === organization;
+    if (type === "rules.activate") return validators.includes(id);
+    return type === "validator.remove" && !forced && id !== organization && validators.includes(id);
+  };
   return new Map(
     members
       .filter(({ id, node }) => node && isAsked(id))
