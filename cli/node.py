@@ -24,6 +24,7 @@ from cli.connection import (
 from cli.output import json_option, print_document
 from cli.session import Session
 from client.builder import Network
+from client.errors import ApiError
 from client.governance_api import Consortium, GovernanceApi
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce
@@ -156,15 +157,17 @@ class _Announcer:
         network = Network(genesis.chain_id, genesis.hash)
         async with via.connect() as (api, _):
             session = Session(via, api, network)
-            await session.organization(keys.member)
+            try:
+                await session.organization(keys.member)
+            except ApiError as error:
+                # A node that has not followed the chain yet knows only the founders' wallets.
+                if error.code == "auth.not_verified" and via == self.own:
+                    raise _not_connected() from None
+                raise
             consortium = await GovernanceApi(api).consortium()
             member = next(each for each in consortium.members if each.id == keys.member)
             if member.node is None and via == self.own:
-                raise OperatorError(
-                    "E070",
-                    "this node is not part of the network yet, so it cannot submit this",
-                    fix="give --api URL, the API of another member's node",
-                )
+                raise _not_connected()
             entry = self._entry(keys, member)
             made: dict[str, Any] = {
                 "org": keys.member,
@@ -212,6 +215,14 @@ class _Announcer:
             if each.readiness.consensus_key == key.public:
                 return each
         raise OperatorError("E026", f"the running node does not hold {key.public.hex()}")
+
+
+def _not_connected() -> OperatorError:
+    return OperatorError(
+        "E070",
+        "this node is not part of the network yet, so it cannot submit this",
+        fix="give --api URL, the API of another member's node",
+    )
 
 
 def _sentence(made: dict[str, Any]) -> str:

@@ -1,0 +1,90 @@
+"""A member that was admitted after genesis adds a node, loses it and makes another, as a founder
+can."""
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from testnet.plan import free_ports
+from tests.cli.terminal import Terminal, forget_settings
+from tests.network.transcript import ROOT
+
+pytestmark = [pytest.mark.network, pytest.mark.long]
+
+
+@dataclass
+class Machine:
+    """Commands run in this process, nodes in their own."""
+
+    terminal: Terminal
+    nodes: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
+
+    def ok(self, command: str) -> Any:
+        outcome = self.terminal.run(*command.split(), "--json")
+        assert outcome.code == 0, outcome.err
+        return outcome.document
+
+    def init_node(self, options: str) -> tuple[str, str]:
+        """Returns the node's API, and its address for peers."""
+        api, p2p = (f"127.0.0.1:{port}" for port in free_ports(2))
+        self.ok(f"init {options} --api-listen {api} --p2p-listen {p2p}")
+        return f"http://{api}", p2p
+
+    def start(self, name: str) -> None:
+        command = [sys.executable, "-m", "cli", "run", "--dir", str(Path(name).resolve())]
+        self.nodes[name] = subprocess.Popen([*command, "--log-target", "file"], cwd=ROOT)
+
+    def kill(self, name: str) -> None:
+        with self.nodes.pop(name) as process:
+            process.kill()
+
+
+@pytest.fixture
+def machine(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Iterator[Machine]:
+    monkeypatch.chdir(tmp_path)
+    forget_settings(monkeypatch)
+    monkeypatch.setenv("MEDLOCK_STORAGE_RESERVE_BYTES", "0")
+    made = Machine(Terminal(capsys))
+    yield made
+    for name in list(made.nodes):
+        made.kill(name)
+
+
+def test_a_later_member_adds_a_node_and_replaces_it_after_a_loss(machine: Machine) -> None:
+    api, _ = machine.init_node("--org a --role hospital --dir a")
+    machine.ok("init --org b --role regulator --dir b --no-node")
+    machine.ok("genesis create a/card.json b/card.json -o a/genesis.json")
+    machine.start("a")
+    machine.ok("status --dir a --wait")
+    joining = "--org lab --genesis a/genesis.json"
+    machine.ok(f"init {joining} --role clinic --no-node --dir lab")
+    proposal = machine.ok("organization admit lab/card.json --dir a")["proposal"]
+    for founder in "ab":
+        machine.ok(f"proposal vote {proposal} for --dir {founder} --api {api}")
+    assert len(machine.ok(f"principal list --dir lab --api {api}")["staff"]) == 2
+
+    _, address = machine.init_node(f"{joining} --dir lab")
+    machine.start("lab")
+    alone = machine.terminal.run("node", "announce", "--dir", "lab", "--json")
+    assert "--api URL" in alone.error["fix"]
+    announced = machine.ok(f"node announce --dir lab --api {api}")
+    assert announced["addresses"] == [address]
+    assert machine.ok("status --dir lab --wait")["phase"] == "observing"
+
+    machine.kill("lab")
+    shutil.copytree("lab", "backup", ignore=shutil.ignore_patterns("node.keys", "votes", "data"))
+    shutil.rmtree("lab")
+    _, address = machine.init_node(f"{joining} --admitted --dir lab")
+    machine.start("lab")
+    wallet = "--as backup/keys/administrator.wallet"
+    assert machine.ok(f"node announce --dir lab --api {api} {wallet}")["addresses"] == [address]
+    assert machine.ok("status --dir lab --wait")["ready"]
+    assert machine.ok(f"status --dir lab {wallet}")["phase"] == "observing"
