@@ -62,7 +62,7 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
         if public["ready"]:  # It has caught up, so the fault is the wallet's.
             raise
         return _print_public(public)
-    _print_status(document)
+    _print_status({"ready": not document["reasons"], **document})
     return Exit.OK
 
 

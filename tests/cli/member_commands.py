@@ -102,6 +102,8 @@ class CommandNode(Solo):
             "genesis_hash": self.genesis.hash.hex(),
             "timestamp_ms": stored.header.timestamp_ms,
             "reasons": [],
+            "warnings": [],
+            "rules": {"version": 1, "activation": None, "nodes": []},
             "tables": [],
         }
 

@@ -9,7 +9,7 @@ import pytest
 
 from chain.text import fingerprint
 from node.condition import Reason
-from tests.cli.member_commands import CommandNode, StaffedConsortium, serve_node
+from tests.cli.member_commands import CommandNode, StaffedConsortium, save_wallets, serve_node
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 
 OUT_OF_REACH = Reason("quorum.out_of_reach", "1 of 3 are connected", "medlock peers says who")
@@ -87,6 +87,14 @@ def test_a_directory_without_wallets_shows_what_is_public(watched: Watched) -> N
     path = watched.stranger()
     (path / "keys" / "service.wallet").unlink()
     assert watched.status("--dir", path, "--json").document["ready"]
+
+
+def test_a_member_is_told_the_same_in_the_full_status(
+    watched: Watched, staffed_consortium: StaffedConsortium
+) -> None:
+    save_wallets(Path(), staffed_consortium)
+    shown = watched.status("--api", watched.url, "--dir", ".", "--as", "regulator")
+    assert shown.out.split()[:2] == ["ready", "yes"]
 
 
 def test_wait_returns_when_the_node_is_ready_or_says_why_it_is_not(watched: Watched) -> None:
