@@ -13,7 +13,12 @@ from cli.output import json_option, lines, print_document, say, table
 from cli.proposal import propose
 from cli.session import Invocation, Session, administrator_command, member_command
 from client.governance_api import Consortium, GovernanceApi
-from ledger.schema.consortium import OrganizationAdmit, OrganizationReinstate, OrganizationSuspend
+from ledger.schema.consortium import (
+    OrganizationAdmit,
+    OrganizationReinstate,
+    OrganizationRelease,
+    OrganizationSuspend,
+)
 from ledger.schema.identity import OrganizationEntry
 from node.operator.directory import Directory, read_card
 from node.operator.errors import OperatorError
@@ -21,7 +26,7 @@ from node.operator.errors import OperatorError
 
 @click.group()
 def organization() -> None:
-    """List, admit, suspend or reinstate members; replace your own key."""
+    """List, admit, suspend, reinstate or release members; replace your own key."""
 
 
 @organization.command("list")
@@ -104,6 +109,23 @@ def suspend(invocation: Invocation, name: str) -> None:
 def reinstate(invocation: Invocation, name: str) -> None:
     """Propose to lift the suspension of ORG, as an administrator of any member."""
     propose(invocation, OrganizationReinstate(name))
+
+
+@organization.command()
+@click.argument("name", metavar="ORG")
+@click.option("--successor", metavar="ORG", help="The member that takes over patients and keys.")
+@click.option("--loss", metavar="TEXT", help="Without a successor: tell the voters what is lost.")
+@member_command
+def release(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
+    """Propose to release ORG from the consortium for good, as an administrator of any member. It
+    must have no seat, no goods and no open shipments."""
+    if (successor is None) == (not loss):
+        raise OperatorError(
+            "E070",
+            "a proposal to release a member needs either a successor or a loss",
+            fix="give --successor ORG, or say with --loss TEXT what is lost without one",
+        )
+    propose(invocation, OrganizationRelease(name, successor, loss or ""))
 
 
 @organization.command("rotate-key")

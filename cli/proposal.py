@@ -24,6 +24,7 @@ from client.files import read_bounded
 from client.governance_api import Counted, GovernanceApi, readiness_in
 from ledger.schema.consortium import (
     OrganizationAdmit,
+    OrganizationRelease,
     ParametersChange,
     ProposalEntry,
     RulesActivate,
@@ -86,6 +87,8 @@ def show(invocation: Invocation, proposal_id: str) -> None:
         (each["organization"], each["side"], moment(each["voted_ms"])) for each in found["votes"]
     ]
     votes = table(("organisation", "vote", "at"), rows, none="no votes yet")
+    if counted.entry.status == "open":
+        _say_consequences(counted.entry.subject)
     print_document(found, f"{lines(head)}\n\n{votes}")
 
 
@@ -143,7 +146,31 @@ def vote(
 
 def propose(invocation: Invocation, subject: Subject) -> None:
     """Opens a proposal and prints its id."""
-    print_opened(invocation.run(lambda session: open_proposal(session, subject)))
+    made = invocation.run(lambda session: open_proposal(session, subject))
+    _say_consequences(subject)
+    print_opened(made)
+
+
+def _say_consequences(subject: Subject) -> None:
+    """Tells what the release of a member means, which no vote can take back."""
+    if not isinstance(subject, OrganizationRelease):
+        return
+    member, successor = subject.organization, subject.successor
+    if successor is None:
+        say(
+            f"Without a successor, nobody releases the keys of what {member} wrote. Only patients, "
+            "and readers who have a key or get one from the patient, can still open those records; "
+            "emergency access cannot. Its patients can no longer get first keys, recover lost ones "
+            "or be merged, and lose those records if they lose their keys. Nobody answers "
+            "verifications of its products, and only a regulator recalls them."
+        )
+    else:
+        say(
+            f"{successor} gets the encryption keys of {member}, which open everything that was "
+            f"ever sealed to it, and takes over its patients. Before the deciding vote, "
+            f"{successor} has to vote in favour, and an administrator of {member} has to run "
+            "medlock organization hand-over PROPOSAL."
+        )
 
 
 async def open_proposal(session: Session, subject: Subject) -> dict[str, Any]:

@@ -19,17 +19,20 @@ from ledger.schema.consortium import (
     VoteEntry,
 )
 from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, OrganizationEntry
+from ledger.schema.succession import FormerMemberEntry
 
 _ID_BYTES = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Consortium:
-    """The members, and the ids of those that are suspended and of the validators."""
+    """The members, and the ids of those that are suspended and of the validators; and the former
+    members."""
 
     members: tuple[OrganizationEntry, ...]
     suspended: tuple[str, ...]
     validators: tuple[str, ...]
+    former: tuple[FormerMemberEntry, ...] = ()
 
     def asked(self, subject: Subject) -> Mapping[str, bytes]:
         """The members whose readiness a vote on `subject` includes, with their consensus keys.
@@ -77,10 +80,9 @@ class GovernanceApi:
             shaped(tuple[MemberId, ...], part(document, name), name)
             for name in ("suspended", "validators")
         )
-        members = part(document, "members")
-        return Consortium(
-            shaped(tuple[OrganizationEntry, ...], members, "members"), suspended, validators
-        )
+        members = shaped(tuple[OrganizationEntry, ...], part(document, "members"), "members")
+        former = shaped(tuple[FormerMemberEntry, ...], part(document, "former"), "former")
+        return Consortium(members, suspended, validators, former)
 
     async def parameters(self) -> Parameters:
         """The parameters of the next block."""

@@ -23,7 +23,9 @@ from ledger.schema.identity import (
     suspension_key,
 )
 from ledger.schema.policies import policies
+from ledger.schema.succession import HandoverOffer
 from ledger.state import EntryReader
+from ledger.succession import check_not_former
 
 PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 """Who reviews emergencies and resolves disputes. The kind of a principal never changes, so it is
@@ -35,9 +37,9 @@ OUTSIDERS: Final = bytes(OWNER_BYTES)
 STEWARD_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 """Who decides about erasures and legal holds for an organisation."""
 
-SUSPENDED_MAY: Final = (ErasureAttest,)
-"""What a suspended organisation can still sign: that it has deleted what was erased. It owes that
-to the patient, and gains nothing by it."""
+SUSPENDED_MAY: Final = (ErasureAttest, HandoverOffer)
+"""What a suspended organisation can still sign: that it has deleted what was erased, and its keys
+for a successor. It owes both to its patients, and gains nothing by them."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
@@ -100,22 +102,24 @@ def sender_suspended(request: Request) -> bool:
 
 
 def is_organization_suspended(state: EntryReader, member: str) -> bool:
-    """True if an organisation is suspended."""
+    """True if an organisation is suspended, as every former member is."""
     return state.read(suspension_key(organization_owner(member)), SUSPENSION) is not None
 
 
 def check_may_sign(
     request: Request, actions: Sequence[Action], approvals: Sequence[Approval]
 ) -> None:
-    """Refuses whatever was signed or co-signed for a suspended organisation."""
-    if _acts_for_suspended(request.state, request.principal) and not all(
-        isinstance(action, SUSPENDED_MAY) for action in actions
-    ):
-        raise Rejected("organization.suspended", "sender")
+    """Refuses whatever was signed or co-signed for a suspended organisation or a former member."""
+    if _acts_for_suspended(request.state, request.principal):
+        check_not_former(request.state, request.principal.organization, "sender")
+        if not all(isinstance(action, SUSPENDED_MAY) for action in actions):
+            raise Rejected("organization.suspended", "sender")
     for index, approval in enumerate(approvals):
         entry = request.state.read(principal_key(approval.principal), PRINCIPAL)
         if entry is not None and _acts_for_suspended(request.state, entry):
-            raise Rejected("organization.suspended", f"approvals[{index}].principal")
+            field = f"approvals[{index}].principal"
+            check_not_former(request.state, entry.organization, field)
+            raise Rejected("organization.suspended", field)
 
 
 def _acts_for_suspended(state: EntryReader, principal: PrincipalEntry) -> bool:

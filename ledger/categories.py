@@ -80,8 +80,10 @@ def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry
         request.state.write(place, EPOCH, EpochEntry(0, current.seals))
 
 
-def release(request: Request, action: KeyRelease) -> None:
-    """Gives a category key to the reader of a committed access, while its basis is in force."""
+def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:
+    """Gives a category key to the reader of a committed access, while its basis is in force. The
+    key is the sender's, or that of a `predecessor` for which the sender acts."""
+    author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "access")
     access = request.state.read(access_key(action.access), ACCESS)
@@ -89,17 +91,17 @@ def release(request: Request, action: KeyRelease) -> None:
         raise Rejected("access.unknown", "access")
     patient = owner_of(action.access)
     check_open(request.state, patient, (action.category,), "category")
-    if AccessedContent(action.category, request.author) not in access.contents:
+    if AccessedContent(action.category, author) not in access.contents:
         raise Rejected("key.not_logged", "category")
-    current = request.state.read(category_key(patient, action.category, request.author), CATEGORY)
+    current = request.state.read(category_key(patient, action.category, author), CATEGORY)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
-    if not _still_rests(request, action, access):
+    if not _still_rests(request, action, author, access):
         raise Rejected("access.basis_not_in_force", "access")
     reader = access.actor
     if access.organization is not None:
         reader = organization_owner(access.organization)
-    place = release_key(patient, action.category, request.author, action.epoch, reader)
+    place = release_key(patient, action.category, author, action.epoch, reader)
     if key_changes.is_released(request.state, place, reader):
         raise Rejected("key.released_already", "access")
     entry = ReleaseEntry(action.sealed, action.access, None, request.block.timestamp_ms)
@@ -108,16 +110,15 @@ def release(request: Request, action: KeyRelease) -> None:
         key_changes.record_holder(request, reader, patient)
 
 
-def _still_rests(request: Request, action: KeyRelease, access: AccessEntry) -> bool:
+def _still_rests(request: Request, action: KeyRelease, author: bytes, access: AccessEntry) -> bool:
     """True if the cited basis still lets the reader see something that is sealed under this key."""
-    targets = [Target(owner_of(action.access), action.category, request.author, None, None)]
+    targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
         found = [target_of(request.state, record) for record in access.records]
         targets = [
             each
             for each in found
-            if each is not None
-            and (each.category, each.author) == (action.category, request.author)
+            if each is not None and (each.category, each.author) == (action.category, author)
         ]
     return any(
         rests_on(

@@ -642,6 +642,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The length of an encryption key does not match its suite.",
             "Send the raw public key of that suite.",
         ),
+        "organization.unclear_succession": Explanation(
+            "A proposal to release a member names a successor or says what is lost, not both.",
+            "Give exactly one of them.",
+        ),
         "readiness.wrong_signature": Explanation(
             "The readiness of a node is not signed with the key that it names, for this network.",
             "Fetch it from the node again, and submit it unchanged.",

@@ -9,7 +9,7 @@ from typing import Any, assert_never
 
 from chain.codec import Codec
 from chain.errors import Rejected
-from ledger import amendments, membership, organizations
+from ledger import amendments, departures, membership, organizations
 from ledger.authority import is_organization_suspended
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request
@@ -18,6 +18,7 @@ from ledger.schema.consortium import (
     VOTE,
     OrganizationAdmit,
     OrganizationReinstate,
+    OrganizationRelease,
     OrganizationSuspend,
     ParametersChange,
     ProposalEntry,
@@ -44,8 +45,16 @@ from ledger.schema.identity import (
     suspension_key,
 )
 from ledger.schema.policies import VotingRules, voting_rules
+from ledger.schema.succession import (
+    ADMISSION,
+    FORMER_MEMBER,
+    FORMER_MEMBER_PREFIX,
+    AdmissionEntry,
+    admission_key,
+)
 from ledger.state import EntryScanner
-from ledger.voting import Count, count
+from ledger.succession import check_not_former
+from ledger.voting import VOTES_MIN, Count, count
 
 
 def open_proposal(request: Request, action: ProposalOpen) -> None:
@@ -79,9 +88,9 @@ def vote(request: Request, action: ProposalVote) -> None:
     if entry is None:
         raise Rejected("proposal.unknown", "proposal")
     now_ms = request.block.timestamp_ms
-    if entry.status != "open" or now_ms >= entry.expires_ms:
+    if not entry.is_open(now_ms):
         raise Rejected("proposal.ended", "proposal")
-    if member == concerned(entry.subject):
+    if member == _abstainer(entry.subject, len(_members(request.state))):
         raise Rejected("proposal.concerned", "proposal")
     key = vote_key(action.proposal, request.author)
     if request.state.read(key, VOTE) is not None:
@@ -91,10 +100,12 @@ def vote(request: Request, action: ProposalVote) -> None:
     request.state.write(key, VOTE, VoteEntry(member, request.sender, action.side, now_ms))
     rules = voting_rules(request.state)
     status = count_votes(request.state, action.proposal, entry.subject, rules).status
+    if member == _successor(entry.subject) and action.side == "against":
+        status = "declined"
     if status == "open":
         return
     if status == "enacted":
-        _enact(request, entry.subject, ready)
+        _enact(request, action.proposal, entry.subject, ready)
     decided = ProposalEntry(
         entry.subject,
         entry.organization,
@@ -112,13 +123,42 @@ def count_votes(
 ) -> Count:
     """Counts the votes on a proposal. Neither the member that it concerns nor suspended members
     vote."""
-    members = _last_parts(state, ORGANIZATION_OWNER_PREFIX, OWNER)
+    members = _members(state)
     barred = set(_last_parts(state, SUSPENSION_PREFIX, SUSPENSION))
-    if (member := concerned(subject)) is not None:
+    if (member := _abstainer(subject, len(members))) is not None:
         barred.add(organization_owner(member))
     cast = state.scan(votes_prefix(proposal), VOTE)
     votes = {key[-OWNER_BYTES:]: entry.side for key, entry in cast}
     return count(members, barred, votes, rules)
+
+
+def _members(state: EntryScanner) -> list[bytes]:
+    """The owner ids of the present members."""
+    former = set(_last_parts(state, FORMER_MEMBER_PREFIX, FORMER_MEMBER))
+    known = _last_parts(state, ORGANIZATION_OWNER_PREFIX, OWNER)
+    return [each for each in known if each not in former]
+
+
+def _abstainer(subject: Subject, members: int) -> str | None:
+    """The member that does not vote on `subject`. One of two votes on its own departure: no member
+    decides alone, so it could otherwise never leave."""
+    if isinstance(subject, OrganizationRelease) and members == VOTES_MIN:
+        return None
+    return concerned(subject)
+
+
+def _successor(subject: Subject) -> str | None:
+    return subject.successor if isinstance(subject, OrganizationRelease) else None
+
+
+def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject) -> None:
+    """Nobody is given the duties of another member against their will."""
+    successor = _successor(subject)
+    if successor is None:
+        return
+    # Its vote against would have declined the proposal.
+    if request.state.read(vote_key(proposal, organization_owner(successor)), VOTE) is None:
+        raise Rejected("successor.not_agreed", "proposal")
 
 
 def _last_parts(state: EntryScanner, prefix: bytes, codec: Codec[Any]) -> list[bytes]:
@@ -141,6 +181,8 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:
     match subject:
         case OrganizationAdmit():
             organizations.check_admissible(state, subject.card, f"{field}.card")
+        case OrganizationRelease():
+            departures.check_departure(state, subject, field)
         case OrganizationSuspend():
             _check_changes(not is_organization_suspended(state, subject.organization), field)
         case OrganizationReinstate():
@@ -160,6 +202,7 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:
 def _check_member(request: Request, member: str, field: str) -> None:
     if request.state.read(organization_key(member), ORGANIZATION) is None:
         raise Rejected("organization.unknown", field)
+    check_not_former(request.state, member, field)
 
 
 def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the whole question
@@ -167,10 +210,16 @@ def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the who
         raise Rejected("proposal.no_change", field)
 
 
-def _enact(request: Request, subject: Subject, ready: int) -> None:
+def _enact(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:
     match subject:
         case OrganizationAdmit():
             organizations.add_member(request.state, subject.card)
+            admitted = AdmissionEntry(request.block.timestamp_ms)
+            key = admission_key(organization_owner(subject.card.id))
+            request.state.write(key, ADMISSION, admitted)
+        case OrganizationRelease():
+            _check_successor_agrees(request, proposal, subject)
+            departures.depart(request, proposal, subject)
         case OrganizationSuspend():
             since = SuspensionEntry(request.block.timestamp_ms)
             _set_suspension(request, subject.organization, since)

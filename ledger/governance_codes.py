@@ -8,6 +8,27 @@ from ledger.explanation import Explanation
 
 GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
+        "handover.missing": Explanation(
+            "The leaving member has not sealed its present keys to the successor, or has replaced "
+            "this offer.",
+            "Have its administrator run medlock organization hand-over PROPOSAL, then vote again. "
+            "If it cannot, open a proposal with --loss.",
+        ),
+        "handover.not_accepted": Explanation(
+            "The successor has not confirmed that it can open the keys of the leaving member.",
+            "Its gateway does that by itself, and its log says why if it cannot. Vote again "
+            "afterwards.",
+        ),
+        "handover.not_party": Explanation(
+            "Only an administrator or service of the leaving member offers its keys, and only one "
+            "of the successor accepts them.",
+            "Check that the proposal names a successor, and who signs.",
+        ),
+        "handover.other_key": Explanation(
+            "The offer names an encryption key that the leaving member does not have on the "
+            "ledger.",
+            "Hand the keys over again, from the wallet that has the present one.",
+        ),
         "node.certificate_taken": Explanation(
             "The node of another member has this certificate.",
             "Announce the certificate that medlock init made for this node.",
@@ -24,6 +45,24 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "An organisation with this id is a member, or was one.",
             "Nothing to do if it is the same one. Another organisation needs another id.",
         ),
+        "organization.former": Explanation(
+            "The organisation is a former member: a vote has released it from the consortium, for "
+            "good.",
+            "Turn to its successor; medlock organization list names it. To come back, it needs a "
+            "new id and a new admission.",
+        ),
+        "organization.has_goods": Explanation(
+            "The organisation has goods in its custody, for which nobody would be responsible.",
+            "Have it ship, dispense or destroy them first, and capture these events.",
+        ),
+        "organization.has_seat": Explanation(
+            "The organisation is a validator.",
+            "Remove its seat first, with medlock validator remove.",
+        ),
+        "organization.has_shipments": Explanation(
+            "Shipments from or to the organisation are under way.",
+            "Have each received, or taken back by its sender.",
+        ),
         "organization.id_taken": Explanation(
             "A principal has the id that would name this organisation as an owner.",
             "Make a card with another id, and ask the member that enrolled this principal why it "
@@ -31,7 +70,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "organization.suspended": Explanation(
             "The transaction is signed or co-signed for a suspended organisation, which can only "
-            "attest erasures.",
+            "attest erasures and hand its keys to a successor.",
             "Wait until the members lift the suspension by a vote.",
         ),
         "organization.too_many": Explanation(
@@ -116,6 +155,23 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "or a quorum of them if the activation is forced.",
             "medlock rules show says who has to upgrade. Then vote again, with --ask URL for each "
             "validator. If some cannot upgrade, propose the activation with --forced.",
+        ),
+        "successor.not_agreed": Explanation(
+            "This vote would decide the proposal, but the successor has not voted for it.",
+            "Wait for the successor's vote, and vote again if yours is still needed.",
+        ),
+        "successor.other": Explanation(
+            "Only the successor of a former member gives out its keys.",
+            "Sign for the successor; medlock organization list names it.",
+        ),
+        "successor.suspended": Explanation(
+            "A suspended organisation cannot be a successor.",
+            "Reinstate it first, or name another member.",
+        ),
+        "successor.unsuitable": Explanation(
+            "A successor is another member with the same role; hospitals and clinics can succeed "
+            "each other.",
+            "Name such a member, or say what is lost.",
         ),
         "validator.last": Explanation(
             "The last validator cannot be removed, because nobody could decide blocks.",

@@ -2,8 +2,9 @@
 
 from itertools import islice
 
+from ledger.authority import is_organization_suspended
 from ledger.governance import count_votes
-from ledger.queries import organization_of_owner
+from ledger.queries import members
 from ledger.schema.consortium import (
     PROPOSAL,
     PROPOSAL_PREFIX,
@@ -13,7 +14,6 @@ from ledger.schema.consortium import (
     proposal_key,
     votes_prefix,
 )
-from ledger.schema.identity import SUSPENSION_PREFIX
 from ledger.schema.policies import voting_rules
 from ledger.state import ScannedState, StateReader, decoded
 from ledger.voting import Count
@@ -45,7 +45,6 @@ def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count
 
 
 def suspended_members(state: StateReader) -> tuple[str, ...]:
-    """The organisations that are suspended, by id."""
-    subjects = (key[len(SUSPENSION_PREFIX) :] for key, _ in state.scan(SUSPENSION_PREFIX))
-    found = (organization_of_owner(state, subject) for subject in subjects)
-    return tuple(sorted(member for member in found if member is not None))
+    """The present members that are suspended, by id."""
+    view = decoded(state)
+    return tuple(each.id for each in members(state) if is_organization_suspended(view, each.id))

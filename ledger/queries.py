@@ -41,7 +41,15 @@ from ledger.schema.record import (
     record_versions_prefix,
     records_prefix,
 )
+from ledger.schema.succession import (
+    ADMISSION,
+    FORMER_MEMBER,
+    FORMER_MEMBER_PREFIX,
+    FormerMemberEntry,
+    admission_key,
+)
 from ledger.state import EntryReader, StateReader, decoded
+from ledger.succession import acting_for
 
 _ID_BYTES: Final = 16
 
@@ -83,9 +91,39 @@ def validators(state: StateReader) -> ValidatorSet:
     return ValidatorSet.decode(raw)
 
 
-def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
-    """All organisations, by id."""
+def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
+    """All organisations that history may name, former members included, by id."""
     return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION_PREFIX))
+
+
+def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
+    """The present members, by id."""
+    former = {each.organization for each in former_members(state)}
+    return tuple(each for each in organizations(state) if each.id not in former)
+
+
+def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ...]:
+    """The present members that were members at block time `at_ms` already, by id."""
+    view = decoded(state)
+
+    def admitted_ms(member: str) -> int:
+        entry = view.read(admission_key(organization_owner(member)), ADMISSION)
+        return 0 if entry is None else entry.admitted_ms
+
+    return tuple(each for each in members(state) if admitted_ms(each.id) <= at_ms)
+
+
+def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
+    """How each former member has left, by id."""
+    found = (FORMER_MEMBER.decode(raw) for _, raw in state.scan(FORMER_MEMBER_PREFIX))
+    return tuple(sorted(found, key=lambda each: each.organization))
+
+
+def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
+    """The former members for which `member` acts, by id; with None, those for which nobody does."""
+    view = decoded(state)
+    former = (each.organization for each in former_members(state))
+    return tuple(each for each in former if acting_for(view, each) == member)
 
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:

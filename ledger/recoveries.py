@@ -153,19 +153,20 @@ def complete(request: Request, action: RecoveryComplete) -> None:
     _install(request, action.patient, entry)
 
 
-def reseal(request: Request, action: KeyReseal) -> None:
+def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None) -> None:
     """Releases an epoch to the patient's present key. They may read everything of their own, so no
-    access has to be logged."""
+    access has to be logged. For `predecessor`, see `categories.release`."""
+    author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "patient")
     patient = action.patient
     check_open(request.state, patient, (action.category,), "category")
-    current = request.state.read(category_key(patient, action.category, request.author), CATEGORY)
+    current = request.state.read(category_key(patient, action.category, author), CATEGORY)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
     if not 0 < action.changed_ms == key_changes.changed_ms(request.state, patient):
         raise Rejected("key.not_present", "changed_ms")
-    place = release_key(patient, action.category, request.author, action.epoch, patient)
+    place = release_key(patient, action.category, author, action.epoch, patient)
     if key_changes.is_released(request.state, place, patient):
         raise Rejected("key.released_already", "epoch")
     entry = ReleaseEntry(action.sealed, None, None, request.block.timestamp_ms)

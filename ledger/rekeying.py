@@ -51,10 +51,16 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
     assert entry is not None, "principals belong to members"
     if action.encryption_key == entry.encryption_key:
         raise Rejected("key.in_use", "encryption_key")
-    before = rekeyings(request.state)
-    check_interval(before.of(member), now_ms)
-    others = (each for each in before.members if each.organization != member)
-    made = Rekeying(member, now_ms, now_ms + action.overlap_ms)
-    request.state.write(REKEYINGS_KEY, REKEYINGS, RekeyingsEntry((*others, made)))
+    check_interval(rekeyings(request.state).of(member), now_ms)
+    end_all_epochs(request, member, action.overlap_ms)
     changed = replace(entry, encryption_key=action.encryption_key)
     request.state.write(organization_key(member), ORGANIZATION, changed)
+
+
+def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
+    """Ends all epochs now and after the overlap, so that the present key of `member` opens nothing
+    that is written later."""
+    now_ms = request.block.timestamp_ms
+    others = (each for each in rekeyings(request.state).members if each.organization != member)
+    made = Rekeying(member, now_ms, now_ms + overlap_ms)
+    request.state.write(REKEYINGS_KEY, REKEYINGS, RekeyingsEntry((*others, made)))

@@ -7,6 +7,7 @@ from chain.card import check_card_content
 from chain.errors import InvalidMessage
 from chain.genesis import check_node
 from chain.keys import check_encryption_key, check_public_key
+from chain.text import check_text
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyOpen, ErasureRequest
@@ -14,6 +15,7 @@ from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyA
 from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
+    OrganizationRelease,
     ParametersChange,
     ProposalOpen,
 )
@@ -75,6 +77,8 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
             check_node(action.node, f"{field}.node")
         case ProposalOpen(subject=OrganizationAdmit(card=card)):
             check_card_content(card, f"{field}.subject.card")
+        case ProposalOpen(subject=OrganizationRelease() as subject):
+            _check_departure(subject, f"{field}.subject.loss")
         case ProposalOpen(subject=ParametersChange(values=values)):
             check_ordered([each.name for each in values], f"{field}.subject.values")
         case SupplyCapture():
@@ -107,6 +111,12 @@ def check_ordered(values: Sequence[Ordered], field: str) -> None:
     """A list that represents a set has one encoding: distinct values, in ascending order."""
     if list(values) != sorted(set(values)):
         raise InvalidMessage("action.not_in_order", field, "each once, in ascending order")
+
+
+def _check_departure(subject: OrganizationRelease, field: str) -> None:
+    check_text(subject.loss, field)
+    if (subject.successor is None) != bool(subject.loss):
+        raise InvalidMessage("organization.unclear_succession", field, "a successor, or a loss")
 
 
 def _check_consent(action: ConsentGrant, field: str) -> None:

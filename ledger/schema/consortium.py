@@ -24,6 +24,7 @@ from chain.types import (
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.encoding import entry_codec
 from ledger.schema.fields import ProposalId, ProposalStatus, Side
+from ledger.schema.succession import Loss
 
 ACTIVATION_BLOCKS: Final = 1_000
 """The usual number of blocks from the deciding vote to the first block of new rules."""
@@ -34,6 +35,15 @@ class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
     """Makes the organisation a member. Its node becomes a peer, without a seat."""
 
     card: Card
+
+
+class OrganizationRelease(Record, frozen=True, tag="organization.release"):
+    """Makes the organisation a former member, for good. Either a `successor` takes over its
+    patients and its keys, or `loss` says what is lost with it."""
+
+    organization: MemberId
+    successor: MemberId | None
+    loss: Loss
 
 
 class OrganizationSuspend(Record, frozen=True, tag="organization.suspend"):
@@ -94,6 +104,7 @@ class RulesActivate(Record, frozen=True, tag="rules.activate"):
 
 Subject: TypeAlias = (
     OrganizationAdmit
+    | OrganizationRelease
     | OrganizationSuspend
     | OrganizationReinstate
     | ValidatorAdmit
@@ -159,6 +170,10 @@ class ProposalEntry(Record, frozen=True):
     expires_ms: Milliseconds
     status: ProposalStatus
     decided_ms: Milliseconds | None
+
+    def is_open(self, at_ms: int) -> bool:
+        """True if it accepts votes at block time `at_ms`."""
+        return self.status == "open" and at_ms < self.expires_ms
 
 
 class VoteEntry(Record, frozen=True):

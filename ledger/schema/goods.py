@@ -408,6 +408,7 @@ CONTAINER_PREFIX: Final = b"container/"
 EMPTIED_PREFIX: Final = b"emptied/"
 HISTORY_PREFIX: Final = b"history/"
 HOLDING_PREFIX: Final = b"holding/"
+STOCKED_PREFIX: Final = b"stocked/"
 OUTCOME_PREFIX: Final = b"outcome/"
 DISPENSING_PREFIX: Final = b"dispensing/"
 DISPENSINGS_PREFIX: Final = b"dispensings/"
@@ -482,6 +483,11 @@ def holdings_prefix(item_class: str) -> bytes:
 def holding_key(item_class: str, place: str) -> bytes:
     """The key for the quantity of a lot in `place` (`ledger.supply.holdings.Place`)."""
     return holdings_prefix(item_class) + place.encode("ascii")
+
+
+def stocked_key(member: str) -> bytes:
+    """The key for the number of lots of which `member` has something in hand."""
+    return STOCKED_PREFIX + member.encode("ascii")
 
 
 def outcome_key(source: str, outcome: str) -> bytes:

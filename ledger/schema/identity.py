@@ -159,7 +159,7 @@ class DelegationEntry(Record, frozen=True):
 
 
 class Rekeying(Record, frozen=True):
-    """When a member replaced its encryption key, and when the overlap ends."""
+    """When a member replaced its encryption key or left, and when the overlap ends."""
 
     organization: MemberId
     replaced_ms: Milliseconds

@@ -12,7 +12,7 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import HOLDING, HoldingEntry, holding_key
+from ledger.schema.goods import HOLDING, NUMBER, HoldingEntry, NumberEntry, holding_key, stocked_key
 from ledger.schema.supply_fields import Status
 from ledger.state import Overlay
 from ledger.supply.amounts import amount_of, millionths
@@ -155,7 +155,20 @@ class Moves:
                 amount_of(sums.packed, unit),
                 amount_of(held, unit),
             )
-            state.write(holding_key(*at), HOLDING, after if sums.pieces or sums.count else None)
+            is_stocked = bool(sums.pieces or sums.count)
+            state.write(holding_key(*at), HOLDING, after if is_stocked else None)
+            if is_stocked != sums.was_stocked:
+                _count_lot(state, at[1], 1 if is_stocked else -1)
+
+
+def _count_lot(state: Overlay, place: str, change: int) -> None:
+    """Counts the lots that a member has in hand. Holdings are sorted by lot, so nothing else tells
+    in a bounded number of reads whether a member has any goods."""
+    member, _, _ = parts_of(place)
+    if member == place:
+        before = state.read(stocked_key(member), NUMBER)
+        lots = (0 if before is None else before.number) + change
+        state.write(stocked_key(member), NUMBER, NumberEntry(lots) if lots else None)
 
 
 @dataclass(slots=True)
@@ -167,11 +180,12 @@ class _Sums:
     packed: int
     held: int
     unit: str | None
+    was_stocked: bool = True
 
 
 def _sums(entry: HoldingEntry | None) -> _Sums:
     if entry is None:
-        return _Sums(0, 0, 0, 0, None)
+        return _Sums(0, 0, 0, 0, None, was_stocked=False)
     if entry.amount is None:
         return _Sums(entry.pieces, 0, 0, 0, None)
     packed = 0 if entry.packed is None else millionths(entry.packed)

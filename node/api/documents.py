@@ -57,6 +57,7 @@ from ledger.schema.fields import (
 )
 from ledger.schema.identity import OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry, ReleaseEntry
+from ledger.schema.succession import FormerMemberEntry
 
 HexBytes = Annotated[bytes, Meta(extra=HEX)]
 
@@ -259,11 +260,13 @@ class OrganizationPage(Record, frozen=True):
 
 class MemberPage(Record, frozen=True):
     """The organisations of the consortium; which of them are suspended, and which are validators,
-    whose votes have the keys of their nodes. The other nodes follow."""
+    whose votes have the keys of their nodes. The other nodes follow. Former members are in
+    `former` only."""
 
     members: tuple[OrganizationEntry, ...]
     suspended: tuple[MemberId, ...]
     validators: tuple[MemberId, ...]
+    former: tuple[FormerMemberEntry, ...]
 
 
 class ProposalDocument(Record, frozen=True):

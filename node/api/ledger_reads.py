@@ -36,13 +36,13 @@ async def organizations(call: Call) -> web.Response:
     """The names and roles of all organisations."""
     found = [
         OrganizationDocument(each.id, organization_owner(each.id), each.name, each.role)
-        for each in await ask(call, queries.members)
+        for each in await ask(call, queries.organizations)
     ]
     return call.reply(OrganizationPage(tuple(found)))
 
 
 async def members(call: Call) -> web.Response:
-    """All organisations, with which are suspended and which are validators."""
+    """The members, with which are suspended and which are validators, and the former ones."""
     return call.reply(
         await ask(
             call,
@@ -50,6 +50,7 @@ async def members(call: Call) -> web.Response:
                 queries.members(state),
                 governance_queries.suspended_members(state),
                 queries.validators(state).members,
+                queries.former_members(state),
             ),
         )
     )

@@ -16,7 +16,7 @@ from chain.transaction import BODY, SIGNED
 from client.scanned import Scanned, scan
 from ledger.actions import decode_action
 from ledger.ids import organization_owner
-from ledger.queries import members, organization
+from ledger.queries import organization, organizations
 from ledger.schema.goods import ITEM, SupplyCapture, item_key
 from ledger.state import StateReader, decoded
 from ledger.supply import quality_queries, queries, reading, recalled
@@ -216,7 +216,7 @@ async def product(call: Call) -> web.Response:
         entry = queries.product(state, gtin)
         if entry is None:
             return None
-        names = {organization_owner(each.id): each.id for each in members(state)}
+        names = {organization_owner(each.id): each.id for each in organizations(state)}
         shares = tuple(
             ProductShareDocument(names[owner], share.sealed, share.shared_ms)
             for owner, share in queries.product_shares(state, gtin)

@@ -9,10 +9,13 @@ from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from chain.types import Role
+from ledger import queries
+from ledger.authority import is_organization_suspended
 from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
     OrganizationReinstate,
+    OrganizationRelease,
     OrganizationSuspend,
     ParametersChange,
     ParameterValue,
@@ -23,7 +26,18 @@ from ledger.schema.consortium import (
     ValidatorRemove,
 )
 from ledger.schema.fields import Side
-from tests.ledger.ledger_world import World, genesis, key, member, person, principal
+from ledger.schema.succession import HandoverAccept, HandoverOffer
+from ledger.state import decoded
+from tests.ledger.ledger_world import (
+    ENCRYPTION,
+    World,
+    digest,
+    genesis,
+    key,
+    member,
+    person,
+    principal,
+)
 
 ADMINISTRATORS = {
     "hospital-a": "admin-a",
@@ -63,6 +77,11 @@ def card_of(name: str, role: Role = "clinic") -> Card:
 
 def joining(name: str, card: Card) -> ProposalOpen:
     return ProposalOpen(person(name), OrganizationAdmit(card))
+
+
+def departure(name: str, member: str, successor: str | None = None) -> ProposalOpen:
+    loss = "" if successor else "its records"
+    return ProposalOpen(person(name), OrganizationRelease(member, successor, loss))
 
 
 def change(name: str, **values: int) -> ProposalOpen:
@@ -118,3 +137,44 @@ def decide(
         opened = () if number else (proposal,)
         result = world.submit(voter, *opened, ProposalVote(proposal.proposal, "for", tuple(shown)))
     return result
+
+
+def administrator_of(world: World, member: str) -> str:
+    """The name of a member's administrator, in whichever world."""
+    names = (ADMINISTRATORS.get(member, ""), f"{member}-admin", f"{member} admin")
+    return next(each for each in names if queries.principal(world.state, person(each)))
+
+
+def agree(world: World, proposal: ProposalOpen, concerned: str) -> None:
+    """Opens `proposal`, and has all other members vote for it until it is enacted."""
+    voters = [
+        administrator_of(world, each.id)
+        for each in queries.members(world.state)
+        if each.id != concerned and not is_organization_suspended(decoded(world.state), each.id)
+    ]
+    assert world.submit(voters[0], proposal) == OK
+    subject = proposal.subject
+    if isinstance(subject, OrganizationRelease) and subject.successor is not None:
+        hand_over(world, proposal.proposal, concerned, subject.successor)
+        voters.sort(key=lambda each: each != administrator_of(world, subject.successor))
+    codes = [world.submit(each, ProposalVote(proposal.proposal, "for")).code for each in voters]
+    assert set(codes) <= {"ok", "proposal.ended"}, codes
+
+
+def hand_over(world: World, proposal: bytes, member: str, successor: str) -> None:
+    sealed = digest(f"keys of {member}")
+    offer, accept = HandoverOffer(proposal, ENCRYPTION, sealed), HandoverAccept(proposal, sealed)
+    assert world.submit(administrator_of(world, member), offer) == OK
+    assert world.submit(administrator_of(world, successor), accept) == OK
+
+
+def unseat(world: World, member: str) -> None:
+    if member in queries.validators(world.state):
+        agree(world, removal(f"seat of {member}", member, forced=True), member)
+
+
+def leave(world: World, member: str, successor: str | None = None) -> None:
+    """Takes the member's seat, and releases it."""
+    unseat(world, member)
+    agree(world, departure(f"departure of {member}", member, successor), member)
+    assert member in [each.organization for each in queries.former_members(world.state)]

@@ -15,6 +15,7 @@ from ledger.ids import organization_owner
 from ledger.prepare import check_signed_within
 from ledger.schema.consortium import PROPOSAL_PREFIX, VOTE_PREFIX
 from ledger.schema.identity import VALIDATORS_KEY, PrincipalEnrol
+from ledger.schema.succession import ADMISSION_PREFIX
 from tests.ledger.governance_world import (
     admission,
     card_of,
@@ -93,7 +94,7 @@ def test_members_admitted_one_by_one_have_the_entries_of_a_genesis_with_all() ->
     entries = {
         name: value
         for name, value in world.state.entries.items()
-        if not name.startswith((PROPOSAL_PREFIX, VOTE_PREFIX))
+        if not name.startswith((PROPOSAL_PREFIX, VOTE_PREFIX, ADMISSION_PREFIX))
     }
     assert entries == genesis_writes(everybody)
     assert entries[VALIDATORS_KEY] != genesis_writes(founded)[VALIDATORS_KEY]
