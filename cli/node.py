@@ -1,4 +1,5 @@
-"""`medlock node`: announces a node to the consortium, and rotates its consensus key."""
+"""`medlock node`: announces a node to the consortium, finds its peers, and rotates its consensus
+key."""
 
 import asyncio
 import contextlib
@@ -9,6 +10,7 @@ from typing import Any
 
 import click
 
+from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from cli.arguments import Duration, check_peer_address, node_directory
@@ -18,13 +20,16 @@ from cli.connection import (
     ConnectionOptions,
     Endpoint,
     base_url,
+    connection_options,
     own_address,
+    resolve,
     unlock_wallet,
 )
 from cli.output import json_option, print_document
 from cli.session import Session
 from client.builder import Network
 from client.errors import ApiError
+from client.genesis_file import MemberList, write_document
 from client.governance_api import Consortium, GovernanceApi
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce
@@ -39,7 +44,38 @@ from storage.integrity import open_store
 
 @click.group()
 def node() -> None:
-    """Announce a node to the consortium, or rotate its consensus key."""
+    """Announce a node to the consortium, find its peers, or rotate its consensus key."""
+
+
+@node.command("find-peers")
+@connection_options
+@json_option
+def find_peers(options: ConnectionOptions) -> None:
+    """Ask the node at --api who the members are now, for the node in --dir.
+
+    A node that is new or far behind knows only the nodes of genesis, or of its last block. If those
+    are gone, it connects with these until it has caught up. Restart it afterwards.
+    """
+    if options.directory is None or options.api is None:
+        fix = "give --dir DIR, and --api URL of another member's node"
+        raise OperatorError("E070", "--dir and --api are both needed", fix=fix)
+    directory, endpoint = Directory(options.directory), resolve(options)
+    genesis = directory.genesis()
+
+    async def ask() -> MemberList:
+        async with endpoint.connect() as (api, _):
+            status = await api.get_document("/v1/status")
+            if status["genesis_hash"] != genesis.hash.hex():
+                raise OperatorError("E017", f"the node at {options.api} has another genesis")
+            return MemberList(status["height"], (await GovernanceApi(api).consortium()).members)
+
+    found = asyncio.run(ask())
+    write_document(directory.members_path, to_document(found))
+    nodes = [each.id for each in found.members if each.node is not None]
+    print_document(
+        {"height": found.height, "nodes": nodes},
+        f"up to height {found.height} the node connects with {', '.join(nodes)}; restart it",
+    )
 
 
 @node.command("rotate-key")

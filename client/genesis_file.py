@@ -1,4 +1,4 @@
-"""Genesis files and member cards: JSON documents that people exchange and check by hash."""
+"""Genesis files, member cards and lists of members: the JSON documents of a consortium."""
 
 import json
 from pathlib import Path
@@ -7,15 +7,25 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from chain.card import Card
+from chain.codec import Record
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, check_genesis
+from chain.types import Height
 from client.files import read_bounded, write_whole
+from ledger.schema.identity import OrganizationEntry
 
 _PUBLIC_MODE: Final = 0o644
 _CARD_BYTES_MAX: Final = 1 << 18
 
 T = TypeVar("T")
+
+
+class MemberList(Record, frozen=True):
+    """The members and their nodes at `height` or later, as some node has told them."""
+
+    height: Height
+    members: tuple[OrganizationEntry, ...]
 
 
 def save_genesis(path: Path, genesis: Genesis) -> None:
@@ -42,6 +52,11 @@ def load_card(path: Path) -> Card:
     """The member card in a file, not checked yet (`chain.card.check_card`); errors as
     `load_genesis`."""
     return _load(path, Card, _CARD_BYTES_MAX)
+
+
+def load_members(path: Path) -> MemberList:
+    """The list of members in a file; errors as `load_genesis`."""
+    return _load(path, MemberList, GENESIS_BYTES_MAX * 2)
 
 
 def load_principal(path: Path) -> GenesisPrincipal:

@@ -18,7 +18,7 @@ from chain.card import Card, check_card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from client.files import write_whole
-from client.genesis_file import load_card, load_genesis
+from client.genesis_file import MemberList, load_card, load_genesis, load_members
 from client.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import OperatorError
@@ -53,6 +53,7 @@ class Directory:
         self.genesis_path = path / "genesis.json"
         self.card_path = path / "card.json"
         self.address_path = path / "address"
+        self.members_path = path / "members.json"
         self.keys_path = path / "keys"
         self.votes_path = path / "votes"
         self.data_path = path / "data"
@@ -112,6 +113,16 @@ class Directory:
     def card(self) -> Card:
         """The card with which this member joined."""
         return read_card(self.card_path)
+
+    def members(self) -> MemberList | None:
+        """What `medlock node find-peers` has saved, if it was run; raises E018."""
+        if not self.members_path.exists():
+            return None
+        try:
+            return load_members(self.members_path)
+        except InvalidMessage as refusal:
+            cause = f"{self.members_path}: {sentence(refusal)}"
+            raise OperatorError("E018", cause, fix="run medlock node find-peers again") from None
 
     def address(self) -> str | None:
         """The address for peers that `init` was given; it counts until the node is announced."""

@@ -8,6 +8,7 @@ One story, told by one network: each test goes on where the one before ended. Th
 import asyncio
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -380,10 +381,25 @@ async def test_the_first_member_is_released(consortium: Consortium) -> None:
     assert (await consortium.ended(A, signal.SIGTERM))[0] == 0
 
 
+async def test_a_node_without_a_chain_finds_members_that_genesis_does_not_name(
+    consortium: Consortium,
+) -> None:
+    """The only node that runs is the one that is not a founder's."""
+    height = (await consortium.status(NEW))["height"]
+    for name in (B, MAKER, SELLER):
+        await consortium.ended(name, signal.SIGTERM)
+    shutil.rmtree(consortium.paths[SELLER] / "data")
+    found = await consortium.by(SELLER, "node", "find-peers", "--api", consortium.bases[NEW])
+    assert found == {"height": height, "nodes": sorted((B, MAKER, SELLER, NEW))}
+    consortium.start(SELLER, NEXT_RELEASE)
+    await consortium.reached(height, SELLER)
+    await consortium.agree(SELLER, NEW)
+
+
 async def test_all_that_was_accepted_has_a_receipt_that_verifies_offline(
     consortium: Consortium, tmp_path: Path
 ) -> None:
-    """From the newest member's node, which has learnt all of it from the others."""
+    """From the newest member's node, which has learnt the first blocks from the others."""
     genesis, on_chain = load_genesis(consortium.genesis), set()
     async with consortium.api(NEW) as api:
         for height in range(1, (await consortium.status(NEW))["height"] + 1):
