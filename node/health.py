@@ -126,9 +126,10 @@ class Health:
     def _facts(self) -> Facts:
         replica, parameters, observed = self._replica(), self._in_force().parameters, self._observed
         validators, now_s = replica.tip.validators, self._clock.monotonic_s()
+        peers = self._mesh.peers()
         connected = [
             peer.member
-            for peer in self._mesh.peers()
+            for peer in peers
             if Channel.CONSENSUS in peer.channels and peer.member in validators
         ]
         is_behind = (
@@ -141,7 +142,8 @@ class Health:
             quorum=validators.quorum,
             in_reach=(replica.phase != "observing") + len(connected),
             # Peers connect with members only: a node that has one is admitted, and may be behind.
-            is_admitted=bool(connected) or organization(self._store.state, replica.me) is not None,
+            is_admitted=any(peer.channels for peer in peers)
+            or organization(self._store.state, replica.me) is not None,
             behind_s=observed.behind_s(now_s, is_behind=is_behind),
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,

@@ -211,7 +211,7 @@ class NodeBackend:
             "warnings": [asdict(each) for each in node.health.warnings()],
             "rules": self._rules(),
             "tables": [each.document() for each in self.tables],
-            "gateway": self.gateway() if self.gateway is not None and node.is_member else None,
+            "gateway": self.gateway() if self.gateway is not None and node.is_member() else None,
             "version": self.version,
         }
 

@@ -75,7 +75,9 @@ def test_nothing_counts_that_is_signed_or_co_signed_for_a_former_member() -> Non
 def test_a_former_member_is_no_peer_and_no_member_but_history_can_name_it() -> None:
     world = World()
     leave(world, "hospital-a")
-    assert [each.member for each in peer_addresses(world.state, "wholesaler", {})] == ["hospital-b"]
+    assert [
+        each.member for each in peer_addresses(queries.members(world.state), "wholesaler", {})
+    ] == ["hospital-b"]
     assert "hospital-a" not in [each.id for each in queries.members(world.state)]
     assert governance_queries.suspended_members(world.state) == ()
     assert queries.organizations(world.state)[0].name == "Hospital-A"

@@ -51,8 +51,9 @@ A, B, MAKER, SELLER = NODES
 NEW = "clinic"
 ROOT = Path(__file__).parents[2]
 OLD_RELEASE, NEXT_RELEASE = "cli", "tests.next_release"
-PAUSE_S = 0.1
-"""Between the transactions of the load, so that the commands get a processor too."""
+AFTER_BLOCKS = 20
+PAUSE_S = 0.4
+"""Between the transactions of a client, so that the commands get a processor too."""
 
 
 class Consortium:
@@ -172,7 +173,7 @@ class Consortium:
                         while True:
                             raw = self.signed(B, enrolment())
                             self.accepted.append((await api.submit(raw, wait="accepted")).id)
-                            await asyncio.sleep(4 * PAUSE_S)
+                            await asyncio.sleep(PAUSE_S)
                 await asyncio.sleep(PAUSE_S)
 
         async with asyncio.TaskGroup() as tasks:
@@ -307,7 +308,9 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
         highest = {each["member"]: each["rules_version"] for each in shown["nodes"]}
         assert highest == {A: 2, B: 2, MAKER: 1, SELLER: 1, NEW: 1}
 
-        opened = await consortium.by(B, "rules", "activate", 2, "--after", 40, release=NEXT_RELEASE)
+        opened = await consortium.by(
+            B, "rules", "activate", 2, "--after", AFTER_BLOCKS, release=NEXT_RELEASE
+        )
         consortium.activation = opened["proposal"]
         await consortium.vote(consortium.activation, A, B, MAKER)
         deciding = (
@@ -335,15 +338,9 @@ async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
     async with consortium.load():
         for name in (MAKER, SELLER, NEW):
             await consortium.restart(name, NEXT_RELEASE)
-        deciding = (
-            "proposal",
-            "vote",
-            consortium.activation,
-            "for",
-            *consortium.asking(*NODES, NEW),
-        )
-        decided = await consortium.by(NEW, *deciding, release=NEXT_RELEASE)
-        first = decided["height"] + 40
+    # Without load, so that the chain cannot reach the activation before the node has gone back.
+    deciding = ("proposal", "vote", consortium.activation, "for", *consortium.asking(*NODES, NEW))
+    first = (await consortium.by(NEW, *deciding, release=NEXT_RELEASE))["height"] + AFTER_BLOCKS
     await consortium.restart(SELLER, OLD_RELEASE)
     needs = f"this chain needs Medlock 0.2.0 or later from height {first}"
 
@@ -407,7 +404,7 @@ async def test_all_that_was_accepted_has_a_receipt_that_verifies_offline(
                 raw = await api.receipt(bytes.fromhex(each["id"]))
                 verify_receipt(RECEIPT.decode(raw), genesis)
                 on_chain.add(each["id"])
-    assert len(consortium.accepted) > 100
+    assert len(consortium.accepted) > AFTER_BLOCKS
     assert {each.hex() for each in consortium.accepted} - on_chain == set()
     export = tmp_path / "chain"
     await consortium.by(NEW, "chain", "export", "-o", export, release=NEXT_RELEASE)

@@ -226,13 +226,13 @@ def _unverified_punished(patch: pytest.MonkeyPatch) -> None:
 
 
 def _peers_of_the_start(patch: pytest.MonkeyPatch) -> None:
-    follow = MemberNode._follow_members
+    follow = MemberNode.follow_members
 
     def once(self: MemberNode) -> None:
         if not hasattr(self, "engine"):
             follow(self)
 
-    patch.setattr(MemberNode, "_follow_members", once)
+    patch.setattr(MemberNode, "follow_members", once)
 
 
 def _no_hints(patch: pytest.MonkeyPatch) -> None:
