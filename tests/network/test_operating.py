@@ -1,0 +1,92 @@
+"""The operator's guide, typed block by block on an empty machine.
+
+Needs the package indexes, from which pip takes the dependencies.
+"""
+
+import asyncio
+import os
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import permutations
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.connection import own_address
+from client.errors import ApiError
+from node.operator.directory import Directory
+from testnet.plan import free_ports
+from testnet.processes import stop, wait_until
+from tests.network.transcript import PATIENCE_S, ROOT, Shell, blocks_of
+
+pytestmark = [pytest.mark.network, pytest.mark.long]
+GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
+ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
+NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules", "vendor")
+
+
+@dataclass
+class OperatorShell(Shell):
+    """Keeps its variables and its working directory from one command to the next."""
+
+    def type(self, command: str) -> str:
+        assert wait_until(self._has_settled, PATIENCE_S)
+        kept = self.folder / "shell"
+        keep = f"unset {' '.join(self.learnt)}; {{ export -p; echo cd $PWD; }} > {kept}"
+        return super().type(f"source {kept}\n{command}\n{keep}")
+
+    def nodes(self) -> list[Directory]:
+        found = (Directory(each.parent) for each in self.folder.glob("*/*/node.toml"))
+        return [each for each in found if each.running() is not None]
+
+    def _has_settled(self) -> bool:
+        """While a reader types, the nodes connect with each other and reach the same block."""
+        found = [status for each in self.nodes() if (status := asyncio.run(_status(each)))]
+        return all(
+            one["height"] == other["height"] and other["node"] in one["peers"]
+            for one, other in permutations(found, 2)
+        )
+
+
+async def _status(directory: Directory) -> dict[str, Any] | None:
+    """None for a node that is starting, or whose organisation is no member."""
+    config = directory.load_config({}, {}).config
+    async with own_address(directory, config, 1).connect(directory.load_wallet(config)) as (api, _):
+        try:
+            return await api.get_document("/v1/status")
+        except ApiError:
+            return None
+
+
+def with_free_ports(text: str) -> str:
+    addresses = sorted(set(ADDRESS.findall(text)))
+    ports = dict(zip(addresses, free_ports(len(addresses)), strict=True))
+    return ADDRESS.sub(lambda found: f"127.0.0.1:{ports[found[0]]}", text)
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> Iterator[OperatorShell]:
+    """In a clone, on a machine that has Python and no Medlock."""
+    shutil.copytree(ROOT, tmp_path / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
+    (tmp_path / "shell").write_text("unset PYTHONPATH VIRTUAL_ENV; cd clone", "utf-8")
+    made = OperatorShell(tmp_path, f"{tmp_path / 'bin'}:{os.defpath}")
+    try:
+        yield made
+    finally:
+        for directory in made.nodes():
+            stop(directory)
+
+
+def test_every_block_of_the_guide_prints_what_it_says(shell: OperatorShell) -> None:
+    assert "not found" in shell.type("medlock --version")
+    blocks = blocks_of(with_free_ports(GUIDE))
+    assert len(blocks) > 15
+    for block in blocks:
+        shell.follow(block)
+    assert shell.nodes() == []
