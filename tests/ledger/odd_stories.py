@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
+from chain.card import sign_card
 from chain.keys import EncryptionKey
 from chain.transport import transport_certificate
 from ledger.ids import access_id, emergency_summary, organization_owner
@@ -28,7 +29,7 @@ from ledger.schema.consent import (
     ProxyRevoke,
     ReaderIntroduce,
 )
-from ledger.schema.consortium import NodeAnnounce, ProposalVote
+from ledger.schema.consortium import NodeAnnounce, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import PartyRegister, ProductRegister, ProductShare, SupplyCapture
 from ledger.schema.identity import (
@@ -48,6 +49,7 @@ from ledger.schema.recovery import (
     RecoveryOpen,
     RecoveryOverrule,
 )
+from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
 from ledger.schema.supply_fields import LotFacts
 from tests.ledger.consent_world import (
     access,
@@ -69,7 +71,9 @@ from tests.ledger.governance_world import (
     admission,
     card_of,
     change,
+    departure,
     joining,
+    keys_of,
     reinstatement,
     removal,
     suspension,
@@ -88,8 +92,10 @@ from tests.ledger.ledger_world import (
 from tests.ledger.odd_world import (
     A_LITTLE_MS,
     COLD,
+    FORMER,
     GTIN,
     HOUR_MS,
+    LEAVING,
     NEWCOMER,
     OBSERVER,
     ROLES,
@@ -117,9 +123,12 @@ from tests.ledger.supply.quality_world import (
 )
 from tests.ledger.supply.supply_world import groups, lot, pack, quantities, reading
 
+KEYS: Final = digest("keys of a clinic")
+
 
 def founding(world: OddWorld) -> Story:
     """What the stories have in common."""
+    yield from succession(world)
     for name in ROLES:
         yield by(f"{name}-service", opening(organization_owner(name)))
     for gtin, range_mc in ((GTIN, None), (COLD, (2_000, 8_000))):
@@ -128,9 +137,39 @@ def founding(world: OddWorld) -> Story:
     yield by(f"{OBSERVER}-admin", NodeAnnounce(node_of(OBSERVER), readiness(world)))
     proposal = suspension("out", SUSPENDED)
     yield by("hospital-a-admin", proposal)
-    for name in ("hospital-a", "hospital-b", "manufacturer"):
+    for name in ("hospital-a", "hospital-b", "manufacturer", OBSERVER):
         yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
     yield example("wholesaler-admin", ProposalVote(proposal.proposal, "for"))
+
+
+def votes_for(proposal: ProposalOpen) -> Story:
+    for name in ROLES:
+        if name != SUSPENDED:
+            yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
+
+
+def succession(world: OddWorld) -> Story:
+    """Two clinics join. One registers a patient, whose keys others then wait for, and leaves."""
+    for name in (FORMER, LEAVING):
+        card = sign_card(replace(card_of(name).member, node=None), keys_of(name))
+        yield by("hospital-a-admin", joining(name, card))
+        yield from votes_for(joining(name, card))
+    patient, consent = "orphan", consent_of("orphan", "hospital-a")
+    yield by(f"{FORMER} admin", registration(patient), patient=key(patient))
+    changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
+    yield by(patient, grant(consent))
+    author, reader = organization_owner(FORMER), "hospital-a-nurse"
+    claim = access("read", actor=reader, patient=patient, author=author, cited=consent)
+    read_ms = yield by(reader, claim)
+    world.inherited = (
+        release(access_id(claim.access, read_ms)),
+        KeyReseal(person(patient), changed_ms, GENERAL, 0, digest("resealed")),
+    )
+    proposal = departure("closed", FORMER, "hospital-b")
+    yield by("hospital-a-admin", proposal)
+    yield by(f"{FORMER} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
+    yield by("hospital-b-service", HandoverAccept(proposal.proposal, KEYS))
+    yield from votes_for(proposal)
 
 
 # Identity and records.
@@ -549,6 +588,35 @@ def propose_newcomer(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-admin", joining(f"newcomer {run}", card))
 
 
+def propose_departure(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", departure(f"departure {run}", LEAVING))
+
+
+def propose_successor(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", departure(f"departure {run}", LEAVING, "hospital-b"))
+
+
+def offer_handover(_: OddWorld, run: str) -> Story:
+    proposal = departure(f"departure {run}", LEAVING, "hospital-b")
+    yield by("hospital-a-admin", proposal)
+    yield example(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
+
+
+def accept_handover(_: OddWorld, run: str) -> Story:
+    proposal, sealed = departure(f"departure {run}", LEAVING, "hospital-b"), digest(f"keys {run}")
+    yield by("hospital-a-admin", proposal)
+    yield by(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, sealed))
+    yield example("hospital-b-service", HandoverAccept(proposal.proposal, sealed))
+
+
+def release_inherited_key(world: OddWorld, _: str) -> Story:
+    yield example("hospital-b-service", KeyInherited(FORMER, world.inherited[0]))
+
+
+def reseal_inherited_key(world: OddWorld, _: str) -> Story:
+    yield example("hospital-b-service", KeyInherited(FORMER, world.inherited[1]))
+
+
 def propose_parameters(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-admin", change(f"parameters {run}", key_overlap_ms_max=HOUR_MS))
 
@@ -830,6 +898,12 @@ STORIES: Final[tuple[Telling, ...]] = (
     place_hold,
     release_hold,
     propose_newcomer,
+    propose_departure,
+    propose_successor,
+    offer_handover,
+    accept_handover,
+    release_inherited_key,
+    reseal_inherited_key,
     propose_parameters,
     propose_rules,
     propose_suspension,

@@ -34,6 +34,8 @@ from ledger.prepare import check_signed_within, prepare
 from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred
+from ledger.schema.record import KeyRelease
+from ledger.schema.recovery import KeyReseal
 from tests.ledger.governance_world import keys_of
 from tests.ledger.ledger_world import (
     ENCRYPTION,
@@ -65,6 +67,8 @@ SUSPENDED: Final = "pharmacy"
 OBSERVER: Final = "regulator"
 """Has announced a node, and no seat."""
 NEWCOMER: Final = "laboratory"
+LEAVING, FORMER = "closing-clinic", "closed-clinic"
+"""Both are admitted without a seat; the second one has left again, with hospital B as successor."""
 GTIN, COLD = "09521141012345", "09521141012352"
 A_LITTLE_MS: Final = 10
 HOUR_MS: Final = 3_600_000
@@ -105,6 +109,8 @@ class OddWorld(SupplyWorld):
         """Of the local log of hospital A, as far as the ledger knows it."""
         self.contents: dict[bytes, bytes] = {}
         """Of attachments, by hash, where nodes have to store them."""
+        self.inherited: tuple[KeyRelease | KeyReseal, ...] = ()
+        """What the former member would have had to sign."""
 
     def signed(self, step: Step) -> bytes:
         """The transaction, encoded."""

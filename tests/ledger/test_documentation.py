@@ -16,7 +16,7 @@ from ledger.patient_queries import local_log
 from ledger.rules import RULES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
-from tests.ledger.governance_world import change, decide
+from tests.ledger.governance_world import agree, card_of, change, decide, joining, leave
 from tests.ledger.ledger_world import World, digest
 from tests.ledger.supply.quality_world import (
     CASE,
@@ -123,6 +123,9 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
         care.commit(*block)
     local_log(care.state, "hospital-a")
     a_year_of_goods(SupplyWorld())
+    changing = World()
+    agree(changing, joining("in", card_of("clinic")), "clinic")
+    leave(changing, "hospital-a", "clinic")
     assert decide(World(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
     assert seen == {prefix: {entry} for prefix, _, entry, _ in table("State")}
 

@@ -13,6 +13,7 @@ from hashlib import sha256
 from itertools import cycle
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK
 from chain.errors import InvalidMessage
@@ -30,6 +31,7 @@ from ledger.schema.fields import Deferred
 from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnrol
 from ledger.schema.record import CategoryOpen, CategoryRotate
+from ledger.schema.succession import HandoverAccept, HandoverOffer
 from tests.ledger.ledger_world import ENCRYPTION, key, person
 from tests.ledger.odd_stories import change_of_mind, founding, log_access_to_a_category, rekey
 from tests.ledger.odd_trials import Case, Tried, try_all
@@ -79,6 +81,8 @@ class Teller:
         self._network = network
         self._apis = cycle(apis)
         self._attachments = 0
+        self._offered: dict[bytes, bytes] = {}
+        """The hashes of handovers on the chain, by those in the stories."""
         self._log = asyncio.Lock()
         """One access at a time: each names the one before in the local log."""
         self._places = asyncio.Semaphore(UNDER_WAY_MAX)
@@ -131,14 +135,20 @@ class Teller:
     def _attached(self, sender: str, action: Action) -> Action:
         """With attachments of its own, for no other transaction can name them. Category keys are
         sealed to their author, so that its gateway can do what it would do for its patients."""
+        if isinstance(action, HandoverAccept):
+            return replace(action, sealed=self._offered.get(action.sealed, action.sealed))
         named = {hashed for _, hashed in attachments_of(action)}
         for spot in spots_of(action):
             if isinstance(spot.value, bytes) and spot.value in named and len(spot.value) == 32:
                 self._attachments += 1
                 content = f"attachment {self._attachments}".encode()
-                if spot.steps == ("seals",) and not isinstance(action, ProductRegister):
-                    content = self._sealed(sender.rpartition("-")[0], action)
+                author = sender.rpartition("-")[0]
+                is_key = spot.steps == ("seals",) and not isinstance(action, ProductRegister)
+                if is_key and author in ROLES:
+                    content = self._sealed(author, action)
                 hashed = sha256(content).digest()
+                if isinstance(action, HandoverOffer):
+                    self._offered[action.sealed] = hashed
                 self.world.contents[hashed] = content
                 action = replaced(action, spot.steps, hashed)
         return action
