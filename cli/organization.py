@@ -115,7 +115,7 @@ def reinstate(invocation: Invocation, name: str) -> None:
 @click.argument("name", metavar="ORG")
 @click.option("--successor", metavar="ORG", help="The member that takes over patients and keys.")
 @click.option("--loss", metavar="TEXT", help="Without a successor: tell the voters what is lost.")
-@member_command
+@administrator_command
 def release(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
     """Propose to release ORG from the consortium for good, as an administrator of any member. It
     must have no seat, no goods and no open shipments."""
