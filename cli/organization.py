@@ -6,7 +6,8 @@ from typing import Any
 import click
 
 from chain.card import card_fingerprint
-from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead
+from chain.document import to_document
+from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, identifier
 from cli.genesis import member_document
 from cli.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.output import json_option, lines, print_document, say, table
@@ -20,6 +21,7 @@ from ledger.schema.consortium import (
     OrganizationSuspend,
 )
 from ledger.schema.identity import OrganizationEntry
+from ledger.schema.succession import FormerMemberEntry
 from node.operator.directory import Directory, read_card
 from node.operator.errors import OperatorError
 
@@ -32,13 +34,11 @@ def organization() -> None:
 @organization.command("list")
 @member_command
 def list_command(invocation: Invocation) -> None:
-    """List the members with their role and node, and whether they are validators or suspended."""
+    """List the members with their role and node, and whether they are validators or suspended;
+    then the former members."""
 
-    async def act(session: Session) -> list[dict[str, Any]]:
-        found = await GovernanceApi(session.api).consortium()
-        return [_document(found, each) for each in found.members]
-
-    found = invocation.run(act)
+    consortium = invocation.run(lambda session: GovernanceApi(session.api).consortium())
+    found = [_document(consortium, each) for each in consortium.members]
     rows = [
         (
             each["id"],
@@ -50,7 +50,16 @@ def list_command(invocation: Invocation) -> None:
         for each in found
     ]
     titles = ("organisation", "role", "node", "consensus", "standing")
-    print_document({"organizations": found}, table(titles, rows))
+    print_document(
+        {"organizations": found, "former": [to_document(each) for each in consortium.former]},
+        "\n".join([table(titles, rows), *map(_departure, consortium.former)]),
+    )
+
+
+def _departure(left: FormerMemberEntry) -> str:
+    if left.successor is None:
+        return f"{left.organization} has left without a successor. Lost: {left.loss}"
+    return f"{left.organization} has left; its successor is {left.successor}"
 
 
 @organization.command("card")
@@ -126,6 +135,47 @@ def release(invocation: Invocation, name: str, successor: str | None, loss: str 
             fix="give --successor ORG, or say with --loss TEXT what is lost without one",
         )
     propose(invocation, OrganizationRelease(name, successor, loss or ""))
+
+
+@organization.command("hand-over")
+@click.argument("proposal_id", metavar="PROPOSAL")
+@click.option("--to", "successor", metavar="ORG", required=True, help="The successor.")
+@member_command
+def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
+    """Seal your organisation's encryption keys to the successor that PROPOSAL names, with the
+    service wallet. This cannot be taken back: even if the proposal fails, the successor can open
+    everything that was sealed to your organisation."""
+    wanted = identifier(proposal_id, 16, "PROPOSAL")
+
+    async def act(session: Session) -> dict[str, Any]:
+        wallet = session.wallet
+        subject = (await GovernanceApi(session.api).proposal(wanted)).entry.subject
+        if wallet.organization is None or subject != OrganizationRelease(
+            wallet.organization, successor, ""
+        ):
+            raise OperatorError(
+                "E070",
+                f"this is no proposal to release your organisation with {successor} as successor",
+                fix=f"medlock proposal show {proposal_id} says what it asks for",
+            )
+        await session.organization(successor)
+        keys = {each.id: each.encryption_key for each in await session.api.members()}
+        if all(each.public != keys[wallet.organization] for each in wallet.organization_keys):
+            raise OperatorError(
+                "E070",
+                "this wallet does not have the organisation's present encryption key",
+                fix="use the service wallet: give the node's directory with --dir, and no --as",
+            )
+        builder = session.builder()
+        builder.hand_over(wanted, keys[wallet.organization], keys[successor])
+        return await session.enact(builder, {"proposal": proposal_id, "successor": successor})
+
+    made = invocation.run(act)
+    print_document(
+        made,
+        f"the keys are sealed to {successor} since height {made['height']}; the proposal can be "
+        "decided once its gateway has accepted them",
+    )
 
 
 @organization.command("rotate-key")

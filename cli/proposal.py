@@ -168,8 +168,8 @@ def _say_consequences(subject: Subject) -> None:
         say(
             f"{successor} gets the encryption keys of {member}, which open everything that was "
             f"ever sealed to it, and takes over its patients. Before the deciding vote, "
-            f"{successor} has to vote in favour, and an administrator of {member} has to run "
-            "medlock organization hand-over PROPOSAL."
+            f"{successor} has to vote in favour, and the operator of {member} has to run "
+            f"medlock organization hand-over PROPOSAL --to {successor}."
         )
 
 

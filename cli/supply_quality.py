@@ -315,7 +315,7 @@ def release(invocation: Invocation, subject: str, organization: str | None) -> N
 
     async def act(session: Session) -> dict[str, Any]:
         placed_by = organization or session.wallet.organization or ""
-        await session.organization(placed_by)
+        await session.organization(placed_by, former_too=True)
         builder = session.builder()
         builder.add(QuarantineRelease(await ledger_name(session, wanted), placed_by))
         return await session.enact(builder, {"subject": wanted.name, "organization": placed_by})

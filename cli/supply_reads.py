@@ -96,7 +96,7 @@ def alerts(invocation: Invocation, since: int | None, organization: str | None) 
 
     async def act(session: Session) -> dict[str, Any]:
         if organization is not None:
-            await session.organization(organization)
+            await session.organization(organization, former_too=True)
         return await session.supply.alerts(since, organization)
 
     result = invocation.run(act)

@@ -26,7 +26,7 @@ from chain.keys import SigningKey
 from chain.lineage import Lineage
 from chain.state_proof import StateProof
 from chain.transaction import SIGNED
-from chain.types import Milliseconds
+from chain.types import MemberId, Milliseconds
 from client.accesses import ListedAccess, listed_access
 from client.answers import listed, parsed, part, shaped
 from client.errors import ApiError, Tampered
@@ -374,12 +374,23 @@ class Api:
         return await self._decision(f"/v1/patients/{place}/decision", actor, purpose)
 
     async def members(self) -> tuple[OrganizationEntry, ...]:
-        """The consortium's organisations with their public keys."""
+        """The present members with their public keys."""
         document = (await self._get("/v1/members")).document()
         return tuple(
             shaped(OrganizationEntry, each, f"members[{index}]")
             for index, each in enumerate(listed(part(document, "members")))
         )
+
+    async def organizations(self) -> dict[str, str | None]:
+        """The ids of members and former members, each with the member that has its duties now:
+        itself, a successor, or nobody."""
+        document = (await self._get("/v1/organizations")).document()
+        found: dict[str, str | None] = {}
+        for each in listed(part(document, "organizations")):
+            acting = part(each, "acting")
+            name = shaped(MemberId, part(each, "id"), "id")
+            found[name] = None if acting is None else shaped(MemberId, acting, "acting")
+        return found
 
     async def principal(self, principal: bytes) -> PrincipalEntry:
         """A principal with its public keys."""

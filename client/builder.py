@@ -32,6 +32,7 @@ from client.category import (
 )
 from client.category import seal_category_key as seal_to
 from client.content import DataKey, content_id_of, seal_content
+from client.handover import seal_handover
 from client.label import label_of
 from client.note import seal_note
 from client.product_key import KEY_BYTES, seal_product_key
@@ -63,6 +64,7 @@ from ledger.schema.record import (
     RecordRetract,
 )
 from ledger.schema.recovery import KeyReseal
+from ledger.schema.succession import HandoverOffer, KeyInherited
 
 NONCE_BYTES: Final = 16
 CATEGORY_BYTES: Final = 16
@@ -236,11 +238,15 @@ class TransactionBuilder:
         self._actions.append(PatientRegister(patient, None, None, key.name.category, seals))
         return key
 
-    def reseal_key(self, key: CategoryKey, patient: Recipient, changed_ms: int) -> None:
-        """Seals `key`, of the sender as author, to the key that its patient has had since
-        `changed_ms`."""
+    def reseal_key(
+        self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
+    ) -> None:
+        """Seals `key`, of the sender or its `predecessor` as author, to the key that its patient
+        has had since `changed_ms`."""
         name, sealed = key.name, self._seal(key, (patient,))
-        self._actions.append(KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed))
+        self._give(
+            KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
+        )
 
     def open_category(
         self, owner: bytes, recipients: tuple[Recipient, ...], category: bytes | None = None
@@ -272,10 +278,24 @@ class TransactionBuilder:
         self._actions.append(CategoryRotate(name.owner, name.category, following.epoch, seals))
         return fresh
 
-    def release_key(self, access: bytes, key: CategoryKey, reader: Recipient) -> None:
-        """Seals `key`, of the sender as author, to the reader of the committed `access`."""
+    def release_key(
+        self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None
+    ) -> None:
+        """Seals `key`, of the sender or its `predecessor` as author, to the reader of the committed
+        `access`."""
         sealed = self._seal(key, (reader,))
-        self._actions.append(KeyRelease(access, key.name.category, key.name.epoch, sealed))
+        self._give(KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor)
+
+    def _give(self, action: KeyRelease | KeyReseal, predecessor: str | None) -> None:
+        self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
+
+    def hand_over(self, proposal: bytes, present: EncryptionKey, successor: EncryptionKey) -> None:
+        """Seals all keys that the sender has of its organisation, among them the `present` one, to
+        the successor that `proposal` names."""
+        keys, member = self.sender.organization_keys, self.sender.organization
+        assert member is not None, "only the wallet of a member has its keys"
+        sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
+        self._actions.append(HandoverOffer(proposal, present, sealed))
 
     def appoint_proxy(
         self, proxy: GenesisPrincipal, proxy_key: SigningKey, scope: ProxyScope, *, new: bool

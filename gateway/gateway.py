@@ -23,6 +23,7 @@ from gateway.database.engines import open_database
 from gateway.database.retry import patiently, watch
 from gateway.failures import Failures
 from gateway.follower import BlockConsumer, Follower
+from gateway.keys.inheritance import Inheritance
 from gateway.keys.key_release import KeyReleaser
 from gateway.keys.keyring import Keyring
 from gateway.keys.recoveries import complete_recoveries
@@ -119,6 +120,7 @@ class Gateway:
             id_key = vault.derive(STAFF_IDS_KEY)
             self.staff_sessions = StaffSessions(settings.oidc, submitter, self.staff_names, id_key)
         self.service_keys = ServiceKeys(submitter, update_service_wallet)
+        self.inheritance = Inheritance(submitter)
         self._releaser = KeyReleaser(submitter, self.keyring)
         self.consumers: list[BlockConsumer] = [
             self.service_keys,
@@ -126,6 +128,7 @@ class Gateway:
             self.key_rotator,
             self.key_rotator.expiry,
             KeyResealer(submitter, self.keyring, self.key_rotator),
+            self.inheritance,
             self.eraser,
             ReaderIntroducer(submitter, self.staff_names),
         ]

@@ -354,7 +354,7 @@ def dispute(request: Request, action: AccessDispute) -> None:
         raise Rejected("access.disputed_already", "access")
     now_ms = request.block.timestamp_ms
     home = check_registered(request.state, patient, "access").organization
-    resolver = judge_of(home, access.organization)
+    resolver = judge_of(request.state, home, access.organization)
     entry = DisputeEntry(request.sender, now_ms, action.note, resolver, None, None, None, None)
     request.state.write(key, DISPUTE, entry)
     request.state.write(_open_key(action.access, entry), DISPUTED, DisputedEntry(action.access))

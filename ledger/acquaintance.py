@@ -10,7 +10,7 @@ from itertools import product
 from typing import Final, get_args
 
 from ledger import queries
-from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
+from ledger.authority import PRIVACY_OFFICER_KINDS, judge_of, treats_patients
 from ledger.decision import Actor, Target, decide, is_suspended
 from ledger.ids import emergency_summary, grantee_of, organization_owner
 from ledger.patient_queries import emergencies_of
@@ -26,6 +26,7 @@ from ledger.schema.consent import (
 from ledger.schema.fields import Purpose
 from ledger.scopes import scope_of
 from ledger.state import DecodedState, EntryReader, StateReader, decoded
+from ledger.succession import acting_for
 
 _PAGE: Final = 256
 _PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
@@ -41,15 +42,19 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
     if staff is None or person is None or person.kind != "patient":
         return False
     actor = Actor(reader, staff.organization)
+    home = acting_for(view, person.organization)
     if staff.kind in PRIVACY_OFFICER_KINDS:
-        is_home = staff.organization == person.organization
+        # Who treats patients decides about erasures and disputes of those who have no hospital.
+        stands_in = home is None and treats_patients(view, staff.organization)
         return not is_suspended(view, actor) and (
-            is_home or _has_to_judge(view, staff.organization, patient)
+            staff.organization == home
+            or stands_in
+            or _has_to_judge(view, staff.organization, patient)
         )
     moments = tuple(_moments(view, actor, patient))
     return any(
         decide(view, actor, Target(patient, *group, None, moment), purpose, at_ms).permit
-        for group in _groups(view, actor, patient, person.organization)
+        for group in _groups(view, actor, patient, home or person.organization)
         for purpose, moment in product(_PURPOSES, moments)
     )
 
@@ -124,8 +129,8 @@ def _has_to_judge(state: StateReader, member: str, patient: bytes) -> bool:
     is_regulator = organization is not None and organization.role == "regulator"
     return is_regulator or any(
         entry.outcome is None
-        and entry.reviewer is None
-        and entry.organization != member
+        and judge_of(view, entry.reviewer, entry.organization) is None
+        and acting_for(view, entry.organization) != member
         and treats_patients(view, member)
         for _, entry in emergencies_of(view, patient, _PAGE)
     )

@@ -25,7 +25,7 @@ from ledger.schema.identity import (
 from ledger.schema.policies import policies
 from ledger.schema.succession import HandoverOffer
 from ledger.state import EntryReader
-from ledger.succession import check_not_former
+from ledger.succession import acting_for, check_not_former
 
 PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 """Who reviews emergencies and resolves disputes. The kind of a principal never changes, so it is
@@ -61,10 +61,12 @@ def is_regulator(request: Request) -> bool:
     return organization_of(request.state, request.organization).role == "regulator"
 
 
-def judge_of(home: str, accused: str | None) -> str | None:
-    """Who has to judge an emergency or an access of `accused`: the patient's hospital `home`, or
-    None if that is the accused, whom only somebody from outside can judge."""
-    return None if accused == home else home
+def judge_of(state: EntryReader, home: str | None, accused: str | None) -> str | None:
+    """Who has to judge an emergency or an access of `accused` now: the patient's hospital `home`,
+    or its successor. None if somebody from outside has to, because that is the accused or there is
+    nobody."""
+    judge = None if home is None else acting_for(state, home)
+    return None if accused is not None and acting_for(state, accused) == judge else judge
 
 
 def judge_owner(judge: str | None) -> bytes:
@@ -75,14 +77,15 @@ def judge_owner(judge: str | None) -> bytes:
 def may_judge(request: Request, judge: str | None, accused: str | None) -> bool:
     """True if the sender is a privacy officer who may judge what `accused` did.
 
-    Nobody judges their own organisation. A regulator always may. In place of a patient's hospital
-    that is accused, any organisation that treats patients may: not every consortium has a
-    regulator.
+    Nobody judges their own organisation or its predecessors. A regulator always may. In place of a
+    patient's hospital that is accused or gone, any organisation that treats patients may: not every
+    consortium has a regulator.
     """
     if request.principal.kind not in PRIVACY_OFFICER_KINDS or request.organization is None:
         return False
-    if request.organization == accused:
+    if accused is not None and request.organization == acting_for(request.state, accused):
         return False
+    judge = judge_of(request.state, judge, accused)
     if judge is not None and request.organization == judge:
         return True
     outside = judge is None and treats_patients(request.state, request.organization)
@@ -90,10 +93,14 @@ def may_judge(request: Request, judge: str | None, accused: str | None) -> bool:
 
 
 def is_steward(request: Request, home: str) -> bool:
-    """True if the sender decides for the patient's hospital `home`, or for a regulator."""
-    if request.principal.kind not in STEWARD_KINDS:
+    """True if the sender decides for the patient's hospital `home`, or for a regulator. If that
+    hospital has left without a successor, any organisation that treats patients decides."""
+    if request.principal.kind not in STEWARD_KINDS or request.organization is None:
         return False
-    return request.organization == home or is_regulator(request)
+    steward = acting_for(request.state, home)
+    if steward is None and treats_patients(request.state, request.organization):
+        return True
+    return request.organization == steward or is_regulator(request)
 
 
 def sender_suspended(request: Request) -> bool:

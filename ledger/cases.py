@@ -24,6 +24,7 @@ from ledger.schema.consent import ACCESS, DISPUTE, access_dispute_key, access_ke
 from ledger.schema.encoding import time_bytes
 from ledger.schema.fields import Outcome
 from ledger.state import EntryReader, StateReader, decoded
+from ledger.succession import acting_for
 
 CURSOR_BYTES: Final = TIME_BYTES + 32
 
@@ -44,11 +45,13 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Lists a case that begins with this block under each organisation that it concerns."""
+    """Lists a case that begins with this block under each organisation that it concerns, or
+    under its successor."""
     entry = ListedCaseEntry(kind, case)
     for member in members:
         if member is not None:
-            key = case_history_key(organization_owner(member), request.block.timestamp_ms, entry)
+            owner = organization_owner(acting_for(request.state, member) or member)
+            key = case_history_key(owner, request.block.timestamp_ms, entry)
             request.state.write(key, LISTED_CASE, entry)
 
 

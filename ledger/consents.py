@@ -21,6 +21,7 @@ from ledger.schema.identity import OWNER, PRINCIPAL, organization_owner_key, pri
 from ledger.schema.policies import policies
 from ledger.schema.record import CATEGORY, RELEASE, category_key, release_key
 from ledger.schema.record import ReleaseEntry as Release
+from ledger.schema.succession import FORMER_MEMBER, former_member_key
 from ledger.scopes import check_open, end_epochs
 from ledger.state import EntryReader
 
@@ -32,6 +33,9 @@ def grant(request: Request, action: ConsentGrant) -> None:
     check_registered(request.state, patient, "consent")
     check_open(request.state, patient, action.categories, "categories")
     organization = _organization_of(request.state, grantee)
+    is_former = request.state.read(former_member_key(organization), FORMER_MEMBER) is not None
+    if is_former and action.effect == "permit":
+        raise Rejected("organization.former", "consent")
     if request.state.read(consent_key(action.consent), CONSENT) is not None:
         raise Rejected("consent.exists", "consent")
     start_ms = check_start(request, action.valid_from_ms, "valid_from_ms")

@@ -9,8 +9,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from chain.codec import Codec, Record
 from chain.types import Unsigned
-from ledger.authority import OUTSIDERS, organization_of, treats_patients
+from ledger.authority import OUTSIDERS, judge_of, organization_of, treats_patients
 from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
+from ledger.queries import former_members, predecessors
 from ledger.schema.care import (
     EMERGENCY,
     EMERGENCY_REVIEW_PREFIX,
@@ -28,11 +29,13 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import (
     ACCESS,
+    DISPUTE,
     DISPUTE_OPEN_PREFIX,
     STAFF_ACCESS,
     STAFF_ACCESS_PREFIX,
     STAFF_ACCESSES,
     AccessEntry,
+    access_dispute_key,
     access_key,
     staff_access_key,
     staff_accesses_key,
@@ -41,6 +44,7 @@ from ledger.schema.encoding import time_bytes
 from ledger.schema.fields import BasisKind, Purpose
 from ledger.schema.recovery import GIVEN_KEYS, GIVEN_KEYS_PREFIX, GivenKeysEntry
 from ledger.state import DecodedState, StateReader, decoded
+from ledger.succession import acting_for
 
 T = TypeVar("T")
 
@@ -88,10 +92,14 @@ def reviews_due(
     """Up to `limit` emergencies that privacy officers of `member` have to review, open ones
     included, by deadline; overdue ones come first."""
     view = decoded(state)
-    found = (
-        _emergency(view, cursor) for cursor in _cases(view, EMERGENCY_REVIEW_PREFIX, member, after)
+    cursors = _cursors(view, EMERGENCY_REVIEW_PREFIX, _judges(view, member), after)
+    found = (_emergency(view, cursor) for cursor in cursors)
+    due = (
+        each
+        for each in found
+        if _judges_it(view, member, each.entry.reviewer, each.entry.organization)
     )
-    return tuple(islice((each for each in found if each.entry.organization != member), limit))
+    return tuple(islice(due, limit))
 
 
 def unreviewed_of(
@@ -109,8 +117,14 @@ def disputes_open(
 ) -> tuple[CaseOfDispute, ...]:
     """Up to `limit` disputes that privacy officers of `member` have to answer, oldest first."""
     view = decoded(state)
-    found = (_dispute(view, cursor) for cursor in _cases(view, DISPUTE_OPEN_PREFIX, member, after))
-    return tuple(islice((each for each in found if each.entry.organization != member), limit))
+
+    def is_due(case: CaseOfDispute) -> bool:
+        dispute = view.read(access_dispute_key(case.access), DISPUTE)
+        assert dispute is not None, "the index names disputes that exist"
+        return _judges_it(view, member, dispute.resolver, case.entry.organization)
+
+    cursors = _cursors(view, DISPUTE_OPEN_PREFIX, _judges(view, member), after)
+    return tuple(islice(filter(is_due, (_dispute(view, cursor) for cursor in cursors)), limit))
 
 
 def erasures_open(
@@ -118,16 +132,18 @@ def erasures_open(
 ) -> tuple[tuple[bytes, bytes, ErasureEntry], ...]:
     """Up to `limit` of (cursor, id, erasure) of the patients of `member` that have not ended,
     oldest first."""
-    prefix = ERASURE_OPEN_PREFIX + organization_owner(member)
-    return tuple(islice(_indexed(decoded(state), prefix, after, erasure_key, ERASURE), limit))
+    view = decoded(state)
+    cursors = _cursors(view, ERASURE_OPEN_PREFIX, _homes(view, member), after)
+    return tuple(islice(_indexed(view, cursors, erasure_key, ERASURE), limit))
 
 
 def holds_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, bytes, HoldEntry], ...]:
     """Up to `limit` of (cursor, id, hold) in force on the patients of `member`, oldest first."""
-    prefix = HOLD_OPEN_PREFIX + organization_owner(member)
-    return tuple(islice(_indexed(decoded(state), prefix, after, hold_key, HOLD), limit))
+    view = decoded(state)
+    cursors = _cursors(view, HOLD_OPEN_PREFIX, _homes(view, member), after)
+    return tuple(islice(_indexed(view, cursors, hold_key, HOLD), limit))
 
 
 def given_keys(
@@ -143,25 +159,48 @@ def given_keys(
 
 def _indexed(
     state: DecodedState,
-    prefix: bytes,
-    after: bytes,
+    cursors: Iterator[bytes],
     key_of: Callable[[bytes], bytes],
     codec: Codec[T],
 ) -> Iterator[tuple[bytes, bytes, T]]:
     """The entries that an index by time and id names."""
-    for key, _ in state.scan(prefix, prefix + after if after else b""):
-        cursor = key[len(prefix) :]
+    for cursor in cursors:
         entry = state.read(key_of(cursor[TIME_BYTES:]), codec)
         assert entry is not None, "the index names entries that exist"
         yield cursor, cursor[TIME_BYTES:], entry
 
 
-def _cases(state: DecodedState, kind: bytes, member: str, after: bytes) -> Iterator[bytes]:
-    """Times and ids of the cases that `member` has to judge, and of those that somebody from
-    outside has to, if `member` may."""
-    owners = [organization_owner(member)]
-    if treats_patients(state, member) or organization_of(state, member).role == "regulator":
-        owners.append(OUTSIDERS)
+def _stands_in(state: DecodedState, member: str) -> bool:
+    """True if `member` acts in place of a patient's hospital that is accused or gone."""
+    return treats_patients(state, member) or organization_of(state, member).role == "regulator"
+
+
+def _homes(state: DecodedState, member: str) -> list[bytes]:
+    """The owner ids of the hospitals for whose patients `member` decides."""
+    homes = [member, *predecessors(state, member)]
+    if _stands_in(state, member):
+        homes += predecessors(state, None)
+    return [organization_owner(each) for each in dict.fromkeys(homes)]
+
+
+def _judges(state: DecodedState, member: str) -> list[bytes]:
+    """The owner ids under which an index may have cases that `member` has to judge."""
+    if not _stands_in(state, member):
+        return [organization_owner(member)]
+    judges = dict.fromkeys((member, *(each.organization for each in former_members(state))))
+    return [OUTSIDERS, *map(organization_owner, judges)]
+
+
+def _judges_it(state: DecodedState, member: str, judge: str | None, accused: str | None) -> bool:
+    """True if it is for `member` to judge a case that stands under one of its `_judges`."""
+    is_accused = accused is not None and acting_for(state, accused) == member
+    return not is_accused and judge_of(state, judge, accused) in {member, None}
+
+
+def _cursors(
+    state: DecodedState, kind: bytes, owners: list[bytes], after: bytes
+) -> Iterator[bytes]:
+    """Times and ids of the cases in an index under any of `owners`, by time."""
     ranges = (state.scan(kind + owner, kind + owner + after if after else b"") for owner in owners)
     yield from merge(*((key[len(kind) + OWNER_BYTES :] for key, _ in each) for each in ranges))
 

@@ -70,7 +70,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     _check_none_open(request, patient, now_ms)
     entry = EmergencyEntry(
         request.organization,
-        judge_of(home, request.organization),
+        judge_of(request.state, home, request.organization),
         _recent(request, rules, now_ms) + 1,
         request.sender,
         now_ms,

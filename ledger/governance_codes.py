@@ -11,7 +11,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "handover.missing": Explanation(
             "The leaving member has not sealed its present keys to the successor, or has replaced "
             "this offer.",
-            "Have its administrator run medlock organization hand-over PROPOSAL, then vote again. "
+            "Have its operator run medlock organization hand-over, then vote again. "
             "If it cannot, open a proposal with --loss.",
         ),
         "handover.not_accepted": Explanation(

@@ -1,7 +1,7 @@
 """Rules for legal holds, which prevent erasures."""
 
 from chain.errors import Rejected
-from ledger.authority import STEWARD_KINDS, is_regulator, is_steward
+from ledger.authority import is_steward
 from ledger.ids import organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.proxies import check_registered
@@ -55,8 +55,7 @@ def release(request: Request, action: HoldRelease) -> None:
     entry = request.state.read(hold_key(action.hold), HOLD)
     if entry is None:
         raise Rejected("hold.unknown", "hold")
-    own = request.organization == entry.organization
-    if request.principal.kind not in STEWARD_KINDS or not (own or is_regulator(request)):
+    if not is_steward(request, entry.organization):
         raise Rejected("hold.not_permitted", "hold")
     if entry.released_ms is not None:
         raise Rejected("hold.released_already", "hold")

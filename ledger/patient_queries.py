@@ -24,7 +24,7 @@ from ledger.erasure_scope import START, walk_scope
 from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
 from ledger.local_log import EMPTY
 from ledger.moved_accesses import moved_accesses
-from ledger.queries import members
+from ledger.queries import members, members_since, organizations
 from ledger.schema.care import (
     ATTESTATION,
     CARE_PLAN,
@@ -350,16 +350,20 @@ def erasures_of(
 def attestations(
     state: StateReader, erasure: bytes
 ) -> tuple[tuple[str, AttestationEntry | None], ...]:
-    """For every member with a node, by id, its attestation of an erasure; None if it is missing."""
+    """The attestations of an erasure, by organisation; None for a member that owes one.
+
+    Members with a node owe one, unless they were admitted after the content was erased.
+    """
     view = decoded(state)
-    return tuple(
-        (
-            member.id,
-            view.read(attestation_key(erasure, organization_owner(member.id)), ATTESTATION),
-        )
-        for member in members(state)
-        if member.node is not None
+    entry = view.read(erasure_key(erasure), ERASURE)
+    ended_ms = None if entry is None else entry.ended_ms
+    storing = members(state) if ended_ms is None else members_since(state, ended_ms)
+    owing = {each.id for each in storing if each.node is not None}
+    found = (
+        (each.id, view.read(attestation_key(erasure, organization_owner(each.id)), ATTESTATION))
+        for each in organizations(state)
     )
+    return tuple((name, said) for name, said in found if said is not None or name in owing)
 
 
 def erased_hashes(

@@ -33,6 +33,7 @@ from ledger.schema.person import (
 from ledger.schema.record import RECORD, RecordEntry, record_key, record_version_key
 from ledger.scopes import check_open, end_epochs, is_record_erased
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 
 
 def merge(request: Request, action: PatientMerge) -> None:
@@ -149,7 +150,8 @@ def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
 def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> None:
     """Requires that the sender may decide who is who, and decides or signs for a colleague."""
     for patient in patients:
-        if check_registered(request.state, patient, "patient").organization != request.organization:
+        home = check_registered(request.state, patient, "patient").organization
+        if request.organization is None or acting_for(request.state, home) != request.organization:
             raise Rejected("patient.other_hospital", "patient")
     kind = request.principal.kind
     if kind not in REGISTRAR_KINDS or not (actor == request.sender or kind == "service"):

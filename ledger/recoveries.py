@@ -3,6 +3,7 @@
 A hospital never replaces a patient's keys at once: it announces the new ones, and waits.
 """
 
+from heapq import merge
 from itertools import islice, takewhile
 from typing import Final
 
@@ -15,6 +16,7 @@ from ledger.categories import RELEASER_KINDS
 from ledger.ids import organization_owner
 from ledger.patients import REGISTRAR_KINDS
 from ledger.proxies import check_registered, in_force
+from ledger.queries import predecessors
 from ledger.request import Request
 from ledger.schema.consent import APPOINTMENT, proxy_key
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
@@ -40,6 +42,7 @@ from ledger.schema.recovery import (
 )
 from ledger.scopes import check_open
 from ledger.state import EntryReader, StateReader
+from ledger.succession import acting_for
 
 OVERRULE_MS_MAX: Final = 30 * 24 * 3_600_000
 """How long an objection can be overruled. The announced keys may be an impostor's, and must not
@@ -85,7 +88,7 @@ def check_may_give_keys(
     """Requires that `sender` acts for the patient's hospital, and that the patient has no keys if
     and only if these are to be the `first`."""
     entry = check_registered(state, patient, "patient")
-    if not _acts_for(sender, entry.organization):
+    if not _acts_for(state, sender, entry.organization):
         raise Rejected("recovery.not_hospital", "patient")
     if first and entry.signing_keys:
         raise Rejected("patient.has_keys", "patient")
@@ -100,7 +103,7 @@ def cancel(request: Request, action: RecoveryCancel) -> None:
     if (
         entry is not None
         and entry.status in {"waiting", "objected"}
-        and _acts_for(request.principal, entry.organization)
+        and _acts_for(request.state, request.principal, entry.organization)
     ):
         _end(request, action.patient, entry, "withdrawn")
         return
@@ -145,7 +148,7 @@ def complete(request: Request, action: RecoveryComplete) -> None:
     entry = _waiting(request, action.patient)
     _check_same(entry, action.signing_key)
     if request.sender != action.patient:
-        if not _acts_for(request.principal, entry.organization):
+        if not _acts_for(request.state, request.principal, entry.organization):
             raise Rejected("recovery.not_hospital", "patient")
         if request.block.timestamp_ms < entry.due_ms:
             raise Rejected("recovery.not_due", "patient")
@@ -174,14 +177,18 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
 
 
 def due(state: StateReader, member: str, at_ms: int, limit: int) -> tuple[WaitingEntry, ...]:
-    """Up to `limit` recoveries of a hospital whose waiting time is over at block time `at_ms`."""
-    found = islice(state.scan(waiting_prefix(organization_owner(member))), limit)
-    waiting = (WAITING.decode(raw) for _, raw in found)
+    """Up to `limit` recoveries of a hospital and its predecessors whose waiting time is over at
+    block time `at_ms`."""
+    ranges = (
+        (WAITING.decode(raw) for _, raw in state.scan(waiting_prefix(organization_owner(each))))
+        for each in (member, *predecessors(state, member))
+    )
+    waiting = islice(merge(*ranges, key=lambda each: each.due_ms), limit)
     return tuple(takewhile(lambda each: each.due_ms <= at_ms, waiting))
 
 
-def _acts_for(sender: PrincipalEntry, hospital: str) -> bool:
-    return sender.kind in REGISTRAR_KINDS and sender.organization == hospital
+def _acts_for(state: EntryReader, sender: PrincipalEntry, hospital: str) -> bool:
+    return sender.kind in REGISTRAR_KINDS and sender.organization == acting_for(state, hospital)
 
 
 def _due_ms(request: Request) -> int:
@@ -209,7 +216,8 @@ def _write(request: Request, patient: bytes, entry: RecoveryEntry) -> None:
     state, hospital = request.state, organization_owner(entry.organization)
     before = state.read(recovery_key(patient), RECOVERY)
     if before is not None and before.status == "waiting":
-        state.write(waiting_key(hospital, before.due_ms, patient), WAITING, None)
+        opener = organization_owner(before.organization)
+        state.write(waiting_key(opener, before.due_ms, patient), WAITING, None)
     if entry.status == "waiting":
         waiting = WaitingEntry(patient, entry.signing_key, entry.due_ms)
         state.write(waiting_key(hospital, entry.due_ms, patient), WAITING, waiting)

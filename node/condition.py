@@ -15,6 +15,7 @@ from storage.votes import Condition
 
 Code = Literal[
     "member.not_admitted",
+    "member.former",
     "votes.lost",
     "votes.unknown",
     "quorum.out_of_reach",
@@ -26,7 +27,9 @@ Code = Literal[
     "attachments.missing",
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
-CUT_OFF: Final = frozenset[Code](("member.not_admitted", "quorum.out_of_reach", "chain.behind"))
+CUT_OFF: Final = frozenset[Code](
+    ("member.not_admitted", "member.former", "quorum.out_of_reach", "chain.behind")
+)
 """While one of these holds, nothing that is submitted here can be committed."""
 SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
 """While one of these holds, the node would not vote on the next block."""
@@ -63,6 +66,12 @@ NOT_ADMITTED: Final = Reason(
     "itself after the vote. If that is over, check that the members can reach its address, or "
     "run medlock node find-peers",
 )
+FORMER: Final = Reason(
+    "member.former",
+    "a vote has released this organisation from the consortium: the other nodes no longer connect "
+    "with this one, and its chain ends there",
+    "stop the node, and delete or keep its data as agreed with the consortium",
+)
 
 
 class Refused(NamedTuple):
@@ -96,6 +105,7 @@ class Facts:
     quorum: int
     in_reach: int
     is_admitted: bool = True
+    is_former: bool = False
     behind_s: float | None = None
     vote_record: Condition = "ok"
     abstains_until: int | None = None
@@ -111,6 +121,8 @@ class Facts:
 def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
     """All reasons, the gravest first; none where the node does its work. `behind_s` is how long it
     may be behind without a word."""
+    if facts.is_former:
+        return (FORMER,)
     if not facts.is_admitted:
         return (NOT_ADMITTED,)
     return (*_out_of_step(facts, behind_s), *_at_odds(facts), *_lacking(facts))

@@ -30,6 +30,7 @@ from ledger.schema.care import (
 from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import ConsortiumAction
 from ledger.schema.record import KeyRelease
+from ledger.schema.succession import SuccessionAction
 from node.backend import Busy
 from node.member import MemberNode
 from node.node_backend import NodeBackend
@@ -50,7 +51,9 @@ _DAY_S: Final = 24 * _HOUR_S
 _WEEK_HOURS: Final = 7 * 24
 _ERASURES: Final = (ErasureRequest, ErasureApprove, ErasureAttest, HoldPlace, HoldRelease)
 _READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
-ALWAYS_TAKEN: Final = frozenset((*get_args(ConsortiumAction), *_ERASURES, *_READING))
+ALWAYS_TAKEN: Final = frozenset(
+    (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
+)
 """Actions that are small, and without which nobody could decide, erase or read."""
 
 

@@ -8,6 +8,8 @@ from typing import Final
 from chain.block import Header
 from consensus.replica import Replica
 from ledger.queries import organization
+from ledger.state import decoded
+from ledger.succession import former_member
 from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
@@ -144,6 +146,7 @@ class Health:
             # Peers connect with members only: a node that has one is admitted, and may be behind.
             is_admitted=any(peer.channels for peer in peers)
             or organization(self._store.state, replica.me) is not None,
+            is_former=former_member(decoded(self._store.state), replica.me) is not None,
             behind_s=observed.behind_s(now_s, is_behind=is_behind),
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,

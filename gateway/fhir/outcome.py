@@ -108,6 +108,7 @@ _FORBIDDEN: Final = frozenset(
         "careplan.not_author",
         "careplan.not_clinician",
         "category.not_author",
+        "organization.former",
         "organization.suspended",
         "owner.foreign",
         "patient.not_registrar",

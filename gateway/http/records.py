@@ -82,7 +82,7 @@ async def _opened(call: Call) -> Opened:
 
 async def note(call: Call) -> web.Response:
     """The text of a sealed note about a patient. Suspended readers get none."""
-    submitter = gateway_of(call).submitter
+    submitter, inheritance = gateway_of(call).submitter, gateway_of(call).inheritance
     patient, digest = call.arguments["owner"], call.arguments["hash"]
     if not call.may(Scope.LEDGER_AUDIT) and not await _answers_own_plan(call, patient, digest):
         raise not_found("note", "path.hash")
@@ -97,7 +97,9 @@ async def note(call: Call) -> web.Response:
             return None
         try:
             raw = submitter.backend.attachments.read(digest)
-            return open_note(raw, submitter.network.chain_id, patient, submitter.wallet.keyring())
+            # A successor judges the open cases of its predecessors, and needs their reasons.
+            keyring = submitter.wallet.keyring() + inheritance.keyring()
+            return open_note(raw, submitter.network.chain_id, patient, keyring)
         except (AttachmentMissing, AttachmentErased, NotForUs, Tampered, InvalidMessage):
             return None
 

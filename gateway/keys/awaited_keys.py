@@ -16,6 +16,8 @@ from gateway.keys.keyring import Keyring
 from gateway.refusals import ReadRefused, Unavailable, Unreadable
 from gateway.submitter import Submitter
 from ledger import queries
+from ledger.state import decoded
+from ledger.succession import acting_for
 
 RELEASE_S: Final = 5.0
 """How long a reader waits until the author's node has released a key."""
@@ -102,9 +104,19 @@ class AwaitedKeys:
         return height
 
     async def _not_released(self, name: CategoryName) -> Unavailable:
-        state = self._backend.store.state
-        member = await self._backend.in_thread(
-            lambda: queries.organization_of_owner(state, name.author)
+        return Unavailable(
+            "key.not_released", await self._backend.in_thread(lambda: self._why(name))
         )
-        who = "the patient" if member is None else f"{member}'s node"
-        return Unavailable("key.not_released", f"waiting for {who} to release the key")
+
+    def _why(self, name: CategoryName) -> str:
+        state = decoded(self._backend.store.state)
+        author = queries.organization_of_owner(state, name.author)
+        if author is None:
+            return "waiting for the patient to release the key"
+        member = acting_for(state, author)
+        if member is None:
+            return (
+                f"{author} wrote this, and has left without a successor; only the patient can give "
+                "the key, as a standing key with a consent"
+            )
+        return f"waiting for {member}'s node to release the key"

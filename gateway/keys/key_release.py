@@ -1,18 +1,20 @@
 """Releases category keys to other organisations whose accesses are on the chain.
 
 The access is committed before the key is released, and no person is involved. The same holds for
-emergencies: the node of the patient's hospital releases the key of the summary that it wrote.
+emergencies: the node of the patient's hospital releases the key of the summary that it wrote. A
+successor does the same for what its predecessors wrote, also for its own readers.
 """
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from client.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.follower import FollowedBlock
+from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import needed_epochs, reader_of
 from gateway.submitter import Submitter
@@ -29,11 +31,12 @@ ATTEMPTS_MAX: Final = 3
 
 
 class DueRelease(NamedTuple):
-    """A key to release because of the committed `access`."""
+    """A key to release because of the committed `access`; its author is we, or `predecessor`."""
 
     access: bytes
     name: CategoryName
     reader: Recipient
+    predecessor: str | None
 
 
 class KeyReleaser:
@@ -46,6 +49,7 @@ class KeyReleaser:
     def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
         self._submitter = submitter
         self._keyring = keyring
+        self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
         """True if an access was logged."""
@@ -98,26 +102,31 @@ class KeyReleaser:
             at_ms = self._submitter.next_block_ms()
             # A release is for an organisation, not for one of its readers.
             found: dict[tuple[CategoryName, bytes], DueRelease] = {}
+            inherited = self._inheritance.authors(state)
             for each in accesses:
-                for due in self._needed(state, each, at_ms):
+                for due in self._needed(state, each, inherited, at_ms):
                     found.setdefault((due.name, due.reader.id), due)
             return list(found.values())
 
-    def _needed(self, state: DecodedState, access: bytes, at_ms: int) -> Iterator[DueRelease]:
+    def _needed(
+        self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
+    ) -> Iterator[DueRelease]:
         entry = state.read(access_key(access), ACCESS)
         assert entry is not None, "a committed access stands in the state"
         patient = owner_of(access)
-        if entry.organization == self._submitter.member or entry.actor == patient:
-            return  # Our own access, or the patient's, to whom every epoch is sealed when it opens.
+        if entry.actor == patient:
+            return  # Every epoch is sealed to the patient when it opens.
+        is_foreign = entry.organization != self._submitter.member
         for content in entry.contents:
-            if content.author != self._submitter.owner:
+            predecessor = inherited.get(content.author)
+            if predecessor is None and not (is_foreign and content.author == self._submitter.owner):
                 continue
             epochs = needed_epochs(state, access, entry, content, at_ms)
             if epochs:
                 reader = _recipient(state, reader_of(entry), entry.organization)
                 for epoch in epochs:
                     name = CategoryName(patient, content.category, content.author, epoch)
-                    yield DueRelease(access, name, reader)
+                    yield DueRelease(access, name, reader, predecessor)
 
     async def _release_all(self, due: Sequence[DueRelease]) -> bool:
         """False if the ledger refused some of it."""
@@ -127,7 +136,7 @@ class KeyReleaser:
         return done
 
     async def _release(self, due: Sequence[DueRelease]) -> bool:
-        keys = await asyncio.gather(*(self._key(each.name) for each in due))
+        keys = await asyncio.gather(*(self._key(each.name, each.predecessor) for each in due))
         held = [(each, key) for each, key in zip(due, keys, strict=True) if key is not None]
         if not held:
             return True
@@ -135,7 +144,7 @@ class KeyReleaser:
 
         def seal() -> None:
             for each, key in held:
-                builder.release_key(each.access, key, each.reader)
+                builder.release_key(each.access, key, each.reader, each.predecessor)
 
         await self._submitter.backend.in_thread(seal)
         try:
@@ -147,9 +156,12 @@ class KeyReleaser:
         _LOG.info("released %d keys at height %d", len(held), committed.height)
         return True
 
-    async def _key(self, name: CategoryName) -> CategoryKey | None:
+    async def _key(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:
         try:
-            key = await self._keyring.find(name)
+            if predecessor is None:
+                key = await self._keyring.find(name)
+            else:
+                key = await self._inheritance.find(name, predecessor)
         except Tampered as refusal:
             _LOG.error("cannot release a key of ours, its seal does not open: %s", refusal.code)
             return None

@@ -1,4 +1,5 @@
-"""Gives a patient who has new keys everything that our organisation has written about them.
+"""Gives a patient who has new keys everything that our organisation or its predecessors have
+written about them.
 
 Each epoch that has records is sealed to the new encryption key. No private key of the patient is
 involved, and nobody learns anything that they did not know (ADR 0040).
@@ -13,6 +14,7 @@ from chain.errors import Rejected
 from client.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.follower import FollowedBlock
+from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
     all_releases,
@@ -57,6 +59,8 @@ class _Due(NamedTuple):
     patient: Recipient
     changed_ms: int
     names: list[CategoryName]
+    inherited: dict[bytes, str]
+    """Our predecessors, by the owner ids under which they are authors."""
 
 
 class KeyResealer:
@@ -69,6 +73,7 @@ class KeyResealer:
         self._submitter = submitter
         self._keyring = keyring
         self._rotator = rotator
+        self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
         """True if somebody got a new encryption key, or a category was opened."""
@@ -80,13 +85,13 @@ class KeyResealer:
         in_thread = self._submitter.backend.in_thread
         for patient in with_new_keys(block):
             current = await in_thread(partial(self._current, patient))
-            if not current:
-                continue
-            if await in_thread(partial(self._is_untouched, patient, current)):
+            ours = [each for each in current if each.author == self._submitter.owner]
+            if ours and await in_thread(partial(self._is_untouched, patient, ours)):
                 # Also epochs that the ledger takes for fresh: one that was under way during the
                 # change is sealed to the old key.
-                await self._rotator.rotate(current, anyway=True)
-            await self._reseal_all(patient, current)
+                await self._rotator.rotate(ours, anyway=True)
+            if current:
+                await self._reseal_all(patient, current)
         for name in await in_thread(partial(self._overtaken, block)):
             await self._rotator.rotate([name])
             await self._reseal_all(name.owner, [name])
@@ -111,7 +116,11 @@ class KeyResealer:
 
     async def _reseal_all(self, patient: bytes, current: Sequence[CategoryName]) -> None:
         due = await self._submitter.backend.in_thread(partial(self._due, patient, current))
-        keys = [key for name in due.names if (key := await self._find(name)) is not None]
+        keys = [
+            key
+            for name in due.names
+            if (key := await self._find(name, due.inherited.get(name.author))) is not None
+        ]
         for start in range(0, len(keys), TRANSACTION_RESEALS_MAX):
             await self._reseal(due, keys[start : start + TRANSACTION_RESEALS_MAX])
         if len(keys) < len(due.names):
@@ -119,17 +128,18 @@ class KeyResealer:
 
     def _current(self, patient: bytes) -> list[CategoryName]:
         state = decoded(self._submitter.backend.store.state)
-        names = current_names(state, patient, self._submitter.owner)
+        authors = (self._submitter.owner, *self._inheritance.authors(state))
+        names = [name for author in authors for name in current_names(state, patient, author)]
         return [each for each in names if not is_closed(state, patient, each.category)]
 
     def _due(self, patient: bytes, current: Sequence[CategoryName]) -> _Due:
         with self._submitter.backend.store.snapshot() as snapshot:
-            state, author = decoded(snapshot), self._submitter.owner
+            state = decoded(snapshot)
             entry = queries.principal(state, patient)
             assert entry is not None, "whoever has changed their keys is known"
             names = [
                 CategoryName(patient, category, author, epoch)
-                for category in (each.category for each in current)
+                for category, author in ((each.category, each.author) for each in current)
                 for epoch in sorted(
                     epochs_in_use(state, patient, AccessedContent(category, author))
                 )
@@ -138,7 +148,12 @@ class KeyResealer:
                 )
             ]
             changed_ms = key_changes.changed_ms(state, patient)
-            return _Due(Recipient(patient, entry.encryption_key), changed_ms, names)
+            return _Due(
+                Recipient(patient, entry.encryption_key),
+                changed_ms,
+                names,
+                self._inheritance.authors(state),
+            )
 
     def _is_untouched(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
         """False if something was resealed since the change: the rotation came before that."""
@@ -150,9 +165,11 @@ class KeyResealer:
             for each in all_releases(state, name)
         )
 
-    async def _find(self, name: CategoryName) -> CategoryKey | None:
+    async def _find(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:
         try:
-            return await self._keyring.find(name)
+            if predecessor is None:
+                return await self._keyring.find(name)
+            return await self._inheritance.find(name, predecessor)
         except Tampered:
             return None
 
@@ -161,7 +178,9 @@ class KeyResealer:
 
         def seal() -> None:
             for key in keys:
-                builder.reseal_key(key, due.patient, due.changed_ms)
+                builder.reseal_key(
+                    key, due.patient, due.changed_ms, due.inherited.get(key.name.author)
+                )
 
         await self._submitter.backend.in_thread(seal)
         try:

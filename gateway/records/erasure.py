@@ -19,11 +19,9 @@ from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.persons import ciphertexts
 from ledger.schema.care import (
-    ATTESTATION,
     ErasureApprove,
     ErasureAttest,
     ErasureEntry,
-    attestation_key,
 )
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RECORD, record_key
@@ -134,11 +132,12 @@ class Eraser:
             forget(owner_of(erasure), entry.category, entry.record)
 
     async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
-        def is_attested() -> bool:
-            key = attestation_key(erasure, submitter.owner)
-            return decoded(self._backend.store.state).read(key, ATTESTATION) is not None
+        def is_owed() -> bool:
+            """False for what was erased before our admission: we never had it."""
+            listed = patient_queries.attestations(self._backend.store.state, erasure)
+            return (submitter.member, None) in listed
 
-        if await self._backend.in_thread(is_attested):
+        if not await self._backend.in_thread(is_owed):
             return
         builder = submitter.builder()
         builder.add(ErasureAttest(erasure))

@@ -23,7 +23,8 @@ from ledger.ids import owner_of
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import AccessLog
 from ledger.schema.identity import PrincipalEntry
-from ledger.state import StateReader
+from ledger.state import StateReader, decoded
+from ledger.succession import acting_for
 from node.api.alerts import ALERTING, subject_of
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -88,7 +89,8 @@ class PatientWebhook:
 
     def _ours(self, state: StateReader, principal: bytes) -> PrincipalEntry | None:
         entry = queries.principal(state, principal)
-        return entry if entry and entry.organization == self._submitter.member else None
+        home = None if entry is None else acting_for(decoded(state), entry.organization)
+        return entry if home == self._submitter.member else None
 
     async def _post(self, body: bytes) -> str | None:
         """None if the receiver has accepted `body`, else why not."""

@@ -140,41 +140,30 @@ class RecordWriter:
         name = found if isinstance(found, CategoryName) else found.ended
         return None if name is None else await self._keyring.find(name)
 
-    async def renew(self, destination: Destination) -> None:
+    async def _renew(self, destination: Destination) -> None:
         """Opens the next epoch of one of the organisation's own categories if a member that may
-        read it has joined since. Raises `Rejected`, `NoQuorum`, `Busy`."""
-        members = frozenset(
-            each.id for each in queries.members(self._submitter.backend.store.state)
-        )
+        read it has joined since. The ledger itself ends the epochs when a member leaves."""
+        backend = self._submitter.backend
+        members = frozenset(each.id for each in queries.members(backend.store.state))
         if self._renewed.get(destination) == members:
             return
-        outdated = await self._submitter.backend.in_thread(
-            lambda: self._outdated_epoch(destination)
-        )
-        if outdated is not None:
-            builder = self._submitter.builder()
-            key = await self._submitter.backend.in_thread(
-                lambda: builder.open_next_epoch(*outdated)
-            )
-            await self._submitter.commit(builder)
-            await self._submitter.backend.in_thread(lambda: self._keyring.keep(key))
+        async with self._opening:
+            outdated = await backend.in_thread(lambda: self._outdated_epoch(destination))
+            if outdated is not None:
+                await self._open({destination: outdated})
         self._renewed[destination] = members
 
-    def _outdated_epoch(
-        self, destination: Destination
-    ) -> tuple[CategoryName, tuple[Recipient, ...]] | None:
-        """The current epoch and its intended readers, if it is not sealed to all of them."""
-        submitter = self._submitter
-        state = decoded(submitter.backend.store.state)
-        assert destination.category is not None, "a category of its own"
-        name = current_name(state, destination.owner, destination.category, submitter.owner)
-        if name is None:
+    def _outdated_epoch(self, destination: Destination) -> "_ToOpen | None":
+        """The next epoch, if the current one is not sealed to all of its intended readers."""
+        name = self._look(destination)
+        sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
+        if not isinstance(name, CategoryName) or sealed_to is None:
             return None
-        sealed_to = self._keyring.recipients(name)
-        if sealed_to is None:
+        state = decoded(self._submitter.backend.store.state)
+        recipients = _recipients(state, destination, self._submitter)
+        if {each.id for each in recipients} <= sealed_to:
             return None
-        recipients = _recipients(state, destination, submitter)
-        return None if {each.id for each in recipients} <= sealed_to else (name, recipients)
+        return _ToOpen(name.category, recipients, name)
 
     async def destination_of(self, record: bytes) -> Destination | None:
         """The category in which a record is; None for an unknown record."""
@@ -286,6 +275,9 @@ class RecordWriter:
         destinations = list(dict.fromkeys(destinations))
         if not destinations:
             return {}
+        for destination in destinations:
+            if destination.owner == self._submitter.owner:
+                await self._renew(destination)
         names = await self._names_of(destinations)
         distinct = list(dict.fromkeys(names))
         keys = await self._key_rotator.ready(distinct)

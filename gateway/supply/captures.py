@@ -206,8 +206,6 @@ class Captures:
 
     async def _write(self, events: Sequence[EventToDo]) -> None:
         destinations = await self._destinations(events)
-        for destination in dict.fromkeys(destinations):
-            await self._writer.renew(destination)
         corrected = await self._corrected(events)
 
         def compose(draft: Draft) -> list[CapturedEvent]:

@@ -9,9 +9,11 @@ from typing import Final
 
 from chain.errors import Rejected
 from chain.types import PrincipalKind
+from ledger.authority import is_regulator
 from ledger.request import Request
 from ledger.schema.goods import CONTAINER, PRODUCT, ItemEntry, container_key, product_key
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 from ledger.supply.custody import Custody, custody_of, lot_of
 from ledger.supply.naming import gtin_of, is_class, is_product
 
@@ -31,6 +33,15 @@ QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
     """The sender's organisation; None if the sender is of none of `kinds`."""
     return request.organization if request.principal.kind in kinds else None
+
+
+def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str) -> bool:
+    """True if the sender is of one of `kinds`, and acts for `member`, for its successor or for a
+    regulator."""
+    organization = signs_for(request, kinds)
+    return organization is not None and (
+        organization == acting_for(request.state, member) or is_regulator(request)
+    )
 
 
 def active(state: EntryReader, item: str, field: str) -> Custody:
@@ -56,10 +67,12 @@ def check_serial(state: EntryReader, item: str, field: str) -> None:
 
 
 def maker_of_class(state: EntryReader, item_class: str) -> str | None:
-    """The manufacturer of a lot or product; None if the product is not registered."""
+    """The manufacturer of a lot or product, or its successor; None if it is not registered."""
     gtin = gtin_of(item_class)
     product = None if gtin is None else state.read(product_key(gtin), PRODUCT)
-    return None if product is None else product.manufacturer
+    if product is None:
+        return None
+    return acting_for(state, product.manufacturer) or product.manufacturer
 
 
 def maker_of_all(state: EntryReader, classes: Iterable[str]) -> str | None:

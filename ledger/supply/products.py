@@ -15,6 +15,7 @@ from ledger.schema.goods import (
     product_share_key,
 )
 from ledger.schema.identity import ORGANIZATION, organization_key
+from ledger.succession import check_not_former
 from ledger.supply.parties import registrar
 
 
@@ -53,5 +54,6 @@ def share_product(request: Request, action: ProductShare) -> None:
         raise Rejected("product.no_key", "gtin")
     if request.state.read(organization_key(action.organization), ORGANIZATION) is None:
         raise Rejected("product.unknown_organization", "organization")
+    check_not_former(request.state, action.organization, "organization")
     place = product_share_key(action.gtin, organization_owner(action.organization))
     request.state.write(place, SHARE, ShareEntry(action.sealed, request.block.timestamp_ms))

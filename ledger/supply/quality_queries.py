@@ -4,12 +4,14 @@ Each works on any `StateReader`. Pages are sorted by key. What a recall covers i
 `ledger.supply.recalled`.
 """
 
+from collections.abc import Iterator
+from heapq import merge
 from itertools import islice
 from typing import NamedTuple, TypeVar
 
 from chain.codec import Codec
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
-from ledger.queries import members
+from ledger.queries import organizations, predecessors
 from ledger.schema.quality import (
     ACKNOWLEDGEMENT,
     EXCURSION,
@@ -76,7 +78,8 @@ def recalls(
 def acknowledgements(
     state: StateReader, recall: bytes
 ) -> tuple[tuple[str, AcknowledgementEntry | None], ...]:
-    """For every organisation, by id, its acknowledgement; None if it is missing."""
+    """For every organisation, by id, its acknowledgement; None if it is missing. Former members are
+    included, because patients who got recalled goods from them must not be overlooked."""
     view = decoded(state)
     return tuple(
         (
@@ -85,7 +88,7 @@ def acknowledgements(
                 recall_acknowledgement_key(recall, organization_owner(each.id)), ACKNOWLEDGEMENT
             ),
         )
-        for each in members(state)
+        for each in organizations(state)
     )
 
 
@@ -161,15 +164,20 @@ def verification(state: StateReader, verification: bytes) -> VerificationEntry |
 def verifications_open(
     state: StateReader, manufacturer: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
-    """Up to `limit` of (verification id, question) that a manufacturer has not answered, oldest
-    first, after the question `after`, which may be answered."""
-    owner = organization_owner(manufacturer)
-    prefix = verifications_open_prefix(owner)
+    """Up to `limit` of (verification id, question) that a manufacturer or its predecessors have not
+    answered, oldest first, after the question `after`, which may be answered."""
     last = verification(state, after) if after else None
-    start = b"" if last is None else verification_open_key(owner, last.requested_ms, after)
+
+    def cursors(member: str) -> Iterator[bytes]:
+        owner = organization_owner(member)
+        prefix = verifications_open_prefix(owner)
+        start = b"" if last is None else verification_open_key(owner, last.requested_ms, after)
+        return (key[len(prefix) :] for key, _ in state.scan(prefix, start))
+
     found = []
-    for key, _ in islice(state.scan(prefix, start), limit):
-        waiting = key[len(prefix) + TIME_BYTES :]
+    asked = (manufacturer, *predecessors(state, manufacturer))
+    for cursor in islice(merge(*map(cursors, asked)), limit):
+        waiting = cursor[TIME_BYTES:]
         entry = verification(state, waiting)
         assert entry is not None, "the index names questions that exist"
         found.append((waiting, entry))

@@ -35,6 +35,7 @@ from ledger.supply.duties import (
     PERSON_KINDS,
     SITE_KINDS,
     active,
+    decides_for,
     maker_of_class,
     maker_of_item,
     signs_for,
@@ -81,7 +82,7 @@ def release(request: Request, action: QuarantineRelease) -> None:
     amount of a lot that `action.organization` has in hand.
     """
     organization = signs_for(request, PERSON_KINDS)
-    if organization is None or not (organization == action.organization or is_regulator(request)):
+    if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
         raise Rejected("quarantine.not_permitted", "subject")
     key = quarantine_key(action.subject, organization_owner(action.organization))
     entry = request.state.read(key, QUARANTINE)

@@ -33,7 +33,7 @@ from ledger.schema.quality import (
 from ledger.state import Overlay
 from ledger.supply.classes import recall_class, with_recall
 from ledger.supply.custody import lot_of
-from ledger.supply.duties import QUALITY_KINDS, SITE_KINDS, maker_of_class, signs_for
+from ledger.supply.duties import QUALITY_KINDS, SITE_KINDS, decides_for, maker_of_class, signs_for
 from ledger.supply.naming import gtin_of, is_class, is_product
 from ledger.supply.outcomes import next_outcome, whole_product
 
@@ -154,8 +154,7 @@ def close(request: Request, action: RecallClose) -> None:
     A closed recall can still be lifted, in case it turns out to be a mistake.
     """
     entry = _read(request, action.recall)
-    organization = signs_for(request, QUALITY_KINDS)
-    if organization != entry.organization and not (organization and is_regulator(request)):
+    if not decides_for(request, QUALITY_KINDS, entry.organization):
         raise Rejected("recall.not_permitted", "recall")
     closed_ms = entry.closed_ms
     if closed_ms is None:

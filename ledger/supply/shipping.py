@@ -22,6 +22,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION, organization_key
 from ledger.state import Overlay
+from ledger.succession import check_not_former
 from ledger.supply.event_context import EventContext
 from ledger.supply.finishing import finish_all
 from ledger.supply.holdings import under_way
@@ -39,6 +40,7 @@ def ship(context: EventContext) -> None:
         return
     if context.state.read(organization_key(receiver), ORGANIZATION) is None:
         raise Rejected("supply.unknown_receiver", "receiver")
+    check_not_former(context.state, receiver, "receiver")
     may_be_held = context.ships_held
     carried, count = Tally(), 0
 

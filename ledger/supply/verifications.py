@@ -18,6 +18,7 @@ from ledger.schema.quality import (
     verification_key,
     verification_open_key,
 )
+from ledger.succession import acting_for, check_not_former
 from ledger.supply.custody import item_of
 from ledger.supply.duties import QUALITY_KINDS, SITE_KINDS, check_serial, maker_of_item, signs_for
 from ledger.supply.suspects import clear, doubt, is_held_as_suspect
@@ -35,6 +36,7 @@ def ask(request: Request, action: VerificationRequest) -> None:
     maker = maker_of_item(request.state, action.item, entry)
     if maker is None:
         raise Rejected("verification.no_manufacturer", "item")
+    check_not_former(request.state, maker, "item")
     now_ms = request.block.timestamp_ms
     asked = VerificationEntry(
         organization,
@@ -56,18 +58,20 @@ def respond(request: Request, action: VerificationRespond) -> None:
     asked = request.state.read(verification_key(action.verification), VERIFICATION)
     if asked is None:
         raise Rejected("verification.unknown", "verification")
-    if signs_for(request, SITE_KINDS) != asked.manufacturer:
+    maker = signs_for(request, SITE_KINDS)
+    if maker is None or maker != acting_for(request.state, asked.manufacturer):
         raise Rejected("verification.not_permitted", "verification")
     if asked.verdict is not None:
         raise Rejected("verification.answered", "verification")
     now_ms = request.block.timestamp_ms
     answer = msgspec.structs.replace(
-        asked, verdict=action.verdict, responded_ms=now_ms, note=action.note
+        asked, manufacturer=maker, verdict=action.verdict, responded_ms=now_ms, note=action.note
     )
     request.state.write(verification_key(action.verification), VERIFICATION, answer)
-    waiting = verification_open_key(request.author, asked.requested_ms, action.verification)
+    owner = organization_owner(asked.manufacturer)
+    waiting = verification_open_key(owner, asked.requested_ms, action.verification)
     request.state.write(waiting, NUMBER, None)
-    _take_effect(request, action, asked)
+    _take_effect(request, action, answer)
 
 
 def _take_effect(request: Request, action: VerificationRespond, asked: VerificationEntry) -> None:

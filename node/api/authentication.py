@@ -1,7 +1,7 @@
 """Authentication: exchanges an assertion for a token, and a token for a verified caller.
 
 The principal is read from the state at the tip each time, so a key that the ledger no longer
-accepts is refused from that block on.
+accepts is refused from that block on. So is the staff of a former member.
 """
 
 import asyncio
@@ -13,6 +13,9 @@ from aiohttp import web
 from chain.document import to_document
 from client.wire import ASSERTION_TYPE
 from ledger import queries
+from ledger.proxies import PROXY_KINDS
+from ledger.state import decoded
+from ledger.succession import former_member
 from node.api import assertions
 from node.api.access import (
     REGISTRABLE_KINDS,
@@ -56,7 +59,7 @@ async def sign_in(call: Call) -> web.Response:
             "not_verified",
             "no key that is valid now verifies the assertion",
             "sign with the principal's current key; check the principal's id, and the kid of a "
-            "registered key",
+            "registered key, and that their organisation is still a member",
         )
     scopes = _granted(form.get("scope"), known, api.backend.me)
     # Never used before it is issued, by whatever clock: after a restart, `iat` alone tells whether
@@ -117,8 +120,12 @@ def _read(api: Api, principal: bytes) -> KnownPrincipal | None:
     with api.backend.store.snapshot() as state:
         entry = queries.principal(state, principal)
         keys = queries.sender_keys(state, principal, api.next_block_ms(state.header))
-    if entry is None or not keys:
-        return None
+        if entry is None or not keys:
+            return None
+        # Patients and proxies act for themselves, whichever organisation registered them.
+        is_staff = entry.kind not in PROXY_KINDS
+        if is_staff and former_member(decoded(state), entry.organization) is not None:
+            return None
     registered: tuple[RegisteredKey, ...] = ()
     is_own = entry.organization == api.backend.me and entry.kind in REGISTRABLE_KINDS
     if is_own and api.registered is not None:

@@ -244,16 +244,20 @@ class StateEntry(Record, frozen=True):
 
 
 class OrganizationDocument(Record, frozen=True):
-    """A member. `owner` is the id under which it writes, receives keys and is granted consents."""
+    """A member or a `former` one. `owner` is the id under which it writes, receives keys and is
+    granted consents. `acting` is the member that has its duties now: itself, a successor, or
+    nobody."""
 
     id: MemberId
     owner: PrincipalId
     name: str
     role: Role
+    former: bool
+    acting: MemberId | None
 
 
 class OrganizationPage(Record, frozen=True):
-    """All members, without their keys, which take kilobytes for each."""
+    """All members and former members, without their keys, which take kilobytes for each."""
 
     organizations: tuple[OrganizationDocument, ...]
 

@@ -12,7 +12,8 @@ from ledger.ids import organization_owner, owner_of
 from ledger.proxies import PROXY_KINDS
 from ledger.schema.consortium import OrganizationAdmit
 from ledger.schema.record import CategoryEntry, RecordEntry
-from ledger.state import StateReader
+from ledger.state import StateReader, decoded
+from ledger.succession import acting_for
 from node.api.calls import Call
 from node.api.documents import (
     CategoryDocument,
@@ -36,11 +37,16 @@ _ID_BYTES = 16
 
 async def organizations(call: Call) -> web.Response:
     """The names and roles of all organisations."""
-    found = [
-        OrganizationDocument(each.id, organization_owner(each.id), each.name, each.role)
-        for each in await ask(call, queries.organizations)
-    ]
-    return call.reply(OrganizationPage(tuple(found)))
+    return call.reply(OrganizationPage(tuple(await ask(call, _organizations))))
+
+
+def _organizations(state: StateReader) -> list[OrganizationDocument]:
+    view, found = decoded(state), []
+    for each in queries.organizations(state):
+        owner, acting = organization_owner(each.id), acting_for(view, each.id)
+        is_former = acting != each.id
+        found.append(OrganizationDocument(each.id, owner, each.name, each.role, is_former, acting))
+    return found
 
 
 async def members(call: Call) -> web.Response:

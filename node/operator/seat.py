@@ -6,7 +6,8 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from ledger.queries import organization, validators
-from ledger.state import StateReader
+from ledger.state import StateReader, decoded
+from ledger.succession import former_member
 
 ANNOUNCE: Final = "medlock node announce --dir DIR"
 
@@ -30,6 +31,8 @@ def look(
             "card.json to a member. The node goes on by itself after the vote"
         )
         return [Finding(logging.WARNING, waiting)]
+    if former_member(decoded(state), me) is not None:
+        return []  # The running node says so, and no key would help.
     known = entry.node
     seat = validators(state).key(me)
     if seat is not None and seat not in held:

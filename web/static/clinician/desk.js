@@ -65,8 +65,9 @@ function Connect({ session, patient }) {
       session.get(`/v1/principals/${patient}`),
       session.get(`/v1/patients/${patient}/recovery`),
     ]);
+    const home = session.actingFor(principal.organization) ?? principal.organization;
     const state =
-      principal.organization !== session.wallet.organization
+      home !== session.wallet.organization
         ? "elsewhere"
         : ["waiting", "objected"].includes(recovery?.status)
           ? recovery.status
@@ -76,7 +77,7 @@ function Connect({ session, patient }) {
     return {
       person,
       state,
-      hospital: session.nameOf(principal.organization),
+      hospital: session.nameOf(home),
       due: recovery && dateTime(recovery.due_ms),
     };
   });

@@ -26,6 +26,8 @@ export class Session {
   #clockAheadMs = 0;
   /** @type {Member[]} */
   members = [];
+  /** Members and former members. @type {typeof this.members} */
+  organizations = [];
   /** True for staff who signed in with their organisation's identity provider. */
   isLeased = false;
 
@@ -41,7 +43,8 @@ export class Session {
 
   /** Signs in. Throws a `Problem` if the network does not know the wallet. */
   async start() {
-    this.members = (await this.get("/v1/organizations", { offline: true })).organizations;
+    this.organizations = (await this.get("/v1/organizations", { offline: true })).organizations;
+    this.members = this.organizations.filter(({ former }) => !former);
     if (this.wallet.organization) await loadStaffWords();
     return this;
   }
@@ -55,7 +58,19 @@ export class Session {
 
   /** An organisation by its id or its owner id. @param {string | null} id */
   member(id) {
-    return this.members.find((each) => each.id === id || each.owner === id);
+    return this.organizations.find((each) => each.id === id || each.owner === id);
+  }
+
+  /** `id`, or the successor if it is a former member; null if that has none. @param {string} id @returns {string | null} */
+  actingFor(id) {
+    const member = this.member(id);
+    return member?.former ? member.acting : id;
+  }
+
+  /** The readers of a note, each once, with successors in place of former members. @param {string[]} ids */
+  recipients(ids) {
+    const readers = new Set(ids.flatMap((id) => this.actingFor(id) ?? []));
+    return Promise.all([...readers].map((id) => this.recipient(id)));
   }
 
   /** @param {string} id Of an organisation, as for `member`. */

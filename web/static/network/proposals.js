@@ -20,7 +20,10 @@ export async function proposalsFor(session) {
     if (each.state !== "open") continue;
     Object.assign(each, await session.get(`/v1/proposals/${each.id}`));
     const voted = each.votes.map((/** @type {any} */ vote) => vote.organization);
-    each.isWaiting = ![subject.organization, ...consortium.suspended, ...voted].includes(own);
+    // One of two members votes on its own departure.
+    const isOfTwo = subject.type === "organization.release" && consortium.members.length === 2;
+    const concerned = isOfTwo ? [] : [subject.organization];
+    each.isWaiting = ![...concerned, ...consortium.suspended, ...voted].includes(own);
   }
   return {
     consortium,

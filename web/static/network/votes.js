@@ -47,11 +47,14 @@ export default function Votes({ session }) {
 /** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean, fingerprint: string | null}}} props */
 function Proposal({ session, consortium, reload, found }) {
   const { id, proposal, votes, voters, needed, isWaiting, fingerprint } = found;
-  const { card, type, forced } = proposal.subject;
+  const { card, type, forced, successor, loss } = proposal.subject;
   const keys = keysAsked(consortium, proposal.subject);
   const { member } = session.network;
   const count = votes.filter(
-    (each) => each.side === "for" && !consortium.suspended.includes(each.organization),
+    ({ side, organization }) =>
+      side === "for" &&
+      !consortium.suspended.includes(organization) &&
+      consortium.members.some((each) => each.id === organization),
   ).length;
 
   /** @param {{side: string}} values @param {FormData} all */
@@ -74,6 +77,12 @@ function Proposal({ session, consortium, reload, found }) {
     <h2>${subjectText(session, proposal.subject)}</h2>
     <p>${t(`network.effects.${type}`, proposal.subject)}</p>
     ${type === "rules.activate" && forced && html`<p><strong>${t("network.votes.forced_rules")}</strong></p>`}
+    ${successor && html`<p>${t("network.votes.successor", { who: session.nameOf(successor) })}</p>`}
+    ${
+      loss &&
+      html`<p><strong>${t("network.votes.loss")}</strong></p>
+        <blockquote>${loss}</blockquote>`
+    }
     ${
       card &&
       html`<p>

@@ -57,9 +57,10 @@ export class Patient {
     );
   }
 
-  /** The member that registered the patient. @returns {Promise<string>} */
+  /** The member that registered the patient, or its successor. @returns {Promise<string>} */
   async hospital() {
-    return (await this.session.get(`/v1/principals/${this.id}`)).principal.organization;
+    const { organization } = (await this.session.get(`/v1/principals/${this.id}`)).principal;
+    return this.session.actingFor(organization) ?? organization;
   }
 
   /** The words of a note about the patient. @param {string} hash */
@@ -85,8 +86,7 @@ export class Patient {
   async submitWithNote(action, words, members) {
     const { session } = this;
     if (!words.trim()) return session.submit([action]);
-    const readers = [...new Set([this.id, session.wallet.principal, ...members])];
-    const recipients = await Promise.all(readers.map((id) => session.recipient(id)));
+    const recipients = await session.recipients([this.id, session.wallet.principal, ...members]);
     const { raw, hash } = await (await notesModule()).sealNote(session, words, this.id, recipients);
     return session.submit([{ ...action, note: hash }], { attachments: [raw] });
   }

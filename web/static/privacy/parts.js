@@ -21,7 +21,7 @@ export function answerDueMs(askedMs) {
 export function supervised(session) {
   const own = String(session.wallet.organization);
   if (session.member(own)?.role !== "regulator") return [own];
-  return session.members.filter(({ role }) => role !== "regulator").map(({ id }) => id);
+  return session.organizations.filter(({ role }) => role !== "regulator").map(({ id }) => id);
 }
 
 /** How much an access has opened. @param {{records: string[]}} access */

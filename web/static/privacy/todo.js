@@ -65,7 +65,9 @@ async function loadDuties(session) {
     const lists = members.map((each) =>
       session.list(`/v1/organizations/${each}/${list}?limit=200`, name),
     );
-    return (await Promise.all(lists)).flat();
+    // A case of a former member is on the list of everybody who may stand in for it.
+    const found = (await Promise.all(lists)).flat();
+    return [...new Map(found.map((each) => [each.id, each])).values()];
   }
   const judges = session.wallet.kind === "auditor" ? [String(session.wallet.organization)] : [];
   const [reviews, disputes, erasures, holds] = await Promise.all([
