@@ -109,6 +109,8 @@ class NodeBackend:
             outcome = Busy(
                 "node.stopping", "this node is stopping; use another, or try again later"
             )
+        elif isinstance(outcome, InvalidMessage) and outcome.code == "rules.changed":
+            outcome = Busy(outcome.code, "new rules have just become active; submit it again")
         if isinstance(outcome, InvalidMessage | Rejected | Busy):
             parts.metrics.refused.labels(code=outcome.code).inc()
             return outcome

@@ -202,7 +202,8 @@ def test_every_command_signs_in_with_the_right_wallet_of_the_directory(
     operator: Operator, name: str
 ) -> None:
     kind = "administrator" if name in BY_ADMINISTRATORS else "service"
-    assert operator.caller(name, "--dir", operator.path) == operator.id_of(kind)
+    elsewhere = ("--api", operator.doorman.url) if name == "node find-peers" else ()
+    assert operator.caller(name, "--dir", operator.path, *elsewhere) == operator.id_of(kind)
 
 
 def test_what_the_help_leaves_to_administrators_is_signed_by_one() -> None:

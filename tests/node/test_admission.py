@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
-from chain.transaction import SIGNED
+from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, SIGNED
 from node.blocks.admission import Admitted, Offered, OnChain, Outcome
 from simulator.consortium import _enrolment
 from tests.node.lone_validator import LoneValidator
@@ -48,9 +48,15 @@ def test_only_what_a_transaction_names_comes_along_and_not_too_much_of_it(strict
         raw = one.naming(b"sealed")
         unnamed = ("transaction.attachment_wrong", "attachments")
         assert refusal(admitted(one, raw, b"sealed", b"more", strict=strict)) == unnamed
-        one.node.parameters = replace(one.node.parameters, inline_attachment_bytes_max=5)
         too_large = ("transaction.attachments_too_large", "attachments")
-        assert refusal(admitted(one, raw, b"sealed", strict=strict)) == too_large
+        largest = bytes(INLINE_ATTACHMENT_BYTES_MAX + 1)
+        assert refusal(admitted(one, one.naming(largest), largest, strict=strict)) == too_large
+        one.node.parameters = replace(one.node.parameters, inline_attachment_bytes_max=5)
+        outcome = admitted(one, raw, b"sealed", strict=strict)
+        if strict:
+            assert refusal(outcome) == too_large
+        else:
+            assert isinstance(outcome, Admitted), "a peer may have taken it under a higher limit"
 
 
 def test_what_has_expired_is_refused_unless_it_is_on_the_chain() -> None:

@@ -162,6 +162,14 @@ def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> N
     assert usual.result().result.ok
 
 
+def test_a_client_whose_transaction_meets_the_activation_is_told_to_try_again(one: Voted) -> None:
+    before = one.node.parameters
+    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    one.node.parameters = before
+    with pytest.raises(Busy, match=r"rules\.changed"):
+        one.result(NodeBackend(one.node).submit(one.transaction(), ()))
+
+
 def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rules(
     one: Voted,
 ) -> None:

@@ -12,9 +12,11 @@ import pytest
 from msgspec import inspect, msgpack
 
 from chain.block import Block
+from chain.card import sign_card
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.codec import Record
 from chain.errors import InvalidMessage
+from chain.genesis import GenesisPrincipal, Member
 from chain.keys import Domain, SigningKey
 from chain.readiness import Readiness, sign_readiness
 from chain.transaction import (
@@ -41,19 +43,20 @@ from consensus.messages import (
     ViewChange,
 )
 from ledger.actions import ACTION, Action
-from ledger.schema.consortium import NodeAnnounce, ProposalVote
+from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
 from node.blocks.authentication import checks
 from p2p import wire
 from p2p.mesh import Channel
 from simulator.consortium import node_entry
 from tests.fuzz.shapes import all_codecs
+from tests.ledger.ledger_world import ENCRYPTION
 from tests.node.lone_validator import OTHERS, LoneValidator
 
 STRANGER: Final = "e"
 """Has a key, and no seat."""
-NOT_FROM_OTHERS: Final = {"entry", "message", "receipt", "vote_record"}
-"""Codecs of what has signatures and comes to no node by itself: files, receipts, and messages
-(they are in packets)."""
+NOT_FROM_OTHERS: Final = {"entry", "message", "proposal", "receipt", "vote_record"}
+"""Codecs of what has signatures and comes to no node by itself: files, receipts, entries of the
+state, and messages (they are in packets)."""
 FROM_OTHERS: Final = [
     inspect.type_info(codec.shape)
     for codec in all_codecs().values()
@@ -98,7 +101,7 @@ class ForgingKey(SigningKey):
         wrong = {
             f"{place}: nobody's": bytes(64),
             f"{place}: another's": SigningKey(bytes(32)).sign(genesis_hash, domain, canonical),
-            f"{place}: of another network": sign(bytes(32), domain, canonical),
+            f"{place}: of another network": sign(b"n" * 32, domain, canonical),
             f"{place}: of another kind": sign(genesis_hash, other_domain, canonical),
         }
         for index, changed in enumerate(with_one_change(canonical)):
@@ -217,7 +220,11 @@ class Peers:
         consensus_key = self.key("a")
         readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 1)
         ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(2)]
+        founder = self.key("e", b"a")
+        staff = (GenesisPrincipal(bytes(16), "administrator", founder.public, ENCRYPTION),)
+        card = sign_card(Member("e", "E", "clinic", ENCRYPTION, staff, None), [founder])
         actions: tuple[Action, ...] = (
+            ProposalOpen(bytes(16), OrganizationAdmit(card)),
             NodeAnnounce(node_entry("a", consensus_key.public), ready[0]),
             ProposalVote(bytes(16), "for", (ready[1],)),
         )
