@@ -170,6 +170,14 @@ def test_a_client_whose_transaction_meets_the_activation_is_told_to_try_again(on
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
 
 
+def test_a_proposal_that_was_overtaken_by_the_activation_drops_no_transaction(one: Voted) -> None:
+    entry, tip = one.pool(one.transaction()), one.node.engine.tip
+    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    executor = one.node.proposals._executor
+    executed, stale = executor.build(tip.header, tip.validators, [entry], one.now_ms, "d")
+    assert (executed.prepared, stale) == ([], [])
+
+
 def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rules(
     one: Voted,
 ) -> None:
