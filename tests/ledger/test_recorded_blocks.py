@@ -7,7 +7,7 @@ version of the rules. Only a version that is not released yet is recorded anew, 
 """
 
 import lzma
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -34,7 +34,7 @@ from storage.memory import memory_store
 from tests import next_release
 from tests.ledger.governance_world import activation, card_of, change, joining
 from tests.ledger.ledger_world import START_MS, digest, key
-from tests.ledger.odd_stories import STORIES, founding, rekey
+from tests.ledger.odd_stories import STORIES, Telling, founding, rekey
 from tests.ledger.odd_trials import Case
 from tests.ledger.odd_values import odd_values, spots_of
 from tests.ledger.odd_world import OddWorld, Step, by, members
@@ -101,19 +101,17 @@ class Recorder(OddWorld):
         # A new key of an organisation ends all epochs, which the other stories do not expect.
         for run, story in enumerate(sorted(STORIES, key=lambda each: each is rekey), 1):
             step = self.tell(story(self, str(run)))
-            for odd in self._rejected(story, step):
-                self.commit(prepare(self.signed(odd), self.parameters))
+            self._commit_rejected(variants(story, step))
             self.commit(prepare(self.signed(step), self.parameters))
+            self._commit_rejected([step])
 
-    def _rejected(self, story: object, step: Step) -> Iterator[Step]:
-        """Variants of `step`, one for each code that no earlier one was rejected with."""
-        for spot in spots_of(step.actions[-1]):
-            for number in range(len(odd_values(spot))):
-                odd = Case(story, spot.field, number).change(step)
-                code = self.outcome(odd)
-                if code in REJECTIONS and code not in self._codes:
-                    self._codes.add(code)
-                    yield odd
+    def _commit_rejected(self, steps: Iterable[Step]) -> None:
+        """Those of `steps` that are rejected, with a code that none before them was."""
+        for step in steps:
+            code = self.outcome(step)
+            if code in REJECTIONS and code not in self._codes:
+                self._codes.add(code)
+                self.commit(prepare(self.signed(step), self.parameters))
 
     def decide(self, proposal, shown=()) -> None:
         """All members that may vote do so, until it is decided."""
@@ -124,6 +122,15 @@ class Recorder(OddWorld):
             if self.outcome(cast) == "ok":
                 self.enact(cast)
         assert proposal_of(self.state, proposal.proposal).status == "enacted"
+
+
+def variants(story: Telling, step: Step) -> Iterator[Step]:
+    """The step from other senders, and with each odd value."""
+    for sender in ("wholesaler-logger", "hospital-b-nurse", "regulator-admin", "pharmacy-admin"):
+        yield step._replace(sender=sender)
+    for spot in spots_of(step.actions[-1]):
+        for number in range(len(odd_values(spot))):
+            yield Case(story, spot.field, number).change(step)
 
 
 def record(version: int) -> Recording:
@@ -147,11 +154,18 @@ def record(version: int) -> Recording:
     return world.recording
 
 
-def recording_of(version: int, request: pytest.FixtureRequest) -> Recording:
-    path = RECORDED / f"rules-{version}"
+@pytest.fixture(scope="module", autouse=True)
+def _recorded_anew(request: pytest.FixtureRequest) -> None:
     if request.config.getoption("--rewrite-transcripts"):
-        path.write_bytes(lzma.compress(msgspec.msgpack.encode(record(version))))
-    return msgspec.msgpack.decode(lzma.decompress(path.read_bytes()), type=Recording)
+        for version, release in ((1, nullcontext), (2, next_release.installed)):
+            with release():
+                raw = msgspec.msgpack.encode(record(version))
+            (RECORDED / f"rules-{version}").write_bytes(lzma.compress(raw))
+
+
+def recording_of(version: int) -> Recording:
+    raw = lzma.decompress((RECORDED / f"rules-{version}").read_bytes())
+    return msgspec.msgpack.decode(raw, type=Recording)
 
 
 @pytest.mark.parametrize(
@@ -161,22 +175,20 @@ def recording_of(version: int, request: pytest.FixtureRequest) -> Recording:
         *((next_release.installed, each) for each in (1, 2)),
     ],
 )
-def test_recorded_blocks_give_the_roots_in_their_headers(
-    release, version: int, request: pytest.FixtureRequest
-) -> None:
+def test_recorded_blocks_give_the_roots_in_their_headers(release, version: int) -> None:
     with release():
-        recording = recording_of(version, request)
+        recording = recording_of(version)
         chain = Chain(recording.genesis)
         for block in recording.blocks:
             assert chain.replay(block).block_hash == block.header.hash
         assert queries.parameters(chain.store.state).rules_version == 2
 
 
-def test_the_recording_has_every_kind_of_action(request: pytest.FixtureRequest) -> None:
+def test_the_recording_has_every_kind_of_action() -> None:
     """An action that is added to a version that is released fails here."""
     recorded = {
         kind_of(action)
-        for block in recording_of(1, request).blocks
+        for block in recording_of(1).blocks
         for raw in block.transactions
         for action in BODY.decode(SIGNED.decode(raw).body).actions
     }

@@ -179,4 +179,3 @@ def test_proposals_about_members_and_limits_say_what_they_would_do(
     joining.get_by_role("radio", name="In favour").check()
     joining.get_by_role("button", name="Cast the vote").click()
     expect(joining).to_contain_text("Hospital A: In favour")
-    page.screenshot(path="/tmp/votes.png", full_page=True)
