@@ -1,21 +1,49 @@
 """A vote releases a member from the consortium (invariant 20 of docs/ledger.md)."""
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey
-from ledger import governance_queries, queries
+from ledger import duty_queries, governance_queries, patient_queries, queries, recoveries
+from ledger.acquaintance import may_know_of
 from ledger.ids import organization_owner
-from ledger.schema.care import ErasureAttest
+from ledger.schema.care import (
+    EmergencyClose,
+    EmergencyReview,
+    ErasureApprove,
+    ErasureAttest,
+    HoldRelease,
+)
+from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
-from ledger.schema.identity import OrganizationRekey
+from ledger.schema.goods import ProductShare
+from ledger.schema.identity import OrganizationRekey, PrincipalEnrol
+from ledger.schema.person import PatientMerge
 from ledger.schema.record import CategoryRotate, RecordPut
-from ledger.schema.succession import HandoverAccept, HandoverOffer
+from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
+from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
+from ledger.supply.quality_queries import verifications_open
+from ledger.supply.recalled import progress_of
 from node.network.peers import peer_addresses
+from tests.ledger.consent_world import (
+    ANNA,
+    access,
+    consent_of,
+    decision,
+    emergency,
+    erasure,
+    grant,
+    hold,
+    logged,
+    release,
+    revoke,
+)
 from tests.ledger.governance_world import (
     ADMINISTRATORS,
     admission,
+    agree,
     announcement,
     card_of,
     decide,
@@ -38,7 +66,16 @@ from tests.ledger.ledger_world import (
     put,
     record_of,
 )
-from tests.ledger.supply.supply_world import SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.quality_world import (
+    answer,
+    closing,
+    quarantine,
+    question,
+    recall,
+    releasing,
+    sold_to,
+)
+from tests.ledger.supply.supply_world import RIVALS, SupplyWorld, lot, pack, quantities
 
 STAYING = ("admin-b", "admin-r", "admin-w")
 OTHER_KEY = EncryptionKey(1, b"n" * 32)
@@ -240,3 +277,190 @@ def test_nothing_is_written_under_a_key_that_a_former_member_may_have() -> None:
     # That epoch may have been sealed before the vote.
     world.pass_time(world.parameters.validity_ms_max)
     assert write("later", 1) == "category.epoch_not_current"
+
+
+# What becomes of its patients.
+
+X_RAY, CONSENT = record_of("anna", "x-ray"), consent_of("anna", "hospital-b")
+NEW_PHONE = key("new phone")
+
+
+@pytest.fixture
+def cared_for() -> World:
+    """Anna has a record at hospital A, and there is a clinic with a privacy officer."""
+    world = World()
+    world.register("anna")
+    assert world.submit("doctor-a", put(X_RAY)) == OK
+    agree(world, joining("join", card_of("clinic-c")), "clinic-c")
+    officer = PrincipalEnrol(person("auditor-c"), "auditor", key("auditor-c").public, ENCRYPTION)
+    assert world.submit("clinic-c admin", officer) == OK
+    return world
+
+
+def test_only_the_last_successor_gives_out_keys_and_only_for_a_logged_access(
+    cared_for: World,
+) -> None:
+    world, read = cared_for, access("read", X_RAY, cited=CONSENT)
+    leave(world, "hospital-a", "hospital-b")
+    assert not decision(world, "doctor-b", X_RAY).permit, "a successor is not the author"
+    assert world.submit("anna", grant(CONSENT)) == OK
+    assert world.submit("doctor-b", read) == OK
+    given = KeyInherited("hospital-a", release(logged(world, read)))
+    for sender in ("clinic-c service", "anna"):
+        assert world.submit(sender, given).code == "successor.other"
+    unlogged = KeyInherited("hospital-a", release(logged(world, access("other", X_RAY))))
+    assert world.submit("gateway-b", unlogged) == Result(
+        "access.unknown", "actions[0].action.access"
+    )
+    assert world.submit("gateway-b", given) == OK
+    leave(world, "hospital-b", "clinic-c")
+    assert world.submit("clinic-c service", given).code == "access.basis_not_in_force"
+
+
+def test_patients_go_on_but_permit_a_former_member_nothing(cared_for: World) -> None:
+    world = cared_for
+    assert world.submit("anna", grant(CONSENT)) == OK
+    leave(world, "hospital-a")
+    leave(world, "hospital-b")
+    assert not decision(world, "doctor-b", X_RAY).permit
+    for grantee in ("hospital-b", "doctor-b"):
+        assert world.submit("anna", grant(consent_of("anna", grantee, "again"))) == Result(
+            "organization.former", "actions[0].consent"
+        )
+    assert world.submit("anna", revoke(CONSENT)) == OK
+    assert decision(world, "anna", X_RAY).permit
+
+
+@pytest.mark.parametrize(
+    ("successor", "stewards"), [("clinic-c", ["clinic-c"]), (None, ["hospital-b", "clinic-c"])]
+)
+def test_erasures_and_holds_pass_to_the_successor_or_to_all_who_treat(
+    cared_for: World, successor: str | None, stewards: list[str]
+) -> None:
+    world, asked = cared_for, erasure(record=X_RAY)
+    assert world.submit("anna", asked) == OK
+    assert world.submit("admin-a", hold()) == OK
+    leave(world, "hospital-a", successor)
+    others = ("hospital-b", "clinic-c", "wholesaler")
+    for listing in (duty_queries.erasures_open, duty_queries.holds_open):
+        assert [each for each in others if listing(world.state, each, 9)] == stewards
+    assert may_know_of(world.state, person("auditor-c"), ANNA, world.timestamp_ms)
+    for action in (HoldRelease(hold().hold), ErasureApprove(asked.erasure)):
+        assert not world.submit("admin-b" if successor else "admin-w", action).ok
+        assert world.submit("auditor-c", action) == OK
+    assert duty_queries.erasures_open(world.state, "clinic-c", 9) == ()
+    assert duty_queries.holds_open(world.state, "clinic-c", 9) == ()
+
+
+@pytest.mark.parametrize("successor", ["clinic-c", "hospital-b", None])
+def test_open_cases_find_a_judge_who_is_not_the_accused(
+    cared_for: World, successor: str | None
+) -> None:
+    world, read, opened = cared_for, access("read", X_RAY, cited=CONSENT), emergency("crash")
+    assert world.submit("anna", grant(CONSENT)) == OK
+    assert world.submit("doctor-b", read) == OK
+    disputed = logged(world, read)
+    assert world.submit("anna", AccessDispute(disputed, None)) == OK
+    assert world.submit("doctor-b", opened) == OK
+    assert world.submit("doctor-b", EmergencyClose(opened.emergency)) == OK
+    leave(world, "hospital-a", successor)
+    others = ("hospital-b", "clinic-c", "regulator", "wholesaler")
+    judges = ["clinic-c"] if successor == "clinic-c" else ["clinic-c", "regulator"]
+    for listing in (duty_queries.reviews_due, duty_queries.disputes_open):
+        assert [each for each in others if listing(world.state, each, 9)] == judges
+    assert may_know_of(world.state, person("auditor-c"), ANNA, world.timestamp_ms)
+    for action in (
+        EmergencyReview(opened.emergency, "justified", None),
+        AccessResolve(disputed, "justified", None),
+    ):
+        assert not world.submit("auditor-b", action).ok
+        assert world.submit("auditor-c", action) == OK
+    assert duty_queries.reviews_due(world.state, "clinic-c", 9) == ()
+    assert duty_queries.disputes_open(world.state, "clinic-c", 9) == ()
+
+
+def test_the_successor_completes_and_opens_recoveries_and_merges_patients(cared_for: World) -> None:
+    world, signs = cared_for, [("anna", NEW_PHONE)]
+    opening = RecoveryOpen(ANNA, NEW_PHONE.public, OTHER_KEY)
+
+    def due() -> int:
+        world.pass_time(world.parameters.recovery_wait_ms)
+        return len(recoveries.due(world.state, "hospital-b", world.next_block.timestamp_ms, 9))
+
+    assert world.submit("doctor-a", opening, approvals=signs) == OK
+    leave(world, "hospital-a", "hospital-b")
+    assert due() == 1
+    assert world.submit("clinic-c admin", opening, approvals=signs).code == "recovery.not_hospital"
+    assert world.submit("doctor-b", opening, approvals=signs) == OK
+    assert due() == 1, "it replaces the earlier one"
+    assert world.submit("gateway-b", RecoveryComplete(ANNA, NEW_PHONE.public)) == OK
+    assert due() == 0
+    world.register("anna again", "doctor-b")
+    merge = PatientMerge(ANNA, person("anna again"), person("doctor-b"))
+    assert world.submit("doctor-b", merge) == OK
+
+
+def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(cared_for: World) -> None:
+    world, asked = cared_for, erasure(record=X_RAY)
+    assert world.submit("anna", asked) == OK
+    assert world.submit("admin-a", ErasureApprove(asked.erasure)) == OK
+    assert world.submit("gateway-a", ErasureAttest(asked.erasure)) == OK
+    agree(world, joining("later", card_of("clinic-d")), "clinic-d")
+    leave(world, "hospital-a")
+    leave(world, "wholesaler")
+    listed = patient_queries.attestations(world.state, asked.erasure)
+    assert [(name, said is not None) for name, said in listed] == [
+        ("clinic-c", False),
+        ("hospital-a", True),
+        ("hospital-b", False),
+    ]
+
+
+# What becomes of its goods.
+
+
+@pytest.fixture
+def sold() -> SupplyWorld:
+    """The hospital has the maker's only pack, and has asked about it."""
+    chain = SupplyWorld()
+    assert chain.commission("maker", pack("1")).ok
+    sold_to(chain, "hospital", pack("1"))
+    assert chain.submit("hospital-nurse", question(pack("1"))) == OK
+    return chain
+
+
+def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: SupplyWorld) -> None:
+    leave(sold, "maker")
+    rotated = CategoryRotate(organization_owner("hospital"), GENERAL, 1, digest("seals"))
+    assert sold.submit("hospital-service", rotated) == OK
+    back = sold.event("object", "observe", "shipping", [pack("1")], receiver="maker")
+    for sender, action in (
+        ("hospital-service", replace(back, content=replace(back.content, epoch=1))),
+        ("hospital-nurse", question(pack("1"), "again")),
+        ("rival-service", ProductShare(RIVALS, "maker", digest("sealed"))),
+    ):
+        assert sold.submit(sender, action).code == "organization.former"
+    assert sold.submit("regulator-admin", recall(lot())) == OK
+
+
+def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyWorld) -> None:
+    assert sold.submit("maker-admin", recall(lot()), quarantine(pack("1"))) == OK
+    leave(sold, "maker", "rival")
+    assert len(verifications_open(sold.state, "rival", 9)) == 1
+    for action in (
+        answer("genuine"),
+        closing(lift=True),
+        releasing(pack("1"), "maker"),
+        recall(lot(), name="again"),
+    ):
+        assert not sold.submit("wholesaler-admin", action).ok
+        assert sold.submit("rival-admin", action) == OK
+    assert verifications_open(sold.state, "rival", 9) == ()
+
+
+def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: SupplyWorld) -> None:
+    assert sold.dispense("hospital", pack("1")).ok
+    leave(sold, "hospital")
+    assert sold.submit("maker-admin", recall(lot())) == OK
+    told, _ = progress_of(sold.state, person("recall"))
+    assert [(each[0], each.dispensings) for each in told] == [("hospital", 1)]

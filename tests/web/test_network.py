@@ -180,3 +180,24 @@ def test_proposals_about_members_and_limits_say_what_they_would_do(
     joining.get_by_role("button", name="Cast the vote").click()
     expect(joining).to_contain_text("Hospital A: In favour")
     page.screenshot(path="/tmp/votes.png", full_page=True)
+
+
+def test_a_proposal_to_release_a_member_shows_what_is_lost(
+    devices: Devices, consortium: Consortium
+) -> None:
+    consortium.do(
+        ADMINISTRATOR, "organization", "release", "pharmacy", "--loss", "Its <b>notes</b>"
+    )
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    card = page.get_by_role("article").filter(has_text="Release Pharmacy from the consortium")
+    expect(card).to_contain_text("There is no successor.")
+    expect(card.locator("blockquote")).to_have_text("Its <b>notes</b>")
+    check(page)
+    vote(page)
+    expect(card).to_contain_text("Hospital A: In favour")
+    others_agree(consortium, "hospital-b", "manufacturer", "regulator")
+    later = devices.open(ADMINISTRATOR, "network/votes")
+    expect(later.get_by_role("listitem").filter(has_text="Release Pharmacy")).to_contain_text(
+        "Accepted"
+    )
+    expect(later.get_by_role("option", name="Suspend Pharmacy")).to_have_count(0)

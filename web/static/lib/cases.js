@@ -26,7 +26,12 @@ export const regulators = (session) =>
 export async function submitWithNote(session, action, { words, patient, others = [] }) {
   if (!words) return session.submit([action]);
   const { principal, organization } = session.wallet;
-  const recipients = await session.recipients([patient, principal, String(organization), ...others]);
+  const recipients = await session.recipients([
+    patient,
+    principal,
+    String(organization),
+    ...others,
+  ]);
   const { sealNote } = await import("./notes.js");
   const { raw, hash } = await sealNote(session, words, patient, recipients);
   return session.submit([{ ...action, note: hash }], { attachments: [raw] });

@@ -18,7 +18,7 @@ import { loadStaffWords } from "./words.js";
  * @typedef {RequestInit & {offline?: boolean}} Options With `offline`, a device that keeps the
  *   wallet also keeps the answer, encrypted, and uses it while the node cannot be reached.
  */
-/** @typedef {{id: string, owner: string, name: string, role: string}} Member */
+/** @typedef {{id: string, owner: string, name: string, role: string, former: boolean, acting: string | null}} Member */
 
 export class Session {
   /** @type {Promise<string> | null} */
@@ -26,7 +26,7 @@ export class Session {
   #clockAheadMs = 0;
   /** @type {Member[]} */
   members = [];
-  /** Members and former members. @type {typeof this.members} */
+  /** Members and former members. @type {Member[]} */
   organizations = [];
   /** True for staff who signed in with their organisation's identity provider. */
   isLeased = false;

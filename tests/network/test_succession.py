@@ -1,0 +1,86 @@
+"""Hospital A leaves a network of real nodes, by the command line; hospital B succeeds it."""
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+
+import aiohttp
+import pytest
+
+from client.builder import Provision
+from client.errors import ApiError
+from ledger.schema.consortium import ProposalVote, ValidatorRemove
+from ledger.schema.succession import HANDOVER, handover_key
+from tests.gateway.http.http_world import observation, patient, transaction
+from tests.network.gateways import A, B, Gateways
+from tests.network.world import Said, Testnet, until
+
+pytestmark = [pytest.mark.network, pytest.mark.long]
+VOTERS = (B, "manufacturer", "regulator", "wholesaler")
+
+
+@pytest.fixture
+def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
+    own = Testnet(tmp_path_factory.mktemp("succession") / "testnet")
+    own.up()
+    yield own
+    own.down()
+
+
+async def test_records_of_a_former_member_stay_readable_through_its_successor(
+    network: Testnet,
+) -> None:
+    gateways = Gateways(network)
+
+    async def command(wallet: str, *words: str, exit_code: int = 0) -> Said:
+        arguments = (*words, "--as", wallet, "--node", B)
+        return await asyncio.to_thread(network.member, *arguments, exit_code=exit_code)
+
+    async def agree(proposal: bytes) -> None:
+        for each in VOTERS:
+            builder = gateways.builder(network.wallet(f"{each}-administrator"))
+            builder.add(ProposalVote(proposal, "for"))
+            await gateways.commit(B, builder)
+
+    _, path = await gateways.loaded(A, transaction(patient("Liz"), observation()))
+    liz, administrator = bytes.fromhex(path.partition("/")[2])[:16], f"{B}-administrator"
+    builder = gateways.builder(network.wallet(administrator))
+    removal = builder.open_proposal(ValidatorRemove(A, forced=True))
+    await gateways.commit(B, builder)
+    await agree(removal)
+
+    opened = await command(administrator, "organization", "release", A, "--successor", B, "--json")
+    assert f"{B} gets the encryption keys of {A}" in opened.err
+    proposal = opened.document["proposal"]
+    handing = ("organization", "hand-over", proposal, "--to")
+    assert "no proposal to release" in (await command(A, *handing, "wholesaler", exit_code=2)).err
+    await command(A, *handing, B)
+
+    async def is_accepted() -> bool:
+        async with network.api(B) as api:
+            entry = await api.value(handover_key(bytes.fromhex(proposal)), HANDOVER)
+        return entry is not None and entry.accepted
+
+    await until(is_accepted)
+    await agree(bytes.fromhex(proposal))
+
+    async def knows_it() -> Any:
+        async with aiohttp.request("GET", f"{network.base(A)}/readyz") as response:
+            return "member.former" in await response.text()
+
+    await until(knows_it)
+    logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
+    assert "a vote has released this organisation" in logs
+    assert A not in (await network.ask(B))["peers"]
+    with pytest.raises(ApiError):
+        async with network.api(B, A) as api:
+            await api.members()
+    listed = await command(administrator, "organization", "list")
+    assert f"{A} has left; its successor is {B}" in listed.out
+
+    network.kill_and_wait(A)
+    assert (await gateways.get(B, f"/{path}")).status == 403
+    builder = gateways.builder(gateways.patient(liz))
+    builder.grant_consent(liz, network.wallet(B).author, Provision())
+    await gateways.commit(B, builder)
+    assert (await gateways.get(B, f"/{path}")).document["resourceType"] == "Observation"
