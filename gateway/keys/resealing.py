@@ -86,12 +86,13 @@ class KeyResealer:
         for patient in with_new_keys(block):
             current = await in_thread(partial(self._current, patient))
             ours = [each for each in current if each.author == self._submitter.owner]
-            if ours and await in_thread(partial(self._is_untouched, patient, ours)):
+            if not current:
+                continue
+            if await in_thread(partial(self._is_untouched, patient, ours)):
                 # Also epochs that the ledger takes for fresh: one that was under way during the
                 # change is sealed to the old key.
                 await self._rotator.rotate(ours, anyway=True)
-            if current:
-                await self._reseal_all(patient, current)
+            await self._reseal_all(patient, current)
         for name in await in_thread(partial(self._overtaken, block)):
             await self._rotator.rotate([name])
             await self._reseal_all(name.owner, [name])

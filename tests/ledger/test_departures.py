@@ -433,7 +433,7 @@ def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: Supply
     leave(sold, "maker")
     rotated = CategoryRotate(organization_owner("hospital"), GENERAL, 1, digest("seals"))
     assert sold.submit("hospital-service", rotated) == OK
-    back = sold.event("object", "observe", "shipping", [pack("1")], receiver="maker")
+    back = sold.event("object", "OBSERVE", "shipping", [pack("1")], receiver="maker")
     for sender, action in (
         ("hospital-service", replace(back, content=replace(back.content, epoch=1))),
         ("hospital-nurse", question(pack("1"), "again")),

@@ -38,6 +38,8 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
 
     async def agree(proposal: bytes) -> None:
         for each in VOTERS:
+            # A node that is behind when the others drop it never learns why.
+            await network.reached(A, (await network.ask(B))["height"])
             builder = gateways.builder(network.wallet(f"{each}-administrator"))
             builder.add(ProposalVote(proposal, "for"))
             await gateways.commit(B, builder)
@@ -76,7 +78,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
         async with network.api(B, A) as api:
             await api.members()
     listed = await command(administrator, "organization", "list")
-    assert f"{A} has left; its successor is {B}" in listed.out
+    assert f"{A} has left; its successor is {B}" in listed.out.decode()
 
     network.kill_and_wait(A)
     assert (await gateways.get(B, f"/{path}")).status == 403

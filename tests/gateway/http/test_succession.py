@@ -22,8 +22,10 @@ from ledger import patient_queries, queries
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, ProposalVote, Subject
+from ledger.schema.goods import EVENT, event_key
 from ledger.schema.succession import HANDOVER, handover_key
 from ledger.state import decoded
+from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
 from tests.gateway.gateway_world import Hospitals
 from tests.gateway.http.http_world import (
     SECRET,
@@ -263,6 +265,21 @@ async def test_what_is_for_all_members_reaches_a_newcomer_and_no_former_member(
         assert (await clinic.get(first)).status == 200
         await b_leaves(world, None, NEW)
         assert readers(await written()) == {A, NEW, "wholesaler"}
+
+
+async def test_events_for_all_members_reach_a_newcomer_and_no_former_member(
+    world: World, tmp_path: Path
+) -> None:
+    await EpcisClient(world.a).captured(event(1))
+    async with admitted(world, tmp_path) as clinic:
+        await EpcisClient(world.a).captured(event(2))
+        await b_leaves(world, None, NEW)
+        await EpcisClient(world.a).captured(event(3))
+        await settled(clinic)
+        assert await EpcisClient(clinic).ids("") == [event_id(2), event_id(3)]
+    last, owner = decoded(world.solo.store.state).read(event_key(3), EVENT), organization_owner(A)
+    name = CategoryName(owner, last.content.category, owner, last.content.epoch)
+    assert organization_owner(B) not in world.a.gateway.keyring.recipients(name)
 
 
 async def test_a_newcomers_gateway_follows_from_the_first_block_and_attests_only_later_erasures(
