@@ -195,11 +195,11 @@ def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rule
 def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(one: Voted) -> None:
     raw = one.transaction()
     client = one.awaited(raw)
-    handing = one.world.loop.create_task(one.node.hand_over(), context=one._process.context)
+    draining = one.world.loop.create_task(one.node.drain(), context=one._process.context)
     one.world.advance(0.5)
-    assert not handing.done()
+    assert not draining.done()
     with pytest.raises(Busy, match=r"node\.stopping"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
     one.decide(one.executed(raw).block)
-    assert handing.done()
+    assert draining.done()
     assert client.result().result.ok
