@@ -56,6 +56,7 @@ from ledger.schema.recovery import (
     RecoveryOpen,
     RecoveryOverrule,
 )
+from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
 from ledger.state import DecodedState
 from tests.ledger.consent_world import (
     HOSPITAL_A,
@@ -73,7 +74,15 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.governance_world import admission, announcement, ready, suspension, vote
+from tests.ledger.governance_world import (
+    admission,
+    announcement,
+    departure,
+    ready,
+    removal,
+    suspension,
+    vote,
+)
 from tests.ledger.ledger_world import (
     BLOCK_MS,
     ENCRYPTION,
@@ -201,6 +210,8 @@ def _consents_and_accesses(world: World) -> list[list[Prepared]]:
 def _care_and_erasure(world: World) -> list[list[Prepared]]:
     crash, knee = case_of("anna", "crash"), case_of("anna", "knee")
     gone = case_of("anna", "erasure")
+    rekeyed = EncryptionKey(1, b"f" * 32)
+    resealed = KeyReseal(person("anna"), 1, GENERAL, 0, digest("resealed too late"))
     return [
         [
             world.prepared("doctor-b", emergency("crash")),
@@ -236,9 +247,18 @@ def _care_and_erasure(world: World) -> list[list[Prepared]]:
             world.prepared("admin-w", announcement(world, "wholesaler", 1)),
         ],
         [
-            world.prepared("admin-b", OrganizationRekey(EncryptionKey(1, b"f" * 32), 0)),
+            world.prepared("admin-b", OrganizationRekey(rekeyed, 0)),
             world.prepared("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))),
             world.prepared("gateway-b", KeyLease(person("ada"), "clinician", key("ada").public, 0)),
+        ],
+        [
+            world.prepared("admin-a", removal("seat", "hospital-b", forced=True), vote("seat")),
+            world.prepared("admin-r", vote("seat")),
+            world.prepared("admin-a", departure("gone", "hospital-b", "hospital-a"), vote("gone")),
+            world.prepared("gateway-b", HandoverOffer(person("gone"), rekeyed, digest("keys"))),
+            world.prepared("gateway-a", HandoverAccept(person("gone"), digest("keys"))),
+            world.prepared("admin-r", vote("gone")),
+            world.prepared("gateway-a", KeyInherited("hospital-b", resealed)),
         ],
     ]
 
@@ -274,6 +294,7 @@ def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
         ["ok", "proposal.concerned", "ok", "ok", "organization.suspended"],
         ["ok", "ok", "validator.not_ready", "ok", "organization.suspended"],
         ["ok", "ok", "ok"],
+        ["ok", "ok", "ok", "ok", "ok", "ok", "scope.erased"],
         ["ok", "ok"],
         ["ok", "ok", "record.not_separated", "ok", "ok"],
     ]

@@ -28,6 +28,7 @@ from tests.node.cluster import NAMES, Cluster, cluster
 WELL: Final = Facts(quorum=3, in_reach=4)
 TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "not admitted": (replace(WELL, is_admitted=False, in_reach=0), "member.not_admitted", "card"),
+    "former": (replace(WELL, is_former=True, in_reach=0), "member.former", "stop the node"),
     "abstains": (replace(WELL, vote_record="missing"), "votes.lost", "abstains"),
     "abstains up to a block": (
         replace(WELL, vote_record="behind", abstains_until=17),

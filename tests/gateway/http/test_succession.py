@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace as changed
@@ -270,11 +271,15 @@ async def test_what_is_for_all_members_reaches_a_newcomer_and_no_former_member(
 async def test_events_for_all_members_reach_a_newcomer_and_no_former_member(
     world: World, tmp_path: Path
 ) -> None:
-    await EpcisClient(world.a).captured(event(1))
+    def made(number: int) -> dict[str, Any]:
+        asset = f"urn:epc:id:giai:9521141.{number}"
+        return event(number, action="ADD", bizStep="commissioning", epcList=[asset])
+
+    await EpcisClient(world.a).captured(made(1))
     async with admitted(world, tmp_path) as clinic:
-        await EpcisClient(world.a).captured(event(2))
+        await EpcisClient(world.a).captured(made(2))
         await b_leaves(world, None, NEW)
-        await EpcisClient(world.a).captured(event(3))
+        await EpcisClient(world.a).captured(made(3))
         await settled(clinic)
         assert await EpcisClient(clinic).ids("") == [event_id(2), event_id(3)]
     last, owner = decoded(world.solo.store.state).read(event_key(3), EVENT), organization_owner(A)
