@@ -205,7 +205,7 @@ def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable
         below = result.field.removeprefix(CARD)
         holder = isinstance(pointer, str) and pointer.startswith(below) and below
         assert below.startswith(pointer) or holder, (pointer, result)
-    assert refused >= fields_of(Card)
+    assert fields_of(Card) - refused == {"node"}, "a member may have none"
 
 
 def test_the_conditions_are_checked_again_at_each_vote(world: World) -> None:
