@@ -139,6 +139,7 @@ class TestNewcomer:
         assert Directory(Path("lab")).genesis() == read_genesis(GENESIS)
         assert medlock.run("inspect", "--dir", "lab").code == 0
 
+    @pytest.mark.slow
     def test_an_added_node_gets_the_passphrase_that_was_moved_away(self, medlock: Terminal) -> None:
         moved = Path("b/keys/passphrase").rename("secret").resolve()
         with Path("b/node.toml").open("a") as file:

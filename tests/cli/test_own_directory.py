@@ -32,7 +32,12 @@ BY_ADMINISTRATORS = {
     *("organization rotate-key", "proposal vote"),
     *("supply excursion dispose", "supply quarantine release", "supply party register"),
     *("supply recall close", "supply recall open", "supply verification answer"),
-    *("organization admit", "organization reinstate", "organization suspend"),
+    *(
+        "organization admit",
+        "organization reinstate",
+        "organization release",
+        "organization suspend",
+    ),
     *("parameters propose", "rules activate", "validator admit", "validator remove"),
 }
 BY_PERSONS = {
@@ -63,7 +68,7 @@ VALUES = {
     **dict.fromkeys(("item", "item_or_lot", "subject"), PACK),
     "gtin": "10614141073464",
     "scope": "01/10614141073464/10/A1",
-    **dict.fromkeys(("name", "member", "grantee"), "hospital-b"),
+    **dict.fromkeys(("name", "member", "grantee", "successor"), "hospital-b"),
     "consent_id": "ab" * 48,
     "gln": "0614141000005",
     "output": "output",
@@ -74,6 +79,7 @@ VALUES = {
 ARGUMENTS = {
     "gateway allow-sign-in": ["clinician"],
     "organization admit": ["node/card.json"],
+    "organization release": ["hospital-b", "--loss", "nothing"],
     "parameters propose": ["term_blocks=5"],
     "rules activate": ["1"],
     "supply capture": ["event.json"],
