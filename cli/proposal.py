@@ -188,7 +188,7 @@ def print_opened(made: Mapping[str, Any]) -> None:
     print_document(
         made,
         f"proposal {made['proposal']}\nopened at height {made['height']}; "
-        "to vote for it, run medlock proposal vote",
+        f"each member votes with medlock proposal vote {made['proposal']} for (or against)",
     )
 
 

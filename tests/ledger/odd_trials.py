@@ -41,10 +41,11 @@ def try_all() -> list[Tried]:
     first one in which the field has a value."""
     world = OddWorld()
     world.enact(world.tell(founding(world)))
-    founded = world.state
+    founded, founded_ms = world.state, world.timestamp_ms
     told = []
     for story in STORIES:
-        world.state = DictState(founded.entries)
+        # Some ids have the time in them, which must not depend on the stories before.
+        world.state, world.timestamp_ms = DictState(founded.entries), founded_ms
         step = world.tell(story(world, ""))
         assert world.outcome(step) == "ok", f"{story.__name__}: {world.outcome(step)}"
         told.append((copy(world), story, step))
