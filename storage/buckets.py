@@ -27,7 +27,9 @@ Must not know digests of buckets, nor what keys and values mean.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import sha256
+from itertools import pairwise
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -41,14 +43,17 @@ from storage.protocols import KeyValueReader
 RUN_BUCKETS: Final = 1_024
 """Buckets that are read and written at once."""
 _JOURNAL_CYCLES_MAX: Final = 3
-_REPEATED_MIN: Final = 32
-"""From so many changes of one bucket on, those that later ones undo are dropped."""
+_REPEATED_BYTES: Final = 32 * PAIR_BYTES
+"""Above so many changes of one bucket, those that later ones undo are dropped."""
 _GONE: Final = bytes(DIGEST_BYTES)
 """The digest of no value that anybody could find."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
+_BEGINNING: Final = Struct(f">I{PAIR_BYTES - 4}x")
+"""Of a pair, the bits that number its bucket."""
 
-Change = bytes
-"""A pair: the digest of a key and that of its value from now on, or zeros where the key is gone."""
+Pairs = bytes
+"""Changes, one after the other. Each is the digest of a key and that of its value from now on, or
+zeros where the key is gone."""
 
 
 class Step(NamedTuple):
@@ -77,7 +82,7 @@ class Buckets:
         self._stored = pairs
         self._count = count
         self._folder = folder
-        self._pending: dict[int, bytearray] = {}
+        self._pending: dict[int, Pairs] = {}
         """By bucket: what has changed in it since it was written, in order."""
         self._file: BucketFile | None = None
         self._retired: BucketFile | None = None
@@ -93,19 +98,16 @@ class Buckets:
 
     def get(self, index: int) -> bytes:
         """The bucket as it is at the tip; empty where it has no pairs."""
-        return self.after(index, ())
+        return self.after(index, b"")
 
-    def after(self, index: int, changes: Sequence[Change]) -> bytes:
+    def after(self, index: int, changes: Pairs) -> bytes:
         """What `changes` make of the bucket as it is at the tip."""
         # In this order: the writer drops what is pending after the file has it.
-        pending = self._pending.get(index)
+        changes = self._pending.get(index, b"") + changes
         file = self._next
         if file is None or index >= file.written:
             file = self._file
         bucket = b"" if file is None else file.read(index)
-        if pending is not None:
-            # A copy: `split` counts the pairs before it takes them, and the writer may add some.
-            changes = [*split(bytes(pending)), *changes]
         return with_changes(bucket, changes) if changes else bucket
 
     def load(self) -> Iterator[tuple[int, bytes]]:
@@ -119,16 +121,16 @@ class Buckets:
             run = self._read_run(first, min(first + RUN_BUCKETS, self._count))
             for index, bucket in enumerate(run, first):
                 pending = self._pending.get(index)
-                now = bucket if pending is None else with_changes(bucket, split(pending))
+                now = bucket if pending is None else with_changes(bucket, pending)
                 if now:
                     yield index, now
 
-    def step(self, height: int, changes: Mapping[int, Sequence[Change]]) -> Step:
+    def step(self, height: int, changes: Mapping[int, Pairs]) -> Step:
         """What the batch of block `height` must hold, which makes `changes` by bucket. Goes on with
         the next file, from what the buckets are before that block; else it changes nothing:
         `apply` does, once the batch is written. `OSError` where the disk refuses; then nothing has
         happened that a second attempt would not do again."""
-        journal = b"".join([change for each in changes.values() for change in each])
+        journal = b"".join(changes.values())
         # `height - 1`: the block's own changes are not in memory yet, so its journal has to stay.
         self._go_on(height - 1, len(journal) // PAIR_BYTES)
         batch: Changes = []
@@ -146,15 +148,12 @@ class Buckets:
             batch.append((keyspace.at_height(keyspace.JOURNAL, height), journal))
         return Step(batch, height, file)
 
-    def apply(self, step: Step, changes: Mapping[int, Sequence[Change]]) -> None:
+    def apply(self, step: Step, changes: Mapping[int, Pairs]) -> None:
         """The batch of `step` is written, with its `changes`."""
         if step.file is not None:
             self._take(step.file)
-        count = 0
-        for index, each in changes.items():
-            count += len(each)
-            self._wait(index, b"".join(each))
-        if count:
+        self._wait(changes)
+        if count := sum(map(len, changes.values())) // PAIR_BYTES:
             self._journal[step.height] = count
             self._journal_changes += count
 
@@ -193,7 +192,7 @@ class Buckets:
         pending = self._pending
         changed = [index for index in range(first, stop) if index in pending]
         for index in changed:
-            run[index - first] = with_changes(run[index - first], split(pending[index]))
+            run[index - first] = with_changes(run[index - first], pending[index])
         # In this order: readers look at `_pending` first, and a full disk must leave it as it was.
         file.append(run)
         for index in changed:
@@ -213,22 +212,21 @@ class Buckets:
         for height in [each for each in self._journal if each <= self._covered]:
             self._journal_changes -= self._journal.pop(height)
 
-    def _wait(self, index: int, changes: bytes) -> None:
-        """`changes` of a bucket are in the journal, and not in its file."""
-        pending = self._pending.get(index)
-        if pending is None:
-            self._pending[index] = bytearray(changes)
-            return
-        count = len(pending) // PAIR_BYTES
-        pending += changes
-        # At powers of two only: a pair costs the same however many there are.
-        if (count + 1).bit_length() > max(count, _REPEATED_MIN).bit_length():
-            last = {change[:DIGEST_BYTES]: change for change in split(pending)}
-            self._pending[index] = bytearray(b"".join(last.values()))
+    def _wait(self, changes: Mapping[int, Pairs]) -> None:
+        """`changes` by bucket are in the journal, and not in its file."""
+        pending = self._pending
+        for index, more in changes.items():
+            before = pending.get(index, b"")
+            pairs = before + more
+            # At powers of two only: a pair costs the same however many there are.
+            if len(pairs) > _REPEATED_BYTES and len(pairs).bit_length() > len(before).bit_length():
+                pairs = b"".join({each[:DIGEST_BYTES]: each for each in split(pairs)}.values())
+            pending[index] = pairs
 
     def _read_journal(self) -> None:
         prefix = keyspace.JOURNAL
         shift = 33 - self._count.bit_length()
+        found: dict[int, list[bytes]] = {}
         for key, raw in self._stored.scan(prefix, keyspace.after_prefix(prefix)):
             count, rest = divmod(len(raw), PAIR_BYTES)
             height = keyspace.height_in(key)
@@ -240,26 +238,41 @@ class Buckets:
             self._journal[height] = count
             self._journal_changes += count
             for change in split(raw):
-                self._wait(int.from_bytes(change[:4], "big") >> shift, change)
+                found.setdefault(int.from_bytes(change[:4], "big") >> shift, []).append(change)
+        self._wait({index: b"".join(changes) for index, changes in found.items()})
 
 
-def change_of(key_digest: bytes, value_digest: bytes | None) -> Change:
-    """The key has this value from now on; None where it is gone."""
-    return key_digest + (_GONE if value_digest is None else value_digest)
+def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
+    """The change that each of `writes` makes; None is for a key that is gone."""
+    return [
+        sha256(key).digest() + (_GONE if value is None else sha256(value).digest())
+        for key, value in writes.items()
+    ]
 
 
-def with_changes(bucket: bytes, changes: Sequence[Change]) -> bytes:
+def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
+    """`changes` of distinct keys, in the order of the `count` buckets that they go into."""
+    pairs, shift = b"".join(sorted(changes)), 33 - count.bit_length()
+    # Sorted, those of a bucket lie together, and end with the last of them.
+    ends = {
+        beginning >> shift: number * PAIR_BYTES
+        for number, (beginning,) in enumerate(_BEGINNING.iter_unpack(pairs), start=1)
+    }
+    spans = pairwise([0, *ends.values()])
+    return {index: pairs[start:end] for index, (start, end) in zip(ends, spans, strict=True)}
+
+
+def with_changes(bucket: bytes, changes: Pairs) -> bytes:
     """The bucket with pairs put in, replaced, or taken out, one after the other."""
     pairs = split(bucket)
-    for change in changes:
+    for change in split(changes):
         key_digest = change[:DIGEST_BYTES]
         # A pair is longer than the digest that it begins with, so it comes after it.
         place = bisect_left(pairs, key_digest)
-        found = place < len(pairs) and pairs[place].startswith(key_digest)
-        if not change.endswith(_GONE):
-            pairs[place : place + found] = (change,)
-        elif found:
+        if place < len(pairs) and pairs[place][:DIGEST_BYTES] == key_digest:
             del pairs[place]
+        if change[DIGEST_BYTES:] != _GONE:
+            pairs.insert(place, change)
     return b"".join(pairs)
 
 
@@ -272,9 +285,11 @@ def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
     return None
 
 
-def split(pairs: bytes | bytearray) -> list[bytes]:
+def split(pairs: bytes) -> list[bytes]:
     """The pairs of a bucket, each by itself."""
     count = len(pairs) // PAIR_BYTES
+    if count <= 1:
+        return [pairs] if count else []
     if count < len(_PAIRS):
         return list(_PAIRS[count].unpack(pairs))
-    return [bytes(pairs[start : start + PAIR_BYTES]) for start in range(0, len(pairs), PAIR_BYTES)]
+    return [pairs[start : start + PAIR_BYTES] for start in range(0, len(pairs), PAIR_BYTES)]

@@ -4,7 +4,7 @@ Only what a block wrote is computed again. `chain.state_proof` says what is hash
 know what keys and values mean.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import Final, Protocol
 
@@ -16,28 +16,36 @@ from chain.state_proof import (
     StateProof,
     bucket_index,
 )
-from storage.buckets import Change, change_of
+from storage.buckets import Pairs, by_bucket, pairs_of
 from storage.errors import StoreDamaged
 
 _EMPTY_BUCKET: Final = sha256(b"\0").digest()
-_NODE_BYTES: Final = ARITY * DIGEST_BYTES
+_INNER: Final = b"\1"
+_CHILDREN: Final = [
+    slice(len(_INNER) + place * DIGEST_BYTES, len(_INNER) + (place + 1) * DIGEST_BYTES)
+    for place in range(ARITY)
+]
+"""Where the digest of each child is in a node."""
 
 Digests = list[tuple[int, bytes]]
+Nodes = dict[int, bytearray]
+"""Nodes of one level by index, each as it is hashed: `_INNER` and the digests of its children. Once
+a node is in a tree, it is replaced and never changed."""
 
 
 class BucketReader(Protocol):
     """Where a tree finds its buckets."""
 
-    def after(self, index: int, changes: Sequence[Change]) -> bytes:
+    def after(self, index: int, changes: Pairs) -> bytes:
         """What `changes` make of the bucket with this number."""
         ...
 
 
 class StagedTree:
-    """Changes and digests, to be applied to the tree that they were computed from.
+    """Changes and nodes, to be applied to the tree that they were computed from.
 
-    `changes` are the changed pairs by bucket. `levels[0]` holds the digests of buckets, the last
-    one the root, each in order of index.
+    `changes` are the changed pairs by bucket. `levels` are the changed nodes, from those right
+    above the buckets to the one below the root.
     """
 
     __slots__ = ("base", "changes", "levels", "root", "writes")
@@ -46,83 +54,70 @@ class StagedTree:
         self,
         base: bytes,
         writes: Mapping[bytes, bytes | None],
-        changes: Mapping[int, list[Change]],
-        levels: list[Digests],
+        changes: Mapping[int, Pairs],
+        levels: list[Nodes],
+        root: bytes,
     ) -> None:
         self.base = base
         self.writes = writes
         self.changes = changes
         self.levels = levels
-        self.root = levels[-1][0][1] if levels[-1] else base
+        self.root = root
 
 
 class StateTree:
-    """Digests of all levels, each level one bytearray (2.1 MiB + 1/15 at 65,536 buckets)."""
+    """The nodes of all levels above the buckets (2.7 MiB at 65,536 buckets)."""
 
     def __init__(self, buckets: int) -> None:
         """An empty tree; `buckets` is a power of 16, at most 16^6."""
         self._levels_above = (buckets.bit_length() - 1) // ARITY_BITS
         if buckets != ARITY**self._levels_above or self._levels_above > LEVELS_MAX:
             raise ValueError("the number of buckets is a power of 16, at most 16^6")
-        self._levels = [bytearray(_EMPTY_BUCKET * buckets)]
-        for depth in range(self._levels_above):
-            below = bytes(self._levels[-1][:_NODE_BYTES])
-            count = ARITY ** (self._levels_above - depth - 1)
-            self._levels.append(bytearray(sha256(b"\1" + below).digest() * count))
+        self._levels: list[Nodes] = []
+        self._root = _EMPTY_BUCKET
+        for height in reversed(range(self._levels_above)):
+            empty = bytearray(_INNER + self._root * ARITY)
+            self._levels.append(dict.fromkeys(range(ARITY**height), empty))
+            self._root = sha256(empty).digest()
 
     @property
     def root(self) -> bytes:
         """The state root."""
-        return bytes(self._levels[-1])
+        return self._root
 
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
-        """Computes all digests from the buckets, in order of index; the tree is still empty."""
-        self._apply(
-            self._rise([(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets])
-        )
+        """Computes all digests from the buckets; the tree is still empty."""
+        digests = [(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets]
+        self._apply(*self._rise(digests))
 
     def stage(self, stored: BucketReader, writes: Mapping[bytes, bytes | None]) -> StagedTree:
         """What `writes` make of the tree, whose buckets are `stored`; changes nothing."""
         # Read first: where the tip moves while buckets are read, `apply` then refuses the outcome.
         base = self.root
-        shift = 32 - ARITY_BITS * self._levels_above
-        changes: dict[int, list[Change]] = {}
-        for key, value in writes.items():
-            key_digest = sha256(key).digest()
-            change = change_of(key_digest, None if value is None else sha256(value).digest())
-            index = int.from_bytes(key_digest[:4], "big") >> shift
-            if index in changes:
-                changes[index].append(change)
-            else:
-                changes[index] = [change]
+        changes = by_bucket(pairs_of(writes), ARITY**self._levels_above)
         after = stored.after
-        # Sorted: `_parents` takes the children of a node one after the other. In any other order
-        # the root would depend on how a block came to write its keys, not on the state alone.
         digests = [
-            (index, sha256(b"\0" + after(index, changes[index])).digest())
-            for index in sorted(changes)
+            (index, sha256(b"\0" + after(index, each)).digest()) for index, each in changes.items()
         ]
-        return StagedTree(base, writes, changes, self._rise(digests))
+        return StagedTree(base, writes, changes, *self._rise(digests))
 
     def apply(self, staged: StagedTree) -> None:
         """Makes `staged` the tree. Its buckets must be in the store already."""
         assert staged.base == self.root, "staged on another state"
-        self._apply(staged.levels)
+        self._apply(staged.levels, staged.root)
 
     def prove(self, bucket: bytes, key_digest: bytes) -> StateProof:
         """The proof for a key, given its bucket's pairs."""
         index = self.bucket_index(key_digest)
-        if sha256(b"\0" + bucket).digest() != self._digest(0, index):
+        if sha256(b"\0" + bucket).digest() != self._bucket_digest(index):
             raise StoreDamaged(
                 "store.bucket_damaged",
                 "a bucket of the state does not have the digest that the state root covers",
             )
         siblings = []
-        for level in self._levels[:-1]:
-            start = index // ARITY * _NODE_BYTES
-            place = start + index % ARITY * DIGEST_BYTES
-            end = start + _NODE_BYTES
-            siblings.append(bytes(level[start:place] + level[place + DIGEST_BYTES : end]))
+        for level in self._levels:
+            node, own = level[index // ARITY], _CHILDREN[index % ARITY]
+            siblings.append(bytes(node[len(_INNER) : own.start] + node[own.stop :]))
             index //= ARITY
         return StateProof(bucket, tuple(siblings))
 
@@ -130,34 +125,33 @@ class StateTree:
         """The number of the bucket of a key."""
         return bucket_index(key_digest, self._levels_above)
 
-    def _digest(self, level: int, index: int) -> bytes:
-        return bytes(self._levels[level][index * DIGEST_BYTES : (index + 1) * DIGEST_BYTES])
+    def _bucket_digest(self, index: int) -> bytes:
+        if not self._levels:
+            return self._root
+        return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
-    def _rise(self, digests: Digests) -> list[Digests]:
-        """The changed digests of every level, given those of the buckets in order of index."""
-        changed = [digests]
-        for level in self._levels[:-1]:
-            changed.append(_parents(level, changed[-1]))
-        return changed
+    def _rise(self, digests: Digests) -> tuple[list[Nodes], bytes]:
+        """The changed nodes of every level and the root, given the changed digests of buckets."""
+        changed = []
+        for level in self._levels:
+            nodes = _parents(level, digests)
+            changed.append(nodes)
+            digests = [(index, sha256(node).digest()) for index, node in nodes.items()]
+        return changed, digests[0][1] if digests else self._root
 
-    def _apply(self, changed: Iterable[Digests]) -> None:
-        for level, digests in zip(self._levels, changed, strict=True):
-            for index, digest in digests:
-                level[index * DIGEST_BYTES : (index + 1) * DIGEST_BYTES] = digest
+    def _apply(self, changed: Iterable[Nodes], root: bytes) -> None:
+        for level, nodes in zip(self._levels, changed, strict=True):
+            level.update(nodes)
+        self._root = root
 
 
-def _parents(level: bytearray, changed: Digests) -> Digests:
-    """Digests of the nodes above `changed` children, whose other children are in `level`."""
-    parents: Digests = []
-    node, parent = bytearray(), -1
-    for index, digest in changed:
-        if index // ARITY != parent:
-            if parent >= 0:
-                parents.append((parent, sha256(b"\1" + node).digest()))
-            parent = index // ARITY
-            node = level[parent * _NODE_BYTES : (parent + 1) * _NODE_BYTES]
-        place = index % ARITY * DIGEST_BYTES
-        node[place : place + DIGEST_BYTES] = digest
-    if parent >= 0:
-        parents.append((parent, sha256(b"\1" + node).digest()))
+def _parents(level: Nodes, children: Digests) -> Nodes:
+    """Copies of the nodes of `level` that are above `children`, with these put in."""
+    parents: Nodes = {}
+    for index, digest in children:
+        parent = index // ARITY
+        node = parents.get(parent)
+        if node is None:
+            node = parents[parent] = level[parent].copy()
+        node[_CHILDREN[index % ARITY]] = digest
     return parents

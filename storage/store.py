@@ -6,7 +6,6 @@ One writer (`begin`, `stage`, `commit`), any number of reading threads beside it
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
-from itertools import chain
 from threading import Lock
 from typing import Final
 
@@ -16,7 +15,7 @@ from chain.transaction import SIGNED
 from storage import keyspace
 from storage.blocks import BlockReader, Changes, block_changes
 from storage.bucket_files import BucketFolder
-from storage.buckets import Buckets, find_value, split
+from storage.buckets import Buckets, find_value
 from storage.errors import StoreDamaged, StoreExists, StoreTooNew, StoreTooOld
 from storage.known_keys import KnownKeys
 from storage.marks import HighWaterMark, Mark
@@ -221,7 +220,7 @@ class LedgerStore(BlockReader):
         changes += step.changes
         changes.append((keyspace.TIP, tip.header.height.to_bytes(8, "big")))
         # Before the batch: a key that is stored and not known here would read as absent.
-        self._known.add(chain.from_iterable(staged.changes.values()))
+        self._known.add(b"".join(staged.changes.values()))
         with self._moving:
             self._all.write_batch(changes)
             self._buckets.apply(step, staged.changes)
@@ -285,5 +284,5 @@ class LedgerStore(BlockReader):
 def _told(buckets: Iterable[tuple[int, bytes]], known: KnownKeys) -> Iterator[tuple[int, bytes]]:
     """The same, their keys told to `known`."""
     for index, bucket in buckets:
-        known.add(split(bucket))
+        known.add(bucket)
         yield index, bucket

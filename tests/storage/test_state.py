@@ -1,7 +1,7 @@
 """The state tree against a plain dict: roots, proofs of presence and of absence, forgeries."""
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from hashlib import sha256
 
 import pytest
@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
 from chain.state_proof import ARITY, PAIR_BYTES, STATE_PROOF, StateProof, verify_state_proof
-from storage.buckets import Change
+from storage.buckets import Pairs
 from storage.errors import StoreDamaged
 from storage.state import StateTree
 from tests.storage.held_buckets import HeldBuckets
@@ -170,7 +170,7 @@ def test_nor_is_one_that_was_staged_while_the_tip_moved() -> None:
     class Moving(HeldBuckets):
         """The tip moves when the second block has read its first bucket."""
 
-        def after(self, index: int, changes: Sequence[Change]) -> bytes:
+        def after(self, index: int, changes: Pairs) -> bytes:
             bucket = super().after(index, changes)
             if tree.root != first.root:
                 tree.apply(first)

@@ -2,7 +2,6 @@
 docs/consensus.md."""
 
 from dataclasses import replace as with_changes
-from hashlib import sha256
 from itertools import count
 from typing import Any, Final
 
@@ -83,7 +82,7 @@ def _executed_in_place(patch: pytest.MonkeyPatch) -> None:
             self._all.write_batch(
                 [(keyspace.STATE + key, value) for key, value in writes.items()], sync=False
             )
-            self._known.add(sha256(key).digest() for key in writes)
+            self._known.add(b"".join(staged.changes.values()))
         return staged
 
     patch.setattr(LedgerStore, "stage", in_place)
