@@ -7,7 +7,7 @@ Depth is limited by the shapes, which are not recursive; counts by the field typ
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
@@ -78,6 +78,22 @@ class Codec(Generic[T]):
                 "codec.not_canonical", self.name, "another encoding of the same value"
             )
         return value
+
+    def decode_all(self, raws: Sequence[bytes]) -> list[T] | None:
+        """`decode` of each, faster for many. None where it would refuse one: ask it why."""
+        if max(map(len, raws), default=0) > self.bytes_max:
+            return None
+        decode = self._decoder.decode
+        values = []
+        try:
+            for raw in raws:
+                value = decode(raw[1:])
+                if _VERSION_BYTE + _ENCODE(value) != raw:
+                    return None
+                values.append(value)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return None
+        return values
 
 
 def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:

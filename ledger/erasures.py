@@ -38,7 +38,7 @@ from ledger.schema.care import (
 from ledger.schema.fields import Categories
 from ledger.schema.policies import policies
 from ledger.schema.record import RecordEntry
-from ledger.scopes import check_open, close, is_record_erased
+from ledger.scopes import check_open, close, is_record_erased, set_tombstone
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
@@ -126,8 +126,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     if entry.record is None:
         close(request, owner_of(erasure), entry.category, erased=True)
     else:
-        tombstone = TombstoneEntry(erasure)
-        request.state.write(tombstone_key(entry.record), TOMBSTONE, tombstone)
+        set_tombstone(request, entry.record, TombstoneEntry(erasure))
     retained = policies(request.state).retention_ms > 0
     return _moved(request, entry, "examining" if retained else "burying", START)
 
@@ -160,7 +159,7 @@ def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEnt
     if entry.record is None:
         close(request, owner_of(erasure), entry.category, erased=False)
     else:
-        request.state.write(tombstone_key(entry.record), TOMBSTONE, None)
+        set_tombstone(request, entry.record, None)
     return _moved(request, entry, "refused", START)
 
 
@@ -171,7 +170,7 @@ def _bury(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry
         if found.hash is not None:
             key = tombstone_key(found.hash)
             if request.state.read(key, TOMBSTONE) is None:
-                request.state.write(key, TOMBSTONE, TombstoneEntry(erasure))
+                set_tombstone(request, found.hash, TombstoneEntry(erasure))
                 hashes += 1
         walk = found.walk
         if seen == STEP_ENTRIES_MAX or hashes - entry.hashes == STEP_HASHES_MAX:

@@ -14,7 +14,7 @@ from ledger.ids import owner_of
 from ledger.patients import REGISTRAR_KINDS
 from ledger.proxies import check_registered
 from ledger.request import Request
-from ledger.schema.care import TOMBSTONE, TombstoneEntry, tombstone_key
+from ledger.schema.care import TombstoneEntry
 from ledger.schema.identity import PRINCIPAL, principal_key
 from ledger.schema.person import (
     LINKS_MAX,
@@ -31,7 +31,7 @@ from ledger.schema.person import (
     patient_links_key,
 )
 from ledger.schema.record import RECORD, RecordEntry, record_key, record_version_key
-from ledger.scopes import check_open, end_epochs, is_record_erased
+from ledger.scopes import check_open, end_epochs, is_record_erased, set_tombstone
 from ledger.state import EntryReader
 
 
@@ -105,10 +105,10 @@ def move(request: Request, action: RecordMove) -> None:
         raise Rejected("record.not_copied", "to")
     if is_held(request.state, patient, None):
         raise Rejected("erasure.on_hold", "record")
-    buried = TOMBSTONE, TombstoneEntry(action.to)
-    request.state.write(tombstone_key(action.record), *buried)
+    tombstone = TombstoneEntry(action.to)
+    set_tombstone(request, action.record, tombstone)
     for content in ciphertexts(request.state, action.record, old):
-        request.state.write(tombstone_key(content), *buried)
+        set_tombstone(request, content, tombstone)
     moved = MovedEntry(action.record, request.block.timestamp_ms)
     request.state.write(moved_key(action.to), MOVED, moved)
 

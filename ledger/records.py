@@ -88,7 +88,17 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
 
 def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent:
     """The content of the new version. Checks that it is sealed under a current epoch."""
-    owner, author = owner_of(action.record), request.author
+    owner = owner_of(action.record)
+    # A new version changes nothing that `_check_epoch` reads. So if the action right before this
+    # one passed it for the same key, as in a bundle, this one passes too.
+    if request.checked_epoch != (request.action_index - 1, owner, action.category, action.epoch):
+        _check_epoch(request, owner, action)
+    request.checked_epoch = (request.action_index, owner, action.category, action.epoch)
+    return RecordContent(action.category, action.epoch, action.ciphertext, action.key_commitment)
+
+
+def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend) -> None:
+    author = request.author
     category = request.state.read(category_key(owner, action.category, author), CATEGORY)
     if category is None:
         raise Rejected("category.not_open", "category")
@@ -96,7 +106,6 @@ def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent
         raise Rejected("category.epoch_not_current", "epoch")
     now_ms = request.block.timestamp_ms
     check_fresh(request.state, owner, action.category, author, action.epoch, now_ms)
-    return RecordContent(action.category, action.epoch, action.ciphertext, action.key_commitment)
 
 
 def _succeed(

@@ -28,6 +28,7 @@ class Request:
         "action_index",
         "author",
         "block",
+        "checked_epoch",
         "organization",
         "parameters",
         "principal",
@@ -54,6 +55,9 @@ class Request:
         self.principal = principal
         self.action_index = 0
         """The index of the action that is being executed."""
+        self.checked_epoch: tuple[int, bytes, bytes, int] | None = None
+        """The index of the last action that wrote a version of a record, with the owner, category
+        and epoch of its key."""
         self._approvals = approvals
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"

@@ -12,7 +12,7 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.rekeying import rekeyings
 from ledger.request import Request
-from ledger.schema.care import TOMBSTONE, tombstone_key
+from ledger.schema.care import TOMBSTONE, TOMBSTONE_PREFIX, TombstoneEntry, tombstone_key
 from ledger.schema.fields import Categories
 from ledger.schema.record import (
     EPOCH,
@@ -55,6 +55,11 @@ def check_open(state: EntryReader, patient: bytes, categories: Categories, field
 def is_record_erased(state: EntryReader, record: bytes) -> bool:
     """True if this record was erased individually."""
     return state.read(tombstone_key(record), TOMBSTONE) is not None
+
+
+def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry | None) -> None:
+    """Marks a record or an attachment as erased; None takes the mark back."""
+    request.state.write_rare(TOMBSTONE_PREFIX, tombstone_key(erased), TOMBSTONE, entry)
 
 
 def check_fresh(

@@ -129,15 +129,6 @@ class Overlay:
         """The entry under `key` as it was before the block."""
         return self._base.read(key, codec)
 
-    def read_rare(self, prefix: bytes, key: bytes, codec: Codec[T]) -> T | None:
-        """`read` for a `prefix` that mostly has no entries at all, which is then looked up once for
-        all keys."""
-        change = self._pending.get(key) or self._kept.get(key)
-        if change is None:
-            return None if self._base.is_empty(prefix) else self._base.read(key, codec)
-        entry: T | None = change[1]
-        return entry
-
     def write(self, key: bytes, codec: Codec[T], entry: T | None) -> None:
         """Writes `entry` under `key`, for the current transaction; None deletes."""
         self._pending[key] = (codec, entry)

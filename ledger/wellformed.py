@@ -30,13 +30,14 @@ Ordered = TypeVar("Ordered", bytes, str)
 
 CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
 """The bases that cite a consent or an emergency."""
+NOTHING_TO_CHECK: Final = frozenset({RecordPut, RecordAmend})
+"""By far the most frequent kinds. Their types say all, and they hold no signature: `ledger.prepare`
+passes them without asking."""
 
 
 def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - one visible match
     """Raises `InvalidMessage` with a pointer below `field` if `action` is inconsistent."""
     match action:
-        case RecordPut() | RecordAmend():
-            pass  # by far the most frequent kinds: matched first, and nothing to check
         case (
             PrincipalEnrol() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
         ):

@@ -48,6 +48,29 @@ def test_what_is_encoded_is_decoded() -> None:
     assert CODEC.decode(CODEC.encode(TREE)) == TREE
 
 
+@given(st.data())
+def test_many_at_once_are_accepted_exactly_where_each_is(data: st.DataObject) -> None:
+    good = CODEC.encode(TREE)
+    at = data.draw(st.integers(0, len(good)))
+    other = good[:at] + data.draw(st.binary(max_size=2)) + good[at + data.draw(st.integers(0, 2)) :]
+    try:
+        expected = [TREE, CODEC.decode(other)]
+    except InvalidMessage:
+        expected = None
+    assert CODEC.decode_all([good, other]) == expected
+
+
+def test_nor_is_one_among_many_too_large_or_in_another_encoding() -> None:
+    good = CODEC.encode(Leaf(7, ()))
+    for bad in (
+        CODEC.encode(Leaf(7, ("a" * 1_000,))),
+        good.replace(b"\x07", b"\xcc\x07"),
+        b"\x02" + good[1:],
+        b"",
+    ):
+        assert CODEC.decode_all([good, bad]) is None
+
+
 @pytest.mark.parametrize(
     ("value", "code", "field"),
     [

@@ -147,6 +147,16 @@ def test_nothing_touches_an_erased_patient(world: World) -> None:
     assert world.submit("anna", AccessDispute(at, None)) == OK, "the chain's own log stays"
 
 
+def test_the_first_erased_hash_of_a_chain_is_refused_in_the_same_block(world: World) -> None:
+    world.register("ben")
+    assert world.submit("anna", erasure()) == OK
+    again = world.prepared("doctor-a", put(record_of("ben", "scan"), "scan"))
+    assert world.commit(world.prepared("admin-a", APPROVAL), again).results == (
+        OK,
+        Result("attachment.erased", "attachments[0].hash"),
+    )
+
+
 def test_an_erased_hash_is_never_named_again(world: World) -> None:
     world.register("ben")
     erase(world)

@@ -1,10 +1,12 @@
 """Versions of a record follow each other; author and owner never change (invariant 1 of
 docs/ledger.md)."""
 
+from msgspec.structs import replace
+
 from chain.block import OK, Result
 from ledger import queries
 from ledger.ids import organization_owner
-from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.record import CategoryRotate, RecordAmend, RecordRetract
 from tests.ledger.ledger_world import (
     GENERAL,
     World,
@@ -184,6 +186,21 @@ def test_content_needs_the_authors_own_category_key_at_its_current_epoch(world: 
     moved = RecordAmend(RECORD, 2, other.category, 0, digest("c"), digest("k"))
     assert world.submit("doctor-a", moved).code == "category.not_open"
     assert world.submit("doctor-a", opening(person("anna"), other.category), moved) == OK
+
+
+def test_a_record_that_passes_does_not_vouch_for_the_next_in_its_transaction(world: World) -> None:
+    world.register("anna")
+    world.register("ben", "doctor-b")
+    first, second = put(RECORD, "one"), put(record_of("anna", "scan"), "two")
+    rotation = CategoryRotate(person("anna"), GENERAL, 1, digest("next seals"))
+    for following, code, field in (
+        ([replace(second, epoch=1)], "category.epoch_not_current", "actions[1].epoch"),
+        ([replace(second, category=bytes(16))], "category.not_open", "actions[1].category"),
+        ([put(record_of("ben", "scan"), "two")], "category.not_open", "actions[1].category"),
+        ([rotation, second], "category.epoch_not_current", "actions[2].epoch"),
+    ):
+        assert world.submit("doctor-a", first, *following) == Result(code, field)
+    assert world.submit("doctor-a", first, second) == OK
 
 
 def test_a_bundle_with_its_new_patient_is_one_transaction(world: World) -> None:
