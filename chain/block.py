@@ -11,7 +11,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from chain.codec import Codec, Record
-from chain.merkle import MerkleTree
+from chain.merkle import MerkleTree, root_of_equal
 from chain.transaction import TRANSACTION_BYTES_MAX
 from chain.types import ChainId, Hash, Height, MemberId, Milliseconds
 
@@ -72,3 +72,10 @@ _OK_LEAF: Final = RESULT.encode(OK)
 def result_tree(results: Sequence[Result]) -> MerkleTree:
     """The tree whose root is the header's `result_root`."""
     return MerkleTree([_OK_LEAF if result is OK else RESULT.encode(result) for result in results])
+
+
+def result_root(results: Sequence[Result]) -> bytes:
+    """The root of `result_tree`; cheap for the usual block, in which everything took effect."""
+    if results.count(OK) == len(results):
+        return root_of_equal(_OK_LEAF, len(results))
+    return result_tree(results).root

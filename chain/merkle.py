@@ -5,6 +5,7 @@ at the largest power of two.
 """
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from hashlib import sha256
 from typing import Final
 
@@ -14,6 +15,16 @@ EMPTY_ROOT: Final = sha256(b"").digest()
 def leaf_hash(leaf: bytes) -> bytes:
     """The digest of a leaf."""
     return sha256(b"\0" + leaf).digest()
+
+
+@lru_cache(maxsize=1_024)
+def root_of_equal(leaf: bytes, count: int) -> bytes:
+    """The root of a tree that has the same leaf `count` times. Its equal subtrees are hashed
+    once."""
+    if count <= 1:
+        return leaf_hash(leaf) if count else EMPTY_ROOT
+    left = 1 << ((count - 1).bit_length() - 1)  # the largest power of two below `count`
+    return sha256(b"\1" + root_of_equal(leaf, left) + root_of_equal(leaf, count - left)).digest()
 
 
 class MerkleTree:

@@ -6,7 +6,7 @@ Pure work on top of the tip: nothing is changed before `commit`. Runs in worker 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from chain.block import Block, Header, Result, result_tree
+from chain.block import Block, Header, Result, result_root
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.merkle import MerkleTree
@@ -149,7 +149,7 @@ class Executor:
             context.timestamp_ms,
             proposer,
             MerkleTree(leaves).root,
-            result_tree(execution.results).root,
+            result_root(execution.results),
             staged.root,
             validators.hash,
             following.hash,

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chain.merkle import EMPTY_ROOT, MerkleTree, leaf_hash, verify_path
+from chain.merkle import EMPTY_ROOT, MerkleTree, leaf_hash, root_of_equal, verify_path
 
 
 def by_recursion(leaves: list[bytes]) -> bytes:
@@ -28,6 +28,11 @@ LEAVES = [bytes([i]) * (i % 5) for i in range(40)]
 @pytest.mark.parametrize("size", range(40))
 def test_the_root_is_the_rfcs(size: int) -> None:
     assert MerkleTree(LEAVES[:size]).root == by_recursion(LEAVES[:size])
+
+
+@pytest.mark.parametrize("size", range(40))
+def test_so_is_that_of_equal_leaves(size: int) -> None:
+    assert root_of_equal(b"leaf", size) == by_recursion([b"leaf"] * size)
 
 
 def test_known_vectors() -> None:
