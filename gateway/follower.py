@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from chain.block import BLOCK
+from chain.codec import Value
 from chain.transaction import BODY, SIGNED
 from gateway.database import DatabaseProblem
 from gateway.database.retry import patiently
@@ -39,7 +40,7 @@ BUSY_S_MAX: Final = 60.0
 """How long a block may keep its consumer busy before what hinders it is set aside."""
 
 
-class FollowedAction(NamedTuple):
+class FollowedAction(Value, frozen=True):
     """A committed action that took effect. `sender` signed the transaction with the number
     `transaction` in its block, of which this is the action with the number `position`."""
 
@@ -286,7 +287,11 @@ class Follower:
         """Returns when every action in `block` is processed or set aside."""
         busy_until_s = asyncio.get_running_loop().time() + BUSY_S_MAX
         for part, error in await self._failing(consumer, block, busy_until_s):
-            transaction, position, sender = part[0][:3] if part else (None, None, b"")
+            transaction, position, sender = (
+                (part[0].transaction, part[0].position, part[0].sender)
+                if part
+                else (None, None, b"")
+            )
             _LOG.error(
                 "%s fails at height %d, transaction %s, action %s, and goes on without it: %s",
                 consumer.name,

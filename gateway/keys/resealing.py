@@ -43,7 +43,8 @@ KEY_CHANGES: Final[frozenset[type[Action]]] = frozenset(
 def with_new_keys(block: FollowedBlock) -> list[bytes]:
     """The principals who got a new encryption key in `block`."""
     found: dict[bytes, None] = {}
-    for _, _, _, action in block.actions:
+    for each in block.actions:
+        action = each.action
         if isinstance(action, PatientActivate | RecoveryComplete):
             found[action.patient] = None
         elif isinstance(action, KeyRotate) and action.encryption_key is not None:
@@ -95,7 +96,7 @@ class KeyResealer:
         """What our first epochs are called in the categories that anybody opens in `block`."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
-            for _, _, _, action in block.actions
+            for action in (each.action for each in block.actions)
             if isinstance(action, CategoryOpen)
         ]
 

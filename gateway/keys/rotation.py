@@ -250,7 +250,8 @@ class KeyRotator:
 def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
     """The patients for whom a right ended or a key was released."""
     found: dict[bytes, None] = {}
-    for _, _, _, action in actions:
+    for each in actions:
+        action = each.action
         match action:
             case ConsentRevoke() | ConsentGrant():
                 found[owner_of(action.consent)] = None

@@ -96,5 +96,5 @@ class CatalogueUpdater:
 def _changes(block: FollowedBlock) -> Iterator[tuple[bytes, Change]]:
     """The changes of records, each with its sender."""
     for each in block.actions:
-        if isinstance(each.action, RecordPut | RecordAmend | RecordRetract):
+        if isinstance(each.action, Change):
             yield each.sender, each.action
