@@ -5,7 +5,7 @@ index never names bytes that a crash can take. Every whole read checks the hash.
 is in an attachment, nor read a clock.
 """
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
@@ -74,7 +74,10 @@ class AttachmentStore:
         self._disk = disk
         self._clock_ms = clock_ms
         self._lock = RLock()
-        self._unsynced: dict[bytes, Place] = {}
+        self._unsynced: dict[bytes, bytes] = {}
+        """Places as the index will have them."""
+        self._unsynced_files: set[int] = set()
+        """The numbers of their packs, and `OWN_FILE`."""
         self._unsynced_bytes = 0
         self._pending = PendingAttachments(pairs, pending_bytes_max)
         self._claimed: set[bytes] = set()
@@ -136,6 +139,10 @@ class AttachmentStore:
         """True where it can be read. After `sync` it also survives a crash."""
         return digest in self._pending or self._holds(digest)
 
+    def lacking(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """Those of `hashes` for which `has` is false."""
+        return [each for each in self._pending.others(hashes) if not self._holds(each)]
+
     def erased(self, digest: bytes) -> bool:
         """True where it was erased for good."""
         return self._index.get(keyspace.ATTACHMENT + digest) == _ERASED
@@ -143,7 +150,7 @@ class AttachmentStore:
     def committed(self, hashes: Iterable[bytes]) -> set[bytes]:
         """Those of `hashes` that a block names: held, awaited, or erased since."""
         with self._lock:
-            return {each for each in hashes if self._is_committed(each)}
+            return {each for each in self._pending.others(hashes) if self._is_known(each)}
 
     def is_awaited(self, digest: bytes) -> bool:
         """True where a block names it and it is not here."""
@@ -211,19 +218,19 @@ class AttachmentStore:
         """
         owners = owners or {}
         with self._lock:
-            fresh = {digest: raw for digest, raw in items if self._is_wanted(digest)}
+            offered = dict(items)
+            fresh = {digest: offered[digest] for digest in self._wanted(offered)}
             more: dict[bytes, int] = {}
-            for digest, raw in fresh.items():
-                if self._needs_room(digest):
-                    owner = owners.get(digest, NOBODY)
-                    more[owner] = more.get(owner, 0) + len(raw)
+            for digest in self._needing_room(fresh):
+                owner = owners.get(digest, NOBODY)
+                more[owner] = more.get(owner, 0) + len(fresh[digest])
             self._pending.check(more)
             stored = set(fresh)
             large = [each for each, raw in fresh.items() if len(raw) >= LARGE_BYTES_MIN]
             for digest in large:
                 self._put_large(digest, fresh.pop(digest), owners.get(digest, NOBODY))
             if fresh:
-                self._put_small(list(fresh.items()), owners)
+                self._put_small(fresh, owners)
             self._limit_unsynced()
             return stored
 
@@ -232,7 +239,7 @@ class AttachmentStore:
         known at the end only. Raises `AttachmentErased` or `QuotaExceeded` at once."""
         with self._lock:
             reserved = size
-            if digest is not None and not (self._is_wanted(digest) and self._needs_room(digest)):
+            if digest is not None and not self._needing_room(self._wanted([digest])):
                 reserved = 0
             self._pending.check({owner: reserved})
             self._pending.reserve(owner, reserved)
@@ -251,23 +258,22 @@ class AttachmentStore:
             if not self._unsynced:
                 return
             self._failed = True
-            large = any(place.pack == OWN_FILE for place in self._unsynced.values())
+            large = OWN_FILE in self._unsynced_files
             if large:
                 self._disk.sync_directory(self._files.large)
             changes: Changes = []
-            if any(place.pack != OWN_FILE for place in self._unsynced.values()):
+            if self._unsynced_files != {OWN_FILE}:
                 self._files.sync()
                 changes.append(self._grown_pack())
             prefix = keyspace.ATTACHMENT
-            changes += [
-                (prefix + digest, place.encode()) for digest, place in self._unsynced.items()
-            ]
+            changes += [(prefix + digest, place) for digest, place in self._unsynced.items()]
             changes += [(keyspace.AWAITED + digest, None) for digest in self._came]
             changes += self._pending.arrivals(self._unsynced)
             # The tail of a pack says itself what is in it, so a crash may take its index.
             self._index.write_batch(changes, sync=large)
             self._failed = False
             self._unsynced = {}
+            self._unsynced_files = set()
             self._came = set()
             self._unsynced_bytes = 0
 
@@ -362,17 +368,14 @@ class AttachmentStore:
     def _holds(self, digest: bytes) -> bool:
         return digest in self._unsynced or bool(self._index.get(keyspace.ATTACHMENT + digest))
 
-    def _is_committed(self, digest: bytes) -> bool:
-        if digest in self._pending:
-            return False
+    def _is_known(self, digest: bytes) -> bool:
+        """True for what is held, erased or awaited."""
         if digest in self._unsynced or self._index.get(keyspace.ATTACHMENT + digest) is not None:
             return True
         return self.is_awaited(digest)
 
     def _place(self, digest: bytes) -> Place:
-        if (place := self._unsynced.get(digest)) is not None:
-            return place
-        raw = self._index.get(keyspace.ATTACHMENT + digest)
+        raw = self._unsynced.get(digest) or self._index.get(keyspace.ATTACHMENT + digest)
         if raw is None:
             raise AttachmentMissing(digest.hex())
         if raw == _ERASED:
@@ -388,23 +391,31 @@ class AttachmentStore:
         self._missing += len(changes)
         return changes
 
-    def _needs_room(self, digest: bytes) -> bool:
-        """False for what a block names, decided or not: no quota may keep that out."""
-        return digest not in self._claimed and not self.is_awaited(digest)
+    def _needing_room(self, hashes: Collection[bytes]) -> list[bytes]:
+        """All but what a block names, decided or not: no quota may keep that out."""
+        claimed, awaited = self._claimed, set(self.awaited_among(hashes))
+        return [each for each in hashes if each not in claimed and each not in awaited]
 
-    def _is_wanted(self, digest: bytes) -> bool:
-        if digest in self._pending or digest in self._unsynced:
-            return False
-        known = self._index.get(keyspace.ATTACHMENT + digest)
-        if known == _ERASED:
-            raise AttachmentErased(digest.hex())
-        return known is None
+    def _wanted(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """Those that are not here. Raises `AttachmentErased`."""
+        wanted = []
+        get, prefix = self._index.get, keyspace.ATTACHMENT
+        for digest in self._pending.others(hashes):
+            if digest in self._unsynced:
+                continue
+            known = get(prefix + digest)
+            if known is None:
+                wanted.append(digest)
+            elif known == _ERASED:
+                raise AttachmentErased(digest.hex())
+        return wanted
 
-    def _put_small(self, items: list[tuple[bytes, bytes]], owners: Mapping[bytes, bytes]) -> None:
+    def _put_small(self, items: Mapping[bytes, bytes], owners: Mapping[bytes, bytes]) -> None:
         if self._files.end >= PACK_BYTES_MAX:
             self.sync()
             self._start_pack(self._files.number + 1)
-        self._add(self._files.append(items), owners)
+        sizes = {digest: len(raw) for digest, raw in items.items()}
+        self._add(self._files.number, self._files.append(items.items()), sizes, owners)
 
     def _put_large(self, digest: bytes, raw: bytes, owner: bytes) -> None:
         writer = self.writer(digest, len(raw), owner)
@@ -414,22 +425,32 @@ class AttachmentStore:
         finally:
             writer.close()
 
-    def _add(self, places: Sequence[Place], owners: Mapping[bytes, bytes]) -> None:
-        """Enters new bytes, unsynced."""
+    def _add_one(self, place: Place, owner: bytes) -> None:
+        digest = place.hash
+        self._add(place.pack, {digest: place.encode()}, {digest: place.size}, {digest: owner})
+
+    def _add(
+        self,
+        pack: int,
+        places: Mapping[bytes, bytes],
+        sizes: Mapping[bytes, int],
+        owners: Mapping[bytes, bytes],
+    ) -> None:
+        """Enters new bytes in `pack`, unsynced; `places` are encoded."""
         now_ms = self._clock_ms()
-        waiting = []
-        for place in places:
-            self._unsynced[place.hash] = place
-            self._unsynced_bytes += place.size
-            if place.pack != OWN_FILE:
-                self._packs[place.pack].live += 1
-            if self.is_awaited(place.hash):
-                self._came.add(place.hash)
-                self._missing -= 1
-            else:
-                owner = owners.get(place.hash, NOBODY)
-                waiting.append(PendingAttachment(place.hash, place.size, now_ms, owner))
-        self._pending.add(waiting)
+        self._unsynced.update(places)
+        self._unsynced_files.add(pack)
+        self._unsynced_bytes += sum(sizes.values())
+        if pack != OWN_FILE:
+            self._packs[pack].live += len(places)
+        came = set(self.awaited_among(places))
+        self._came |= came
+        self._missing -= len(came)
+        self._pending.add(
+            (digest, size, now_ms, owners.get(digest, NOBODY))
+            for digest, size in sizes.items()
+            if digest not in came
+        )
 
     def _limit_unsynced(self) -> None:
         if self._unsynced_bytes > UNSYNCED_BYTES_MAX:
@@ -439,9 +460,9 @@ class AttachmentStore:
         """Enters a finished, synced file. Called by a writer."""
         with self._lock:
             place = Place(OWN_FILE, 0, size, digest)
-            if self._is_wanted(digest):
+            if self._wanted([digest]):
                 self._disk.replace(path, self._files.path(place))
-                self._add([place], {digest: owner})
+                self._add_one(place, owner)
                 self._limit_unsynced()
 
     def _release(self, owner: bytes, reserved: int) -> None:
@@ -542,7 +563,7 @@ class AttachmentStore:
         pack = self._packs[self._files.number]
         for place in self._files.repair_tail(self._files.number, pack.size):
             if self._index.get(keyspace.ATTACHMENT + place.hash) is None:
-                self._add([place], {})
+                self._add_one(place, NOBODY)
         self._files.append_to(self._files.number)
         self.sync()
 

@@ -5,7 +5,7 @@ place. Must not know which attachments matter, or why one goes.
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -84,17 +84,20 @@ class PackFiles:
             self._disk.sync_directory(self._packs)
         self.number, self.end = number, self._current.size()
 
-    def append(self, items: list[tuple[bytes, bytes]]) -> list[Place]:
-        """Writes (hash, bytes) pairs at the end, unsynced, in one piece."""
+    def append(self, items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+        """Writes (hash, bytes) pairs at the end, unsynced, in one piece. Returns their places by
+        hash, encoded: most only go into the index, and are not read before."""
         assert self._current is not None
         parts: list[bytes] = []
-        places = []
-        end = self.end
+        places = {}
+        number, end = self.number, self.end
         for digest, raw in items:
-            head = _HEAD.pack(_MAGIC, digest, len(raw))
+            size = len(raw)
+            head = _HEAD.pack(_MAGIC, digest, size)
             parts += (head, crc32(head).to_bytes(4, "big"), raw)
-            places.append(Place(self.number, end + _HEAD_BYTES, len(raw), digest))
-            end += _HEAD_BYTES + len(raw)
+            end += _HEAD_BYTES
+            places[digest] = _PLACE.pack(number, end, size, digest)
+            end += size
         self._current.write_at(self.end, b"".join(parts))
         self.end = end
         return places

@@ -6,6 +6,7 @@ belong to.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import filterfalse, starmap
 from struct import Struct
 from typing import Final, TypeVar
 
@@ -47,7 +48,8 @@ class PendingAttachments:
     def __init__(self, pairs: KeyValueReader, bytes_max: int) -> None:
         """Reads the log in `pairs`."""
         self.room = FairBudget(bytes_max)
-        self._here: dict[bytes, PendingAttachment] = {}
+        self._here: dict[bytes, bytes] = {}
+        """Each as the log has it (`_ARRIVAL`): one small object instead of several."""
         self._keys: list[bytes] = []
         stop = keyspace.after_prefix(keyspace.PENDING)
         for key, raw in pairs.scan(keyspace.PENDING, stop):
@@ -65,20 +67,36 @@ class PendingAttachments:
 
     def __iter__(self) -> Iterator[PendingAttachment]:
         """In no order that means anything."""
-        return iter(self._here.values())
+        return starmap(PendingAttachment, map(_ARRIVAL.unpack, self._here.values()))
 
-    def add(self, arrived: Sequence[PendingAttachment]) -> None:
-        """They wait from now on; `arrivals` makes that durable."""
-        self._here.update({each.hash: each for each in arrived})
-        for owner, size in _bytes_by_owner(arrived).items():
+    def others(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """Those of `hashes` that do not wait."""
+        return list(filterfalse(self._here.__contains__, hashes))
+
+    def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
+        """They wait from now on; `arrivals` makes that durable. Each has the fields of a
+        `PendingAttachment`."""
+        sizes: dict[bytes, int] = {}
+        for digest, size, arrived_ms, owner in arrived:
+            self._here[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
+            sizes[owner] = sizes.get(owner, 0) + size
+        # A block has thousands of attachments and few owners: the budget is updated once for each.
+        for owner, size in sizes.items():
+            assert len(owner) == len(NOBODY), "`remove` gives back to the owner that the log has"
             self.reserve(owner, size)
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
         """They wait no longer; returns those that did. `departures` makes that durable."""
-        gone = [self._here.pop(each) for each in hashes if each in self._here]
-        for owner, size in _bytes_by_owner(gone).items():
+        gone = []
+        sizes: dict[bytes, int] = {}
+        for digest in hashes:
+            if (arrival := self._here.pop(digest, None)) is not None:
+                gone.append(digest)
+                _, size, _, owner = _ARRIVAL.unpack(arrival)
+                sizes[owner] = sizes.get(owner, 0) + size
+        for owner, size in sizes.items():
             self.release(owner, size)
-        return [each.hash for each in gone]
+        return gone
 
     def check(self, more: Mapping[bytes, int]) -> None:
         """Raises `QuotaExceeded` where one of the owners has no room for `more` (bytes for
@@ -113,8 +131,8 @@ class PendingAttachments:
             changes += [(key, None) for key in self._keys]
             self._keys = []
             hashes = list(self._here)
-        come = [self._here[each] for each in hashes if each in self._here]
-        changes += [self._entry(_arrivals(part)) for part in _parts(come)]
+        come = list(filter(None, map(self._here.get, hashes)))
+        changes += [self._entry(_ARRIVED + b"".join(part)) for part in _parts(come)]
         return changes
 
     def departures(self, hashes: Sequence[bytes]) -> Changes:
@@ -129,27 +147,13 @@ class PendingAttachments:
 
     def _replay(self, raw: bytes) -> None:
         if raw[:1] == _ARRIVED:
-            self.add([PendingAttachment(*fields) for fields in _ARRIVAL.iter_unpack(raw[1:])])
+            self.add(_ARRIVAL.iter_unpack(raw[1:]))
         else:
             self.remove(raw[at : at + _HASH_BYTES] for at in range(1, len(raw), _HASH_BYTES))
 
 
-def _bytes_by_owner(attachments: Iterable[PendingAttachment]) -> dict[bytes, int]:
-    """A block has thousands of attachments and few owners: the budget is updated once for each."""
-    sizes: dict[bytes, int] = {}
-    for each in attachments:
-        sizes[each.owner] = sizes.get(each.owner, 0) + each.size
-    return sizes
-
-
 def _path(owner: bytes) -> Path:
     return () if owner == NOBODY else (owner[:PARTY_BYTES], owner)
-
-
-def _arrivals(come: Sequence[PendingAttachment]) -> bytes:
-    return _ARRIVED + b"".join(
-        [_ARRIVAL.pack(each.hash, each.size, each.arrived_ms, each.owner) for each in come]
-    )
 
 
 def _parts(items: Sequence[T]) -> Iterator[Sequence[T]]:

@@ -5,8 +5,9 @@ a batch at a time; reads the state at the tip and changes nothing but the attach
 keeps what nobody commits for a while only.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from hashlib import sha256
+from itertools import chain
 from typing import Final
 
 from chain.block import Result
@@ -151,12 +152,12 @@ class Admission:
         refs = prepared.transaction.attachments
         came = _named(refs, offered.attachments, parameters)
         # Of what came along, the store finds out soon what is not new.
-        apart = [ref.hash for ref in refs if ref.hash not in came]
+        apart = [] if len(came) == len(refs) else [ref.hash for ref in refs if ref.hash not in came]
         doubtful = apart + self._attachments.awaited_among(came)
         # Mostly there are none, and asking would wait for the store's lock, held during a sync.
         if doubtful and self._attachments.committed(doubtful):
             return self._repeated(prepared)
-        missing = tuple([each for each in apart if not self._attachments.has(each)])
+        missing = tuple(self._attachments.lacking(apart)) if apart else ()
         if strict and missing:
             index = [ref.hash for ref in refs].index(missing[0])
             raise InvalidMessage(
@@ -202,7 +203,7 @@ class Admission:
         batch = [each for each in believed if isinstance(each, _Believed)]
         try:
             fresh = self._attachments.put_many(
-                (item for each in batch for item in each.came.items()), _owners(batch)
+                chain.from_iterable([each.came.items() for each in batch]), _owners(batch)
             )
         except (AttachmentErased, QuotaExceeded):
             return [
@@ -213,11 +214,12 @@ class Admission:
             for each in believed
         ]
 
-    def _admitted(self, believed: _Believed, fresh: Container[bytes]) -> Outcome:
-        known = [digest for digest in believed.came if digest not in fresh]
-        if known and self._attachments.committed(known):
-            return self._repeated(believed.prepared)
-        kept = tuple([digest for digest in believed.came if digest in fresh])
+    def _admitted(self, believed: _Believed, fresh: set[bytes]) -> Outcome:
+        kept = tuple(believed.came)
+        if not fresh.issuperset(kept):
+            if self._attachments.committed([digest for digest in kept if digest not in fresh]):
+                return self._repeated(believed.prepared)
+            kept = tuple([digest for digest in kept if digest in fresh])
         return Admitted(believed.prepared, believed.key, believed.member, kept, believed.missing)
 
     def _keep_one(self, believed: _Believed) -> Outcome:
@@ -263,11 +265,14 @@ def _named(
             f"{parameters.inline_attachment_bytes_max} bytes travel with a transaction; "
             "upload larger ones first",
         )
-    sizes = {ref.hash: ref.size for ref in refs}
-    came = {sha256(raw).digest(): raw for raw in attachments}
-    for digest, raw in came.items():
-        if sizes.get(digest) != len(raw):
+    named = {ref.hash: ref for ref in refs}
+    came = {}
+    for raw in attachments:
+        ref = named.get(sha256(raw).digest())
+        if ref is None or ref.size != len(raw):
             raise InvalidMessage(
                 "transaction.attachment_wrong", "attachments", "named by no hash and size"
             )
+        # Under the transaction's own copy of the hash: later look-ups then compare no bytes.
+        came[ref.hash] = raw
     return came

@@ -13,7 +13,7 @@ looked at again only when something is heard of one of them.
 
 import math
 from collections import OrderedDict, deque
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heapreplace
 from itertools import islice
@@ -103,8 +103,10 @@ class _Member:
         """By sender, in the order in which they have their turn."""
 
     def add(self, entry: Entry) -> None:
-        rows = self.lanes[entry.lane]
-        rows.setdefault(entry.prepared.transaction.sender, OrderedDict())[entry.id] = entry
+        rows, sender = self.lanes[entry.lane], entry.prepared.transaction.sender
+        if sender not in rows:
+            rows[sender] = OrderedDict()
+        rows[sender][entry.id] = entry
         self.count += 1
 
     def remove(self, entry: Entry) -> None:
@@ -192,6 +194,60 @@ class _Choice:
         return True
 
 
+class _Naming:
+    """Which waiting transactions name an attachment. Nearly always it is one, and that needs no
+    list."""
+
+    __slots__ = ("_later", "first")
+
+    def __init__(self) -> None:
+        self.first: dict[bytes, bytes] = {}
+        """For every attachment that is named, the id of the transaction that came first."""
+        self._later: dict[bytes, list[bytes]] = {}
+
+    def ids(self, attachment: bytes) -> list[bytes]:
+        """In the order of arrival."""
+        first = self.first.get(attachment)
+        return [] if first is None else [first, *self._later.get(attachment, ())]
+
+    def add(self, entry: Entry) -> None:
+        first, transaction_id = self.first, entry.id
+        for each in entry.attachments:
+            if first.setdefault(each, transaction_id) != transaction_id:
+                self._later.setdefault(each, []).append(transaction_id)
+
+    def remove(self, entry: Entry) -> None:
+        for each in entry.attachments:
+            if each not in self._later:
+                del self.first[each]
+                continue
+            later = self._later[each]
+            if self.first[each] == entry.id:
+                self.first[each] = later.pop(0)
+            else:
+                later.remove(entry.id)
+            if not later:
+                del self._later[each]
+
+
+class _Settled:
+    """The attachments of the latest blocks: at least `SETTLED_MAX` of them. They are forgotten by
+    whole blocks, which costs much less than one by one."""
+
+    __slots__ = ("_blocks", "hashes")
+
+    def __init__(self) -> None:
+        self.hashes: set[bytes] = set()
+        self._blocks: deque[tuple[bytes, ...]] = deque()
+
+    def add(self, attachments: Iterable[bytes]) -> None:
+        if new := set(attachments) - self.hashes:
+            self.hashes |= new
+            self._blocks.append(tuple(new))
+            while len(self.hashes) - len(self._blocks[0]) >= SETTLED_MAX:
+                self.hashes.difference_update(self._blocks.popleft())
+
+
 class Mempool:
     """The pool. All methods run in the event loop and take microseconds."""
 
@@ -213,8 +269,8 @@ class Mempool:
         self.room = FairBudget(limits.bytes_max)
         """Each takes so much at least that there are never too many."""
         self.bytes = 0
-        self._naming: dict[bytes, list[bytes]] = {}
-        self._settled: OrderedDict[bytes, None] = OrderedDict()
+        self._naming = _Naming()
+        self._settled = _Settled()
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -279,7 +335,7 @@ class Mempool:
     @property
     def named(self) -> Container[bytes]:
         """All attachments that transactions here name."""
-        return self._naming.keys()
+        return self._naming.first.keys()
 
     def find(self, raw: bytes) -> Entry | None:
         """The entry with exactly these bytes: same id, same signature."""
@@ -294,13 +350,14 @@ class Mempool:
         `InvalidMessage` where a block has just committed one of its attachments."""
         if entry.id in self._by_id:
             return
-        for index, each in enumerate(entry.attachments):
-            if each in self._settled:
-                raise InvalidMessage(
-                    COMMITTED_ALREADY,
-                    f"attachments[{index}].hash",
-                    "an earlier transaction committed this attachment; seal the content anew",
-                )
+        settled = self._settled.hashes
+        if not settled.isdisjoint(entry.attachments):
+            index = next(at for at, each in enumerate(entry.attachments) if each in settled)
+            raise InvalidMessage(
+                COMMITTED_ALREADY,
+                f"attachments[{index}].hash",
+                "an earlier transaction committed this attachment; seal the content anew",
+            )
         self._make_room(entry)
         valid_until_ms = entry.prepared.transaction.valid_until_ms
         if self._expires_ms is None or valid_until_ms < self._expires_ms:
@@ -308,13 +365,12 @@ class Mempool:
         if entry.inline is None and entry.attachments:
             self._unexamined[entry.id] = entry
         else:
-            self._members.setdefault(entry.member, _Member()).add(entry)
+            self._queue(entry)
         self._by_raw[entry.prepared.raw] = entry
         self._by_id[entry.id] = entry
         if entry.is_own:
             self._own[entry.id] = entry
-        for each in entry.attachments:
-            self._naming.setdefault(each, []).append(entry.id)
+        self._naming.add(entry)
         self.room.take(_path(entry), self._size(entry))
         self.bytes += entry.bytes
 
@@ -333,12 +389,13 @@ class Mempool:
                 self._unqueue(entry)
             self.room.give_back(_path(entry), self._size(entry))
             self.bytes -= entry.bytes
-            for each in entry.attachments:
-                naming = self._naming[each]
-                naming.remove(transaction_id)
-                if not naming:
-                    del self._naming[each]
+            self._naming.remove(entry)
         return removed
+
+    def _queue(self, entry: Entry) -> None:
+        if entry.member not in self._members:
+            self._members[entry.member] = _Member()
+        self._members[entry.member].add(entry)
 
     def _unqueue(self, entry: Entry) -> None:
         member = self._members[entry.member]
@@ -351,7 +408,7 @@ class Mempool:
         is_awaited = False
         if self._unready:
             for each in attachments:
-                for transaction_id in self._naming.get(each, ()):
+                for transaction_id in self._naming.ids(each):
                     if (entry := self._unready.pop(transaction_id, None)) is not None:
                         self._unexamined[transaction_id] = entry
                         is_awaited = True
@@ -369,22 +426,19 @@ class Mempool:
                 # As if it came last, for so it is taken.
                 entry.received_s = next(reversed(self._by_id.values())).received_s
                 self._by_id.move_to_end(entry.id)
-                self._members.setdefault(entry.member, _Member()).add(entry)
+                self._queue(entry)
             else:
                 self._unready[entry.id] = entry
         self._unexamined.clear()
 
-    def settle(self, attachments: Iterable[bytes]) -> list[Entry]:
+    def settle(self, attachments: Sequence[bytes]) -> list[Entry]:
         """A block has committed these, and its own transactions are out of the pool: takes out all
         others that name one of them, which no block can carry any more."""
-        overtaken: dict[bytes, None] = {}
-        for each in attachments:
-            if each in self._naming:
-                overtaken.update(dict.fromkeys(self._naming[each]))
-            self._settled[each] = None
-        while len(self._settled) > SETTLED_MAX:
-            self._settled.popitem(last=False)
-        return self.remove(list(overtaken))
+        self._settled.add(attachments)
+        named = self._naming.first
+        return self.remove(
+            [other for each in attachments if each in named for other in self._naming.ids(each)]
+        )
 
     def expire(self, block_time_ms: int) -> list[Entry]:
         """Takes out what no block after `block_time_ms` may carry."""

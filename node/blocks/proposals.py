@@ -129,7 +129,7 @@ class Proposals:
             self._check_time(tip.header, block.header, parameters)
         self._check_limits(block, parameters)
         entries = await self._entries(block, parameters)
-        named = [each for entry in entries for each in entry.attachments]
+        named = _named_by(entries)
         if len(set(named)) != len(named):
             raise InvalidBlock("block.repeated_attachment")
         await self._hold_attachments(entries)
@@ -215,12 +215,7 @@ class Proposals:
         return entries
 
     async def _hold_attachments(self, entries: Sequence[Entry]) -> None:
-        missing = [
-            each
-            for entry in entries
-            for each in entry.attachments
-            if not self._attachments.has(each)
-        ]
+        missing = self._attachments.lacking(_named_by(entries))
         if missing:
             await self._fetch_attachments(missing)
 
@@ -228,7 +223,7 @@ class Proposals:
         """Where a rejected transaction named the same attachments, they were dropped with it; who
         sent them along with another one has still handed them over."""
         for entry in entries:
-            if entry.inline is None or all(map(self._attachments.has, entry.attachments)):
+            if entry.inline is None or not self._attachments.lacking(entry.attachments):
                 continue
             account = account_of(entry.member, entry.prepared.transaction.sender)
             came = {sha256(raw).digest(): raw for raw in entry.inline}
@@ -242,7 +237,12 @@ class Proposals:
         What is certified is replayed without this question: the quorum has asked it, and stores
         that are ahead of their chain would answer otherwise.
         """
-        committed = self._attachments.committed(
-            each for entry in entries for each in entry.attachments
-        )
+        committed = self._attachments.committed(_named_by(entries))
+        if not committed:
+            return []
         return [entry for entry in entries if not committed.isdisjoint(entry.attachments)]
+
+
+def _named_by(entries: Sequence[Entry]) -> list[bytes]:
+    """The attachments of all `entries`, in order."""
+    return [each for entry in entries for each in entry.attachments]

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from chain.block import Result
-from chain.transaction import BODY, SIGNED, Transaction
+from chain.transaction import BODY, SIGNED, AttachmentRef, Transaction
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
 
@@ -13,12 +13,12 @@ def attachments_of(
 ) -> tuple[list[bytes], list[bytes]]:
     """The attachments that a block commits to, and those that only its rejected transactions
     name."""
-    kept: dict[bytes, None] = {}
-    rejected: dict[bytes, None] = {}
+    kept: list[AttachmentRef] = []
+    rejected: list[AttachmentRef] = []
     for transaction, result in zip(transactions, results, strict=True):
-        named = kept if result.ok else rejected
-        named.update(dict.fromkeys(ref.hash for ref in transaction.attachments))
-    return list(kept), [each for each in rejected if each not in kept]
+        (kept if result.ok else rejected).extend(transaction.attachments)
+    hashes = {ref.hash: None for ref in kept}
+    return list(hashes), list({ref.hash: None for ref in rejected if ref.hash not in hashes})
 
 
 def settle_tip(store: Store, attachments: AttachmentStore) -> None:

@@ -60,7 +60,7 @@ async def test_what_one_transaction_committed_no_other_may_name(tmp_path: Path) 
         raw = four.sealed(SEALS)
         assert (await committed(four, "hospital-a", raw, SEALS)).ok
         for name in NAMES:
-            four.nodes[name].node.parts.mempool._settled.clear()
+            four.nodes[name].node.parts.mempool._settled.hashes.clear()
             for attachments in ((SEALS,), ()):
                 with pytest.raises(InvalidMessage) as refused:
                     await four.nodes[name].backend.submit(
@@ -88,7 +88,7 @@ async def test_a_block_that_names_it_again_gets_no_vote(tmp_path: Path) -> None:
             traitor = four.nodes["wholesaler"].node
             executed = await proposal(traitor, raw)
             if in_its_pool:
-                voter.parts.mempool._settled.clear()
+                voter.parts.mempool._settled.hashes.clear()
                 voter.parts.mempool.add(entry(four, raw))
             with pytest.raises(InvalidBlock) as refused:
                 await voter.validate(executed.block, fresh=True, certified=False)

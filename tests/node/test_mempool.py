@@ -2,12 +2,15 @@
 
 import math
 from collections.abc import Container
-from itertools import count, islice
+from itertools import count, islice, permutations
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from chain.errors import InvalidMessage
 from node.backend import Busy
-from node.blocks.mempool import Entry, Mempool, MempoolLimits
+from node.blocks.mempool import SETTLED_MAX, Entry, Mempool, MempoolLimits
 
 
 def entry(
@@ -39,6 +42,28 @@ def chosen(pool: Mempool, count: int, ready: Container[bytes] = frozenset()) -> 
         is_ready=lambda each: all(name in ready for name in each.attachments),
     )
     return [int(each.id) for each in found]
+
+
+def test_an_attachment_is_named_until_the_last_that_names_it_has_left() -> None:
+    for order in permutations((b"1", b"2", b"3")):
+        pool = Mempool(MempoolLimits())
+        for number in (1, 2, 3):
+            pool.add(entry(number, attachments=(b"shared", b"own %d" % number)))
+        pool.remove(order[:1])
+        assert b"shared" in pool.named
+        assert b"own " + order[0] not in pool.named
+        assert [each.id for each in pool.settle([b"shared"])] == sorted(order[1:])
+        assert b"shared" not in pool.named
+
+
+def test_the_latest_committed_attachments_are_remembered_and_older_ones_forgotten() -> None:
+    pool = Mempool(MempoolLimits())
+    hashes = [b"%d" % number for number in range(2 * SETTLED_MAX)]
+    for start in range(0, len(hashes), 1_000):
+        pool.settle(hashes[start : start + 1_000])
+    with pytest.raises(InvalidMessage, match="committed"):
+        pool.add(entry(1, attachments=(hashes[-SETTLED_MAX],)))
+    pool.add(entry(2, attachments=(hashes[-SETTLED_MAX - 1_000],)))
 
 
 def test_exactly_what_has_expired_leaves_whatever_came_and_went_before() -> None:

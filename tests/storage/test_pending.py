@@ -1,6 +1,7 @@
 """The log of attachments that wait for a block."""
 
 import pytest
+from msgspec.structs import astuple
 
 from storage import keyspace, pending
 from storage.memory import MemoryKeyValues
@@ -21,7 +22,7 @@ class Log:
         self.set = PendingAttachments(self.pairs, BYTES_MAX)
 
     def arrive(self, *numbers: int) -> None:
-        self.set.add([one(number) for number in numbers])
+        self.set.add([astuple(one(number)) for number in numbers])
         self.pairs.write_batch(self.set.arrivals([one(number).hash for number in numbers]))
 
     def depart(self, *numbers: int) -> None:
