@@ -1,4 +1,5 @@
-"""`medlock node`: announces a node to the consortium, and rotates its consensus key."""
+"""`medlock node`: announces a node to the consortium, finds its peers, and rotates its consensus
+key."""
 
 import asyncio
 import contextlib
@@ -9,6 +10,7 @@ from typing import Any
 
 import click
 
+from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from cli.arguments import Duration, check_peer_address, node_directory
@@ -17,18 +19,22 @@ from cli.connection import (
     TIMEOUT_S_DEFAULT,
     ConnectionOptions,
     Endpoint,
-    UnlockedWallet,
     base_url,
-    trust,
+    connection_options,
+    own_address,
+    resolve,
     unlock_wallet,
 )
 from cli.output import json_option, print_document
 from cli.session import Session
 from client.builder import Network
+from client.errors import ApiError
+from client.genesis_file import MemberList, write_document
 from client.governance_api import Consortium, GovernanceApi
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationEntry
+from ledger.versions import RULE_SETS
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
@@ -38,7 +44,38 @@ from storage.integrity import open_store
 
 @click.group()
 def node() -> None:
-    """Announce a node to the consortium, or rotate its consensus key."""
+    """Announce a node to the consortium, find its peers, or rotate its consensus key."""
+
+
+@node.command("find-peers")
+@connection_options
+@json_option
+def find_peers(options: ConnectionOptions) -> None:
+    """Ask the node at --api who the members are now, for the node in --dir.
+
+    A node that is new or far behind knows only the nodes of genesis, or of its last block. If those
+    are gone, it connects with these until it has caught up. Restart it afterwards.
+    """
+    if options.directory is None or options.api is None:
+        fix = "give --dir DIR, and --api URL of another member's node"
+        raise OperatorError("E070", "--dir and --api are both needed", fix=fix)
+    directory, endpoint = Directory(options.directory), resolve(options)
+    genesis = directory.genesis()
+
+    async def ask() -> MemberList:
+        async with endpoint.connect() as (api, _):
+            status = await api.get_document("/v1/status")
+            if status["genesis_hash"] != genesis.hash.hex():
+                raise OperatorError("E006", f"the node at {options.api} has another genesis")
+            return MemberList(status["height"], (await GovernanceApi(api).consortium()).members)
+
+    found = asyncio.run(ask())
+    write_document(directory.members_path, to_document(found))
+    nodes = [each.id for each in found.members if each.node is not None]
+    print_document(
+        {"height": found.height, "nodes": nodes},
+        f"up to height {found.height} the node connects with {', '.join(nodes)}; restart it",
+    )
 
 
 @node.command("rotate-key")
@@ -87,7 +124,7 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     multiple=True,
     metavar="HOST:PORT",
     help="HOST:PORT at which peers reach the node; may be repeated (default: as announced before, "
-    "else as in card.json).",
+    "else as given to init).",
 )
 @click.option(
     "--api",
@@ -132,25 +169,11 @@ def announce(
         check_peer_address(address)
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
-    options = ConnectionOptions(
-        api, None, path, None if wallet is None else str(wallet), passphrase_fd, timeout_s
-    )
-    unlocked = (
-        unlock_wallet(options, None)
-        if wallet is not None
-        else UnlockedWallet(directory.administrator(config))
-    )
-    running = directory.running()
-    own = Endpoint(
-        running.api if running is not None else base_url(config),
-        unlocked,
-        None,
-        trust(config),
-        timeout_s,
-        config.api_public_url,
-    )
+    named = None if wallet is None else str(wallet)
+    options = ConnectionOptions(api, None, path, named, passphrase_fd, timeout_s, "administrator")
+    own = Endpoint(own_address(directory, config, timeout_s), unlock_wallet(options), None)
     announcer = _Announcer(directory, config, own, addresses)
-    via = own if api is None else replace(own, base=api, tls=None, public_url=None)
+    via = own if api is None else replace(own, address=own.address.elsewhere(api))
     made = asyncio.run(announcer.announce(via))
     print_document(made, _sentence(made))
 
@@ -170,15 +193,17 @@ class _Announcer:
         network = Network(genesis.chain_id, genesis.hash)
         async with via.connect() as (api, _):
             session = Session(via, api, network)
-            await session.organization(keys.member)
+            try:
+                await session.organization(keys.member)
+            except ApiError as error:
+                # A node that has not followed the chain yet knows only the founders' wallets.
+                if error.code == "auth.not_verified" and via == self.own:
+                    raise _not_connected() from None
+                raise
             consortium = await GovernanceApi(api).consortium()
             member = next(each for each in consortium.members if each.id == keys.member)
             if member.node is None and via == self.own:
-                raise OperatorError(
-                    "E070",
-                    "this node is not part of the network yet, so it cannot submit this",
-                    fix="give --api URL, the API of another member's node",
-                )
+                raise _not_connected()
             entry = self._entry(keys, member)
             made: dict[str, Any] = {
                 "org": keys.member,
@@ -193,8 +218,14 @@ class _Announcer:
             return await session.enact(builder, {**made, "announced": True})
 
     def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
-        known = member.node or self.directory.card().node
-        addresses = self.addresses or (known.addresses if known is not None else ())
+        known, given = member.node, self.directory.address()
+        is_this_node = known and known.transport_certificate == keys.transport.certificate_der
+        if self.addresses:
+            addresses = self.addresses
+        elif given is not None and not is_this_node:
+            addresses = (given,)
+        else:
+            addresses = known.addresses if known is not None else ()
         if not addresses:
             raise OperatorError(
                 "E070",
@@ -212,7 +243,7 @@ class _Announcer:
         key = keys.consensus[-1]
         if keys.member not in consortium.validators:
             at_ms = await ledger_ms(session.api)
-            word = Readiness(keys.member, key.public, 0, at_ms)
+            word = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
             return sign_readiness(word, key, session.network.genesis_hash)
         async with self.own.connect() as (api, _):
             shown = await GovernanceApi(api).readiness()
@@ -220,6 +251,14 @@ class _Announcer:
             if each.readiness.consensus_key == key.public:
                 return each
         raise OperatorError("E026", f"the running node does not hold {key.public.hex()}")
+
+
+def _not_connected() -> OperatorError:
+    return OperatorError(
+        "E070",
+        "this node is not part of the network yet, so it cannot submit this",
+        fix="give --api URL, the API of another member's node",
+    )
 
 
 def _sentence(made: dict[str, Any]) -> str:

@@ -1,21 +1,32 @@
 """`medlock organization`: the members of the consortium, their suspension and their keys."""
 
+from pathlib import Path
 from typing import Any
 
 import click
 
+from chain.card import card_fingerprint
+from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead
+from cli.genesis import member_document
 from cli.key_replacement import OVERLAP_S_MAX, replace_organization_key
-from cli.output import print_document, table
+from cli.output import json_option, lines, print_document, say, table
 from cli.proposal import propose
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.governance_api import Consortium, GovernanceApi
-from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
+from ledger.schema.consortium import (
+    OrganizationAdmit,
+    OrganizationReinstate,
+    OrganizationRelease,
+    OrganizationSuspend,
+)
 from ledger.schema.identity import OrganizationEntry
+from node.operator.directory import Directory, read_card
+from node.operator.errors import OperatorError
 
 
 @click.group()
 def organization() -> None:
-    """List, suspend or reinstate members; replace your own key."""
+    """List, admit, suspend, reinstate or release members; replace your own key."""
 
 
 @organization.command("list")
@@ -42,9 +53,51 @@ def list_command(invocation: Invocation) -> None:
     print_document({"organizations": found}, table(titles, rows))
 
 
+@organization.command("card")
+@click.argument("path", metavar="[CARD]", type=EXISTING_FILE, required=False)
+@directory_instead("CARD")
+@json_option
+def card_command(path: Path | None, directory: Path | None) -> None:
+    """Check the signatures of a member card, and show it with its fingerprint. Compare that with
+    its author by phone: anybody can make a card in any name."""
+    if path is None:
+        if directory is None:
+            raise OperatorError("E070", "no card is given", fix="give CARD or --dir DIR")
+        path = Directory(directory).card_path
+    document = member_document(read_card(path))
+    print_document(
+        document, lines(document | {"addresses": ", ".join(document["addresses"]) or None})
+    )
+
+
+@organization.command()
+@click.argument("path", metavar="CARD", type=EXISTING_FILE)
+@click.option(
+    "--fingerprint",
+    "expected",
+    type=Fingerprint(),
+    help="The fingerprint that the organisation has told you; another card is refused.",
+)
+@administrator_command
+def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
+    """Propose to admit the organisation of CARD, as an administrator of any member. Its node then
+    follows the chain; `medlock validator admit` gives it a seat."""
+    card = read_card(path)
+    found = card_fingerprint(card)
+    if expected not in {None, found}:
+        raise OperatorError(
+            "E013",
+            f"{path} has the fingerprint {found}",
+            why="it is not the card whose fingerprint you were told",
+            fix="ask the organisation for its card.json again",
+        )
+    say(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
+    propose(invocation, OrganizationAdmit(card))
+
+
 @organization.command()
 @click.argument("name", metavar="ORG")
-@member_command
+@administrator_command
 def suspend(invocation: Invocation, name: str) -> None:
     """Propose to suspend ORG, as an administrator of any member."""
     propose(invocation, OrganizationSuspend(name))
@@ -52,10 +105,27 @@ def suspend(invocation: Invocation, name: str) -> None:
 
 @organization.command()
 @click.argument("name", metavar="ORG")
-@member_command
+@administrator_command
 def reinstate(invocation: Invocation, name: str) -> None:
     """Propose to lift the suspension of ORG, as an administrator of any member."""
     propose(invocation, OrganizationReinstate(name))
+
+
+@organization.command()
+@click.argument("name", metavar="ORG")
+@click.option("--successor", metavar="ORG", help="The member that takes over patients and keys.")
+@click.option("--loss", metavar="TEXT", help="Without a successor: tell the voters what is lost.")
+@administrator_command
+def release(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
+    """Propose to release ORG from the consortium for good, as an administrator of any member. It
+    must have no seat, no goods and no open shipments."""
+    if (successor is None) == (not loss):
+        raise OperatorError(
+            "E070",
+            "a proposal to release a member needs either a successor or a loss",
+            fix="give --successor ORG, or say with --loss TEXT what is lost without one",
+        )
+    propose(invocation, OrganizationRelease(name, successor, loss or ""))
 
 
 @organization.command("rotate-key")
@@ -71,7 +141,7 @@ def reinstate(invocation: Invocation, name: str) -> None:
     show_default=True,
     help="Seconds for which transactions that are sealed to the old key may still be under way.",
 )
-@member_command
+@administrator_command
 def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: int) -> None:
     """Replace the organisation's encryption key, as its administrator.
 

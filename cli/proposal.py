@@ -9,6 +9,7 @@ from typing import Any, Final, get_args
 
 import click
 
+from chain.card import card_fingerprint
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.readiness import SignedReadiness, check_readiness
@@ -16,12 +17,20 @@ from cli.arguments import EXISTING_FILE, identifier
 from cli.error_mapping import explain
 from cli.options import moment
 from cli.output import lines, print_document, say, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Invocation, Session, administrator_command, member_command
 from client.api import Listed
 from client.errors import ClientError
 from client.files import read_bounded
 from client.governance_api import Counted, GovernanceApi, readiness_in
-from ledger.schema.consortium import ProposalEntry, Subject
+from ledger.schema.consortium import (
+    OrganizationAdmit,
+    OrganizationRelease,
+    ParametersChange,
+    ProposalEntry,
+    RulesActivate,
+    Subject,
+    concerned,
+)
 from ledger.schema.fields import Side
 from node.operator.errors import OperatorError
 
@@ -33,8 +42,8 @@ _ID_BYTES: Final = 16
 
 @click.group()
 def proposal() -> None:
-    """List proposals, and vote on them. `medlock organization` and `medlock validator` open
-    proposals."""
+    """List proposals, and vote on them. `medlock organization`, `validator`, `parameters` and
+    `rules` open proposals."""
 
 
 @proposal.command("list")
@@ -42,23 +51,25 @@ def proposal() -> None:
 def list_command(invocation: Invocation) -> None:
     """List all proposals, including decided and expired ones."""
 
-    async def act(session: Session) -> list[dict[str, Any]]:
-        return [_document(each) async for each in GovernanceApi(session.api).proposals()]
+    async def act(session: Session) -> list[Listed[ProposalEntry]]:
+        return [each async for each in GovernanceApi(session.api).proposals()]
 
-    found = sorted(invocation.run(act), key=lambda each: (each["opened_ms"], each["id"]))
+    found = sorted(invocation.run(act), key=lambda each: (each.entry.opened_ms, each.id))
     rows = [
         (
-            each["id"],
-            each["subject"]["type"],
-            each["subject"]["organization"],
-            each["organization"],
-            each["status"],
-            moment(each["expires_ms"]),
+            each.id.hex(),
+            each.entry.subject.__struct_config__.tag,
+            _about(each.entry.subject),
+            each.entry.organization,
+            each.entry.status,
+            moment(each.entry.expires_ms),
         )
         for each in found
     ]
     titles = ("proposal", "asks for", "about", "opened by", "status", "until")
-    print_document({"proposals": found}, table(titles, rows, none="no proposals"))
+    print_document(
+        {"proposals": [*map(_document, found)]}, table(titles, rows, none="no proposals")
+    )
 
 
 @proposal.command()
@@ -68,15 +79,16 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     """Show a proposal, its votes, and how many it needs."""
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
 
-    async def act(session: Session) -> dict[str, Any]:
-        return _counted(await GovernanceApi(session.api).proposal(wanted))
-
-    found = invocation.run(act)
+    counted = invocation.run(lambda session: GovernanceApi(session.api).proposal(wanted))
+    found = _counted(counted)
     head = {name: value for name, value in found.items() if name != "votes"}
+    head["subject"] = _shown(counted.entry.subject)
     rows = [
         (each["organization"], each["side"], moment(each["voted_ms"])) for each in found["votes"]
     ]
     votes = table(("organisation", "vote", "at"), rows, none="no votes yet")
+    if counted.entry.status == "open":
+        _say_consequences(counted.entry.subject)
     print_document(found, f"{lines(head)}\n\n{votes}")
 
 
@@ -88,7 +100,8 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     "files",
     type=EXISTING_FILE,
     multiple=True,
-    help="A file with a node's response to GET /v1/readiness; may be repeated.",
+    help="Instead of --ask: a file with a node's signed readiness, as its API gives it; may be "
+    "repeated.",
 )
 @click.option(
     "--ask",
@@ -98,7 +111,7 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     help="The API of a node to ask for its readiness; may be repeated (default, without "
     "--readiness: all nodes of the test network, or the node that takes the vote).",
 )
-@member_command
+@administrator_command
 def vote(
     invocation: Invocation,
     proposal_id: str,
@@ -107,8 +120,8 @@ def vote(
     nodes: tuple[str, ...],
 ) -> None:
     """Vote for or against a proposal, as an administrator. A vote is final. If the proposal changes
-    the validators, the vote that decides must prove readiness: of the candidate, or of a quorum of
-    the remaining validators. Their nodes provide that proof."""
+    the validators or the rules, the vote that decides must prove readiness: of the candidate, of a
+    quorum of the remaining validators, or of all validators. Their nodes provide that proof."""
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
     given = [each for path in files for each in _read_readiness(path)]
 
@@ -133,21 +146,79 @@ def vote(
 
 def propose(invocation: Invocation, subject: Subject) -> None:
     """Opens a proposal and prints its id."""
+    made = invocation.run(lambda session: open_proposal(session, subject))
+    _say_consequences(subject)
+    print_opened(made)
 
-    async def act(session: Session) -> dict[str, Any]:
-        await session.organization(subject.organization)
-        builder = session.builder()
-        opened = builder.open_proposal(subject)
-        return await session.enact(
-            builder, {"proposal": opened.hex(), "subject": to_document(subject)}
+
+def _say_consequences(subject: Subject) -> None:
+    """Tells what the release of a member means, which no vote can take back."""
+    if not isinstance(subject, OrganizationRelease):
+        return
+    member, successor = subject.organization, subject.successor
+    if successor is None:
+        say(
+            f"Without a successor, nobody releases the keys of what {member} wrote. Only patients, "
+            "and readers who have a key or get one from the patient, can still open those records; "
+            "emergency access cannot. Its patients can no longer get first keys, recover lost ones "
+            "or be merged, and lose those records if they lose their keys. Nobody answers "
+            "verifications of its products, and only a regulator recalls them."
+        )
+    else:
+        say(
+            f"{successor} gets the encryption keys of {member}, which open everything that was "
+            f"ever sealed to it, and takes over its patients. Before the deciding vote, "
+            f"{successor} has to vote in favour, and an administrator of {member} has to run "
+            "medlock organization hand-over PROPOSAL."
         )
 
-    made = invocation.run(act)
+
+async def open_proposal(session: Session, subject: Subject) -> dict[str, Any]:
+    """Opens a proposal; the document of what was done."""
+    member = concerned(subject)
+    if member is not None and not isinstance(subject, OrganizationAdmit):
+        await session.organization(member)
+    builder = session.builder()
+    opened = builder.open_proposal(subject)
+    return await session.enact(builder, {"proposal": opened.hex(), "subject": to_document(subject)})
+
+
+def print_opened(made: Mapping[str, Any]) -> None:
+    """Prints the result of `open_proposal`."""
     print_document(
         made,
         f"proposal {made['proposal']}\nopened at height {made['height']}; "
         "to vote for it, run medlock proposal vote",
     )
+
+
+def _about(subject: Subject) -> str:
+    match subject:
+        case ParametersChange():
+            return " ".join(f"{each.name}={each.value}" for each in subject.values)
+        case RulesActivate():
+            return f"version {subject.version}"
+        case _:
+            return str(concerned(subject))
+
+
+def _shown(subject: Subject) -> dict[str, Any]:
+    """What a voter has to see: of a card its fingerprint, and not its keys."""
+    document: dict[str, Any] = to_document(subject)
+    match subject:
+        case OrganizationAdmit(card=card):
+            return {
+                "type": document["type"],
+                "organization": card.id,
+                "name": card.name,
+                "role": card.role,
+                "node": "-" if card.node is None else ", ".join(card.node.addresses),
+                "fingerprint": card_fingerprint(card),
+            }
+        case ParametersChange():
+            return {"type": document["type"], **{each.name: each.value for each in subject.values}}
+        case _:
+            return document
 
 
 async def _gathered(
@@ -163,20 +234,17 @@ async def _gathered(
     if not nodes and not files:
         network = session.endpoint.testnet
         known = network.nodes if network is not None else ()
-        nodes = [each.api for each in known if each.org in required_keys] or [session.endpoint.base]
+        own = session.endpoint.address.base
+        nodes = [each.api for each in known if each.org in required_keys] or [own]
     answers = await asyncio.gather(*(_shown_by(session, base) for base in nodes))
     return [each for answer in answers for each in answer]
 
 
 async def _shown_by(session: Session, base: str) -> tuple[SignedReadiness, ...]:
-    endpoint = session.endpoint
-    tls, timeout_s = (
-        (endpoint.tls if base == endpoint.base else None),
-        min(endpoint.timeout_s, ASK_S_MAX),
-    )
-    there = dataclasses.replace(endpoint, base=base, tls=tls, timeout_s=timeout_s)
+    address = session.endpoint.address.elsewhere(base)
+    there = dataclasses.replace(address, timeout_s=min(address.timeout_s, ASK_S_MAX))
     try:
-        async with there.connect() as (api, _):
+        async with there.connect(session.wallet) as (api, _):
             return await GovernanceApi(api).readiness()
     except ClientError as error:
         say(f"{base} did not prove readiness: {explain(error).cause}")
@@ -203,7 +271,11 @@ def _fitting(
         ):
             latest[statement.member] = signed
     for member, signed in sorted(latest.items()):
-        say(f"{member} has the chain up to height {signed.readiness.height}")
+        said = signed.readiness
+        say(
+            f"{member} has the chain up to height {said.height}, and the rules up to version "
+            f"{said.rules_version}"
+        )
     return tuple(signed for _, signed in sorted(latest.items()))
 
 

@@ -1,4 +1,4 @@
-"""Genesis files and member cards: JSON documents that people exchange and check by hash."""
+"""Genesis files, member cards and lists of members: the JSON documents of a consortium."""
 
 import json
 from pathlib import Path
@@ -6,15 +6,26 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from chain.card import Card
+from chain.codec import Record
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
-from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, Member, check_genesis
+from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, check_genesis
+from chain.types import Height
 from client.files import read_bounded, write_whole
+from ledger.schema.identity import OrganizationEntry
 
 _PUBLIC_MODE: Final = 0o644
 _CARD_BYTES_MAX: Final = 1 << 18
 
 T = TypeVar("T")
+
+
+class MemberList(Record, frozen=True):
+    """The members and their nodes at `height` or later, as some node has told them."""
+
+    height: Height
+    members: tuple[OrganizationEntry, ...]
 
 
 def save_genesis(path: Path, genesis: Genesis) -> None:
@@ -32,14 +43,20 @@ def load_genesis(path: Path) -> Genesis:
     return genesis
 
 
-def save_member(path: Path, member: Member) -> None:
-    """Writes a member card: an organisation's public keys, roles and node."""
-    write_document(path, to_document(member))
+def save_card(path: Path, card: Card) -> None:
+    """Writes a member card: an organisation's public keys, role and node."""
+    write_document(path, to_document(card))
 
 
-def load_member(path: Path) -> Member:
-    """The member card in a file; errors as `load_genesis`."""
-    return _load(path, Member, _CARD_BYTES_MAX)
+def load_card(path: Path) -> Card:
+    """The member card in a file, not checked yet (`chain.card.check_card`); errors as
+    `load_genesis`."""
+    return _load(path, Card, _CARD_BYTES_MAX)
+
+
+def load_members(path: Path) -> MemberList:
+    """The list of members in a file; errors as `load_genesis`."""
+    return _load(path, MemberList, GENESIS_BYTES_MAX * 2)
 
 
 def load_principal(path: Path) -> GenesisPrincipal:

@@ -4,6 +4,7 @@ trusted."""
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 
+from chain.genesis import Parameters
 from chain.readiness import SignedReadiness
 from chain.types import MemberId
 from client.answers import part, shaped
@@ -11,23 +12,27 @@ from client.api import Api, Listed, listed_as
 from client.transport import unusable
 from ledger.schema.consortium import (
     ProposalEntry,
+    RulesActivate,
     Subject,
     ValidatorAdmit,
     ValidatorRemove,
     VoteEntry,
 )
-from ledger.schema.identity import OrganizationEntry
+from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, OrganizationEntry
+from ledger.schema.succession import FormerMemberEntry
 
 _ID_BYTES = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Consortium:
-    """The members, and the ids of those that are suspended and of the validators."""
+    """The members, and the ids of those that are suspended and of the validators; and the former
+    members."""
 
     members: tuple[OrganizationEntry, ...]
     suspended: tuple[str, ...]
     validators: tuple[str, ...]
+    former: tuple[FormerMemberEntry, ...] = ()
 
     def asked(self, subject: Subject) -> Mapping[str, bytes]:
         """The members whose readiness a vote on `subject` includes, with their consensus keys.
@@ -39,6 +44,8 @@ class Consortium:
                 wanted = {subject.organization}
             case ValidatorRemove():
                 wanted = {*self.validators} - {subject.organization}
+            case RulesActivate():
+                wanted = {*self.validators}
             case _:
                 wanted = set()
         return {
@@ -73,10 +80,16 @@ class GovernanceApi:
             shaped(tuple[MemberId, ...], part(document, name), name)
             for name in ("suspended", "validators")
         )
-        members = part(document, "members")
-        return Consortium(
-            shaped(tuple[OrganizationEntry, ...], members, "members"), suspended, validators
-        )
+        members = shaped(tuple[OrganizationEntry, ...], part(document, "members"), "members")
+        former = shaped(tuple[FormerMemberEntry, ...], part(document, "former"), "former")
+        return Consortium(members, suspended, validators, former)
+
+    async def parameters(self) -> Parameters:
+        """The parameters of the next block."""
+        found = await self._api.value(PARAMETERS_KEY, PARAMETERS)
+        if found is None:
+            raise unusable("a state without parameters")
+        return found
 
     async def proposals(self) -> AsyncIterator[Listed[ProposalEntry]]:
         """All proposals, by id, including decided and expired ones."""

@@ -8,6 +8,27 @@ from ledger.explanation import Explanation
 
 GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
+        "handover.missing": Explanation(
+            "The leaving member has not sealed its present keys to the successor, or has replaced "
+            "this offer.",
+            "Have its administrator run medlock organization hand-over PROPOSAL, then vote again. "
+            "If it cannot, open a proposal with --loss.",
+        ),
+        "handover.not_accepted": Explanation(
+            "The successor has not confirmed that it can open the keys of the leaving member.",
+            "Its gateway does that by itself, and its log says why if it cannot. Vote again "
+            "afterwards.",
+        ),
+        "handover.not_party": Explanation(
+            "Only an administrator or service of the leaving member offers its keys, and only one "
+            "of the successor accepts them.",
+            "Check that the proposal names a successor, and who signs.",
+        ),
+        "handover.other_key": Explanation(
+            "The offer names an encryption key that the leaving member does not have on the "
+            "ledger.",
+            "Hand the keys over again, from the wallet that has the present one.",
+        ),
         "node.certificate_taken": Explanation(
             "The node of another member has this certificate.",
             "Announce the certificate that medlock init made for this node.",
@@ -20,14 +41,56 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only an administrator can announce the node of an organisation.",
             "Have an administrator sign.",
         ),
+        "organization.exists": Explanation(
+            "An organisation with this id is a member, or was one.",
+            "Nothing to do if it is the same one. Another organisation needs another id.",
+        ),
+        "organization.former": Explanation(
+            "The organisation is a former member: a vote has released it from the consortium, for "
+            "good.",
+            "Turn to its successor; medlock organization list names it. To come back, it needs a "
+            "new id and a new admission.",
+        ),
+        "organization.has_goods": Explanation(
+            "The organisation has goods in its custody, for which nobody would be responsible.",
+            "Have it ship, dispense or destroy them first, and capture these events.",
+        ),
+        "organization.has_seat": Explanation(
+            "The organisation is a validator.",
+            "Remove its seat first, with medlock validator remove.",
+        ),
+        "organization.has_shipments": Explanation(
+            "Shipments from or to the organisation are under way.",
+            "Have each received, or taken back by its sender.",
+        ),
+        "organization.id_taken": Explanation(
+            "A principal has the id that would name this organisation as an owner.",
+            "Make a card with another id, and ask the member that enrolled this principal why it "
+            "did.",
+        ),
         "organization.suspended": Explanation(
             "The transaction is signed or co-signed for a suspended organisation, which can only "
-            "attest erasures.",
+            "attest erasures and hand its keys to a successor.",
             "Wait until the members lift the suspension by a vote.",
+        ),
+        "organization.too_many": Explanation(
+            "The consortium has had the maximum number of members.",
+            "No further organisation can join this network.",
         ),
         "organization.unknown": Explanation(
             "No member has this id.",
             "Check the id; GET /v1/members lists them.",
+        ),
+        "parameters.not_changeable": Explanation(
+            "No parameter that a vote can change has this name.",
+            "medlock parameters show lists them. The rules change by medlock rules activate; "
+            "state_buckets never changes.",
+        ),
+        "parameters.out_of_range": Explanation(
+            "With this value the chain could stop: it is outside its limits, or does not fit "
+            "another parameter.",
+            "medlock parameters show has the limits. timeout_ms_max is at least timeout_base_ms, "
+            "and block_weight_max at least transaction_weight_max.",
         ),
         "proposal.concerned": Explanation(
             "A member cannot vote on a proposal that concerns it.",
@@ -42,8 +105,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "proposal.no_change": Explanation(
-            "The proposal would change nothing: the organisation is already suspended, "
-            "reinstated, admitted or removed.",
+            "The proposal would change nothing: what it asks for is already so, or decided.",
             "Nothing to do.",
         ),
         "proposal.not_administrator": Explanation(
@@ -71,7 +133,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "readiness.other_member": Explanation(
             "The transaction has the readiness of a member that is not needed for this decision.",
             "Add that of the candidate to admit a validator, that of the remaining validators to "
-            "remove one, that of your own node to announce it, and none otherwise.",
+            "remove one, that of the validators to activate rules, that of your own node to "
+            "announce it, and none otherwise.",
         ),
         "readiness.repeated": Explanation(
             "The transaction has the readiness of a member twice.",
@@ -81,6 +144,34 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The readiness of the node is more than ten minutes from block time or, for the new "
             "key of a validator, the node has not caught up with the chain.",
             "Let the node catch up, check its clock, and fetch its readiness again.",
+        ),
+        "rules.not_next": Explanation(
+            "Versions of the rules are activated one after the other.",
+            "Activate the version after the active one, and wait for its first block; medlock "
+            "rules show has both.",
+        ),
+        "rules.not_ready": Explanation(
+            "The deciding vote does not show that all validators have this version of the rules, "
+            "or a quorum of them if the activation is forced.",
+            "medlock rules show says who has to upgrade. Then vote again, with --ask URL for each "
+            "validator. If some cannot upgrade, propose the activation with --forced.",
+        ),
+        "successor.not_agreed": Explanation(
+            "This vote would decide the proposal, but the successor has not voted for it.",
+            "Wait for the successor's vote, and vote again if yours is still needed.",
+        ),
+        "successor.other": Explanation(
+            "Only the successor of a former member gives out its keys.",
+            "Sign for the successor; medlock organization list names it.",
+        ),
+        "successor.suspended": Explanation(
+            "A suspended organisation cannot be a successor.",
+            "Reinstate it first, or name another member.",
+        ),
+        "successor.unsuitable": Explanation(
+            "A successor is another member with the same role; hospitals and clinics can succeed "
+            "each other.",
+            "Name such a member, or say what is lost.",
         ),
         "validator.last": Explanation(
             "The last validator cannot be removed, because nobody could decide blocks.",

@@ -7,6 +7,12 @@ from chain.genesis import Parameters
 from chain.validators import ValidatorSet
 from ledger.ids import organization_owner
 from ledger.request import valid_keys
+from ledger.schema.consortium import (
+    ACTIVATION,
+    ACTIVATION_KEY,
+    HIGHEST_PARAMETERS_KEY,
+    ActivationEntry,
+)
 from ledger.schema.identity import (
     ORGANIZATION,
     ORGANIZATION_PREFIX,
@@ -35,15 +41,46 @@ from ledger.schema.record import (
     record_versions_prefix,
     records_prefix,
 )
-from ledger.state import StateReader, decoded
+from ledger.schema.succession import (
+    ADMISSION,
+    FORMER_MEMBER,
+    FORMER_MEMBER_PREFIX,
+    FormerMemberEntry,
+    admission_key,
+)
+from ledger.state import EntryReader, StateReader, decoded
+from ledger.succession import acting_for
 
 _ID_BYTES: Final = 16
 
 
 def parameters(state: StateReader) -> Parameters:
-    """The parameters in force on `state`."""
-    found = decoded(state).read(PARAMETERS_KEY, PARAMETERS)
+    """The parameters of the block after `state`."""
+    return parameters_in(decoded(state))
+
+
+def parameters_in(state: EntryReader) -> Parameters:
+    """`parameters`, also within a block."""
+    found = state.read(PARAMETERS_KEY, PARAMETERS)
     assert found is not None, "genesis writes parameters"
+    return found
+
+
+def highest_parameters_in(state: EntryReader) -> Parameters:
+    """The highest value that each parameter has had: what was committed under it is still there."""
+    return state.read(HIGHEST_PARAMETERS_KEY, PARAMETERS) or parameters_in(state)
+
+
+def latest_activation(state: EntryReader) -> ActivationEntry | None:
+    """The latest activation that was decided; None while the rules are those of genesis."""
+    return state.read(ACTIVATION_KEY, ACTIVATION)
+
+
+def pending_activation(state: EntryReader) -> ActivationEntry | None:
+    """The activation that is decided, and whose first block is later than the next one."""
+    found = latest_activation(state)
+    if found is None or found.version == parameters_in(state).rules_version:
+        return None
     return found
 
 
@@ -54,9 +91,39 @@ def validators(state: StateReader) -> ValidatorSet:
     return ValidatorSet.decode(raw)
 
 
-def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
-    """All organisations, by id."""
+def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
+    """All organisations that history may name, former members included, by id."""
     return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION_PREFIX))
+
+
+def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
+    """The present members, by id."""
+    former = {each.organization for each in former_members(state)}
+    return tuple(each for each in organizations(state) if each.id not in former)
+
+
+def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ...]:
+    """The present members that were members at block time `at_ms` already, by id."""
+    view = decoded(state)
+
+    def admitted_ms(member: str) -> int:
+        entry = view.read(admission_key(organization_owner(member)), ADMISSION)
+        return 0 if entry is None else entry.admitted_ms
+
+    return tuple(each for each in members(state) if admitted_ms(each.id) <= at_ms)
+
+
+def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
+    """How each former member has left, by id."""
+    found = (FORMER_MEMBER.decode(raw) for _, raw in state.scan(FORMER_MEMBER_PREFIX))
+    return tuple(sorted(found, key=lambda each: each.organization))
+
+
+def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
+    """The former members for which `member` acts, by id; with None, those for which nobody does."""
+    view = decoded(state)
+    former = (each.organization for each in former_members(state))
+    return tuple(each for each in former if acting_for(view, each) == member)
 
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:
@@ -75,8 +142,8 @@ def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
     return decoded(state).read(principal_key(principal), PRINCIPAL)
 
 
-def enrolled_by(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
-    """Up to `limit` of the staff whom `member` has enrolled since genesis, by id, above `after`."""
+def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
+    """Up to `limit` of the staff of `member`, by id, above `after`."""
     prefix = staff_prefix(organization_owner(member))
     found = state.scan(prefix, prefix + after if after else b"")
     return [key[len(prefix) :] for key, _ in islice(found, limit)]

@@ -3,14 +3,22 @@
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
+from chain.card import check_card_content
 from chain.errors import InvalidMessage
 from chain.genesis import check_node
 from chain.keys import check_encryption_key, check_public_key
+from chain.text import check_text
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyOpen, ErasureRequest
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyKeys
-from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    OrganizationAdmit,
+    OrganizationRelease,
+    ParametersChange,
+    ProposalOpen,
+)
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import ProductRegister, SupplyCapture
 from ledger.schema.identity import (
@@ -30,14 +38,13 @@ Ordered = TypeVar("Ordered", bytes, str)
 
 CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
 """The bases that cite a consent or an emergency."""
-NOTHING_TO_CHECK: Final = frozenset({RecordPut, RecordAmend})
-"""By far the most frequent kinds. Their types say all, and they hold no signature: `ledger.prepare`
-passes them without asking."""
 
 
 def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - one visible match
     """Raises `InvalidMessage` with a pointer below `field` if `action` is inconsistent."""
     match action:
+        case RecordPut() | RecordAmend():
+            pass  # by far the most frequent kinds: matched first, and nothing to check
         case (
             PrincipalEnrol() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
         ):
@@ -68,6 +75,12 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
             _check_quality(action, field)
         case NodeAnnounce():
             check_node(action.node, f"{field}.node")
+        case ProposalOpen(subject=OrganizationAdmit(card=card)):
+            check_card_content(card, f"{field}.subject.card")
+        case ProposalOpen(subject=OrganizationRelease() as subject):
+            _check_departure(subject, f"{field}.subject.loss")
+        case ProposalOpen(subject=ParametersChange(values=values)):
+            check_ordered([each.name for each in values], f"{field}.subject.values")
         case SupplyCapture():
             check_capture(action, field)
         case ProductRegister():
@@ -98,6 +111,12 @@ def check_ordered(values: Sequence[Ordered], field: str) -> None:
     """A list that represents a set has one encoding: distinct values, in ascending order."""
     if list(values) != sorted(set(values)):
         raise InvalidMessage("action.not_in_order", field, "each once, in ascending order")
+
+
+def _check_departure(subject: OrganizationRelease, field: str) -> None:
+    check_text(subject.loss, field)
+    if (subject.successor is None) != bool(subject.loss):
+        raise InvalidMessage("organization.unclear_succession", field, "a successor, or a loss")
 
 
 def _check_consent(action: ConsentGrant, field: str) -> None:

@@ -147,7 +147,7 @@ class PrincipalEntry(Record, frozen=True):
 
 
 class StaffEntry(Record, frozen=True):
-    """The principal in the key was enrolled by the organisation in the key, after genesis."""
+    """The principal in the key is one of the staff of the organisation in the key."""
 
     kind: PrincipalKind
 
@@ -159,7 +159,7 @@ class DelegationEntry(Record, frozen=True):
 
 
 class Rekeying(Record, frozen=True):
-    """When a member replaced its encryption key, and when the overlap ends."""
+    """When a member replaced its encryption key or left, and when the overlap ends."""
 
     organization: MemberId
     replaced_ms: Milliseconds

@@ -57,6 +57,7 @@ from ledger.schema.fields import (
 )
 from ledger.schema.identity import OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry, ReleaseEntry
+from ledger.schema.succession import FormerMemberEntry
 
 HexBytes = Annotated[bytes, Meta(extra=HEX)]
 
@@ -259,11 +260,13 @@ class OrganizationPage(Record, frozen=True):
 
 class MemberPage(Record, frozen=True):
     """The organisations of the consortium; which of them are suspended, and which are validators,
-    whose votes have the keys of their nodes. The other nodes follow."""
+    whose votes have the keys of their nodes. The other nodes follow. Former members are in
+    `former` only."""
 
     members: tuple[OrganizationEntry, ...]
     suspended: tuple[MemberId, ...]
     validators: tuple[MemberId, ...]
+    former: tuple[FormerMemberEntry, ...]
 
 
 class ProposalDocument(Record, frozen=True):
@@ -282,13 +285,15 @@ class ProposalPage(Record, frozen=True):
 
 class CountedProposal(Record, frozen=True):
     """A proposal with its votes. Were they counted now: of `voters` members who may vote, `needed`
-    have to be for it. A vote of a member that has been suspended since is listed all the same."""
+    have to be for it. A vote of a member that has been suspended since is listed all the same.
+    `fingerprint` is that of the card, if an organisation is to be admitted."""
 
     id: ProposalId
     proposal: ProposalEntry
     votes: tuple[VoteEntry, ...]
     voters: Unsigned
     needed: Unsigned
+    fingerprint: str | None
 
 
 class PrincipalDocument(Record, frozen=True):

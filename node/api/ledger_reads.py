@@ -5,10 +5,12 @@
 
 from aiohttp import web
 
+from chain.card import card_fingerprint
 from client.card_code import card_code
 from ledger import governance_queries, patient_queries, queries
 from ledger.ids import organization_owner, owner_of
 from ledger.proxies import PROXY_KINDS
+from ledger.schema.consortium import OrganizationAdmit
 from ledger.schema.record import CategoryEntry, RecordEntry
 from ledger.state import StateReader
 from node.api.calls import Call
@@ -36,13 +38,13 @@ async def organizations(call: Call) -> web.Response:
     """The names and roles of all organisations."""
     found = [
         OrganizationDocument(each.id, organization_owner(each.id), each.name, each.role)
-        for each in await ask(call, queries.members)
+        for each in await ask(call, queries.organizations)
     ]
     return call.reply(OrganizationPage(tuple(found)))
 
 
 async def members(call: Call) -> web.Response:
-    """All organisations, with which are suspended and which are validators."""
+    """The members, with which are suspended and which are validators, and the former ones."""
     return call.reply(
         await ask(
             call,
@@ -50,6 +52,7 @@ async def members(call: Call) -> web.Response:
                 queries.members(state),
                 governance_queries.suspended_members(state),
                 queries.validators(state).members,
+                queries.former_members(state),
             ),
         )
     )
@@ -72,7 +75,9 @@ async def proposal(call: Call) -> web.Response:
             return None
         count = governance_queries.count_on(state, wanted, entry)
         votes = governance_queries.votes_on(state, wanted)
-        return CountedProposal(wanted, entry, votes, count.voters, count.needed)
+        subject = entry.subject
+        card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
+        return CountedProposal(wanted, entry, votes, count.voters, count.needed, card)
 
     return call.reply(known(await ask(call, read), "proposal", "path.id"))
 

@@ -1,6 +1,7 @@
 """A node's directory: its layout, permissions, and the lock that admits one process at a time.
 
-Must not know the content of the files, except for the public ones (genesis.json, card.json).
+Must not know the content of the files, except for the public ones (genesis.json, card.json,
+address).
 """
 
 import contextlib
@@ -13,17 +14,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from chain.card import Card, check_card
 from chain.errors import InvalidMessage
-from chain.genesis import Genesis, Member
-from client.genesis_file import load_genesis, load_member
+from chain.genesis import Genesis
+from client.files import write_whole
+from client.genesis_file import MemberList, load_card, load_genesis, load_members
 from client.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import OperatorError
 from node.operator.keys import (
     NODE_KEYS,
+    PASSPHRASE,
     NodeKeys,
     find_passphrase,
-    load_administrator_wallet,
     load_node_keys,
     load_service_wallet,
 )
@@ -49,6 +52,8 @@ class Directory:
         self.config_path = path / "node.toml"
         self.genesis_path = path / "genesis.json"
         self.card_path = path / "card.json"
+        self.address_path = path / "address"
+        self.members_path = path / "members.json"
         self.keys_path = path / "keys"
         self.votes_path = path / "votes"
         self.data_path = path / "data"
@@ -71,9 +76,13 @@ class Directory:
         except OSError as error:
             raise unusable(self.path, error) from None
 
+    def has_node(self) -> bool:
+        """False for the directory of a member without a node."""
+        return (self.keys_path / NODE_KEYS).exists()
+
     def holds_member(self, org: str) -> bool:
         """True where `init --no-node` made this directory for `org`, and no node was added."""
-        if not self.card_path.exists() or (self.keys_path / NODE_KEYS).exists():
+        if not self.card_path.exists() or self.has_node():
             return False
         return self.card().id == org
 
@@ -101,13 +110,29 @@ class Directory:
         """The wallet of the organisation's service."""
         return load_service_wallet(self.keys_path, self.passphrase(config))
 
-    def administrator(self, config: NodeConfig) -> Wallet:
-        """The wallet of the organisation's first administrator."""
-        return load_administrator_wallet(self.keys_path, self.passphrase(config))
-
-    def card(self) -> Member:
-        """This member's public card."""
+    def card(self) -> Card:
+        """The card with which this member joined."""
         return read_card(self.card_path)
+
+    def members(self) -> MemberList | None:
+        """What `medlock node find-peers` has saved, if it was run; raises E018."""
+        if not self.members_path.exists():
+            return None
+        try:
+            return load_members(self.members_path)
+        except InvalidMessage as refusal:
+            cause = f"{self.members_path}: {sentence(refusal)}"
+            raise OperatorError("E018", cause, fix="run medlock node find-peers again") from None
+
+    def address(self) -> str | None:
+        """The address for peers that `init` was given; it counts until the node is announced."""
+        if not self.address_path.exists():
+            return None
+        return self.address_path.read_text("utf-8", errors="replace").strip()
+
+    def save_address(self, address: str) -> None:
+        """See `address`."""
+        write_whole(self.address_path, f"{address}\n".encode(), 0o644)
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:
@@ -141,6 +166,10 @@ class Directory:
         finally:
             os.close(descriptor)
         return None
+
+    def has_passphrase(self, config: NodeConfig) -> bool:
+        """False where the file of the passphrase is not there, such as an unmounted secret."""
+        return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:
         """The passphrase of the keys."""
@@ -184,14 +213,16 @@ def read_genesis(path: Path) -> Genesis:
     return genesis
 
 
-def read_card(path: Path) -> Member:
-    """The member card in `path`; E013 says what is wrong with it."""
+def read_card(path: Path) -> Card:
+    """The checked member card in `path`; E013 says what is wrong with it."""
     try:
-        return load_member(path)
+        card = load_card(path)
+        check_card(card, "card")
     except InvalidMessage as refusal:
         raise OperatorError("E013", f"{path}: {sentence(refusal)}") from None
     except OSError as error:
         raise OperatorError("E013", f"{path}: {error.strerror}") from None
+    return card
 
 
 def unusable(path: Path, error: OSError) -> OperatorError:

@@ -108,7 +108,7 @@ ERRORS: Final[dict[str, Explained]] = {
     ),
     "E013": _config(
         "a member card is refused",
-        "genesis takes exactly what `medlock init` wrote into card.json",
+        "a card counts only as `medlock init` wrote it into card.json",
         "ask the member for the card again",
     ),
     "E014": _config(
@@ -238,6 +238,12 @@ ERRORS: Final[dict[str, Explained]] = {
         "staff read through the gateway of their own organisation, which has the keys and logs who "
         "reads; nothing was logged now",
         "use a node of your organisation that runs a gateway: --api URL, or --node NAME",
+    ),
+    "E037": _config(
+        "this chain needs a later release of Medlock",
+        "the members have activated a version of the rules that this release does not have; "
+        "nothing is damaged",
+        "install that release and start the node again: it continues with the same store",
     ),
     "E040": Explained(
         Exit.NO_QUORUM,

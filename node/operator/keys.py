@@ -16,6 +16,7 @@ from nacl import pwhash, secret
 from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as SodiumRuntimeError
 
+from chain.card import Card, sign_card
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Member, NodeEntry
@@ -85,18 +86,16 @@ class Organization:
     administrator: Wallet
     node: NodeKeys | None
 
-    def card(self, addresses: tuple[str, ...]) -> Member:
-        """The public member card; `addresses` are where peers connect to the node."""
-        entry = node_entry(self.node, addresses) if self.node is not None else None
+    def card(self, addresses: tuple[str, ...]) -> Card:
+        """The signed member card; `addresses` are where peers connect to the node."""
+        keys, entry = [self.administrator.signing_key, self.service.signing_key], None
+        if self.node is not None:
+            keys += [self.node.consensus[-1], self.node.transport.key]
+            entry = node_entry(self.node, addresses)
         principals = sorted((card(self.administrator), card(self.service)), key=lambda p: p.id)
-        return Member(
-            self.id,
-            self.name,
-            self.role,
-            self.service.organization_keys[0].public,
-            tuple(principals),
-            entry,
-        )
+        encryption_key = self.service.organization_keys[0].public
+        member = Member(self.id, self.name, self.role, encryption_key, tuple(principals), entry)
+        return sign_card(member, keys)
 
 
 def new_organization(
@@ -220,27 +219,24 @@ def add_consensus_key(
 
 def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
     """The wallet with which the node's own organisation calls its API."""
-    return _load_wallet(keys_path / SERVICE_WALLET, passphrase)
-
-
-def load_administrator_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
-    """The administrator's wallet, created by `init`."""
-    return _load_wallet(keys_path / ADMINISTRATOR_WALLET, passphrase)
-
-
-def _load_wallet(path: Path, passphrase: bytes) -> Wallet:
-    if not path.exists():
-        raise OperatorError(
-            "E009",
-            f"{path} is not there",
-            why="the directory was created for a node only, without wallets",
-            fix="name the wallet to use: --as FILE",
-        )
-    _read_private(path)
+    path = keys_path / SERVICE_WALLET
+    check_wallet_file(path)
     try:
         return load_wallet(path, passphrase)
     except WalletError as error:
         raise OperatorError("E009", f"{path}: {error.cause}") from None
+
+
+def check_wallet_file(path: Path) -> None:
+    """Raises `OperatorError` (E009, E010) unless the wallet is there, for its owner only."""
+    if not path.exists():
+        raise OperatorError(
+            "E009",
+            f"{path} is not there",
+            why="the wallet is kept elsewhere, or the directory was created for a node only",
+            fix="name the wallet to use: --as FILE",
+        )
+    _read_private(path)
 
 
 def _read_private(path: Path) -> bytes:

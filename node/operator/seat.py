@@ -24,7 +24,13 @@ def look(
     """The findings for `me`, whose node has the consensus keys `held` and connects with
     `certificate_der`."""
     entry = organization(state, me)
-    known = entry.node if entry is not None else None
+    if entry is None:
+        waiting = (
+            f"waiting to be admitted: {me} is no member as far as this node knows the chain; send "
+            "card.json to a member. The node goes on by itself after the vote"
+        )
+        return [Finding(logging.WARNING, waiting)]
+    known = entry.node
     seat = validators(state).key(me)
     if seat is not None and seat not in held:
         return [

@@ -5,11 +5,13 @@ example; those before it are what it needs.
 """
 
 from collections.abc import Generator
+from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
+from chain.card import sign_card
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis, Member, NodeEntry
 from chain.keys import SigningKey
@@ -30,8 +32,11 @@ from ledger.genesis import genesis_writes
 from ledger.local_log import next_head
 from ledger.prepare import check_signed_within, prepare
 from ledger.schema.consent import AccessLog
-from ledger.schema.consortium import NodeAnnounce, ProposalVote
+from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred
+from ledger.schema.record import KeyRelease
+from ledger.schema.recovery import KeyReseal
+from tests.ledger.governance_world import keys_of
 from tests.ledger.ledger_world import (
     ENCRYPTION,
     START_MS,
@@ -61,6 +66,9 @@ KINDS: Final[dict[str, PrincipalKind]] = {
 SUSPENDED: Final = "pharmacy"
 OBSERVER: Final = "regulator"
 """Has announced a node, and no seat."""
+NEWCOMER: Final = "laboratory"
+LEAVING, FORMER = "closing-clinic", "closed-clinic"
+"""Both are admitted without a seat; the second one has left again, with hospital B as successor."""
 GTIN, COLD = "09521141012345", "09521141012352"
 A_LITTLE_MS: Final = 10
 HOUR_MS: Final = 3_600_000
@@ -101,6 +109,8 @@ class OddWorld(SupplyWorld):
         """Of the local log of hospital A, as far as the ledger knows it."""
         self.contents: dict[bytes, bytes] = {}
         """Of attachments, by hash, where nodes have to store them."""
+        self.inherited: tuple[KeyRelease | KeyReseal, ...] = ()
+        """What the former member would have had to sign."""
 
     def signed(self, step: Step) -> bytes:
         """The transaction, encoded."""
@@ -126,6 +136,11 @@ class OddWorld(SupplyWorld):
                 return replace(action, readiness=self._said(action.readiness))
             case ProposalVote():
                 return replace(action, readiness=tuple(map(self._said, action.readiness)))
+            case ProposalOpen(subject=OrganizationAdmit(card=card)) if card.signatures == TO_SIGN:
+                # An odd key cannot sign; the card is then sent as it is.
+                with suppress(KeyError):
+                    card = sign_card(card.member, keys_of(NEWCOMER))
+                return replace(action, subject=OrganizationAdmit(card))
             case AccessLog(deferred=Deferred(head=head) as deferred) if head == UNSIGNED[:32]:
                 return replace(action, deferred=replace(deferred, head=next_head(action, deferred)))
             case _:
@@ -181,10 +196,12 @@ def node_of(member: str) -> NodeEntry:
 
 
 UNSIGNED: Final = b"to be signed".ljust(64)
+TO_SIGN: Final = (UNSIGNED,) * 4
+"""Stands for the signatures of the newcomer's card; `OddWorld.signed` makes them."""
 
 
 def readiness(world: World) -> SignedReadiness:
     """What the observer's node says; `OddWorld.signed` signs it."""
     public = key(f"{OBSERVER} votes").public
     at_ms = world.next_block.timestamp_ms
-    return SignedReadiness(Readiness(OBSERVER, public, world.height, at_ms), UNSIGNED)
+    return SignedReadiness(Readiness(OBSERVER, public, world.height, at_ms, 1), UNSIGNED)

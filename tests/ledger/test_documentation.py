@@ -16,6 +16,7 @@ from ledger.patient_queries import local_log
 from ledger.rules import RULES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
+from tests.ledger.governance_world import agree, card_of, change, decide, joining, leave
 from tests.ledger.ledger_world import World, digest
 from tests.ledger.supply.quality_world import (
     CASE,
@@ -110,7 +111,7 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
         def watched(self: object, key: bytes, codec: Any, *entry: Any) -> Any:
             for prefix in prefixes:
                 if key.startswith(prefix.encode("ascii")):
-                    seen[prefix].add(codec._shape.__name__)
+                    seen[prefix].add(codec.shape.__name__)
             return method(self, key, codec, *entry)
 
         return watched
@@ -122,6 +123,10 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
         care.commit(*block)
     local_log(care.state, "hospital-a")
     a_year_of_goods(SupplyWorld())
+    changing = World()
+    agree(changing, joining("in", card_of("clinic")), "clinic")
+    leave(changing, "hospital-a", "clinic")
+    assert decide(World(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
     assert seen == {prefix: {entry} for prefix, _, entry, _ in table("State")}
 
 
