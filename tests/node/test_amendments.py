@@ -162,6 +162,22 @@ def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> N
     assert usual.result().result.ok
 
 
+def test_a_client_whose_transaction_meets_the_activation_is_told_to_try_again(one: Voted) -> None:
+    before = one.node.parameters
+    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    one.node.parameters = before
+    with pytest.raises(Busy, match=r"rules\.changed"):
+        one.result(NodeBackend(one.node).submit(one.transaction(), ()))
+
+
+def test_a_proposal_that_was_overtaken_by_the_activation_drops_no_transaction(one: Voted) -> None:
+    entry, tip = one.pool(one.transaction()), one.node.engine.tip
+    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    executor = one.node.proposals._executor
+    executed, stale = executor.build(tip.header, tip.validators, [entry], one.now_ms, "d")
+    assert (executed.prepared, stale) == ([], [])
+
+
 def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rules(
     one: Voted,
 ) -> None:
@@ -179,11 +195,11 @@ def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rule
 def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(one: Voted) -> None:
     raw = one.transaction()
     client = one.awaited(raw)
-    handing = one.world.loop.create_task(one.node.hand_over(), context=one._process.context)
+    draining = one.world.loop.create_task(one.node.drain(), context=one._process.context)
     one.world.advance(0.5)
-    assert not handing.done()
+    assert not draining.done()
     with pytest.raises(Busy, match=r"node\.stopping"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
     one.decide(one.executed(raw).block)
-    assert handing.done()
+    assert draining.done()
     assert client.result().result.ok
