@@ -71,7 +71,8 @@ class Inheritance:
 
     async def consume(self, block: FollowedBlock) -> None:
         """Accepts the offers to us that have the key that they name."""
-        for _, _, _, offer in block.actions:
+        for each in block.actions:
+            offer = each.action
             if not isinstance(offer, HandoverOffer):
                 continue
             member = await self._submitter.backend.in_thread(partial(self._acceptable, offer))
