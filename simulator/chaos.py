@@ -113,7 +113,7 @@ class Chaos:
 
     def _is_known(self, name: str) -> bool:
         world = self._world
-        return world.membership.is_known(world.machines[name].member)
+        return world.administrators.is_known(world.machines[name].member)
 
     # What.
 

@@ -181,7 +181,9 @@ def _core(world: World) -> list[str]:
     sound = [
         name
         for name, machine in machines.items()
-        if machine.honest and not machine.votes_lost and world.membership.is_known(machine.member)
+        if machine.honest
+        and not machine.votes_lost
+        and world.administrators.is_known(machine.member)
     ]
     voters = [name for name in sound if machines[name].member in seats.present]
     core = chance.sample(voters, seats.present.quorum)
@@ -361,7 +363,7 @@ def demand_receipts(world: World, honest: list[str]) -> None:
 def known_and_honest(world: World) -> list[str]:
     """Machines that run, do not lie, and are connected with: of a node that was never announced
     nobody knows."""
-    machines, is_known = world.machines, world.membership.is_known
+    machines, is_known = world.machines, world.administrators.is_known
     return [
         name for name in world.running if machines[name].honest and is_known(machines[name].member)
     ]

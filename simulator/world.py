@@ -24,6 +24,7 @@ from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.metrics import Metrics
 from simulator import shapes
+from simulator.administrators import Administrators
 from simulator.byzantine import Adversary
 from simulator.clients import Clients, Submission
 from simulator.cluster import Cluster
@@ -94,7 +95,8 @@ class World(Cluster):
         self._views: dict[str, tuple[int, int]] = {}
         self._loss: dict[str, Loss] = {}
         self._sampled_us = 0
-        self.membership = Membership(self, self.hand_over, self._restart_running)
+        self.administrators = Administrators(self, self.hand_over)
+        self.membership = Membership(self, self.administrators, self._restart_running)
         self.observers: list[Observer] = [*(make() for make in invariants), *observers]
         self._listener = EventDispatcher(self, self.observers, self._cut)
         self._clients = Clients(self.loop, self._acknowledged, self.report)
@@ -415,7 +417,7 @@ class World(Cluster):
     @property
     def acknowledged(self) -> list[Submission]:
         """What clients and administrators hold a receipt for."""
-        submissions = [*self.submissions, *self.membership.submissions]
+        submissions = [*self.submissions, *self.administrators.submissions]
         return [each for each in submissions if each.state == "acknowledged"]
 
     # Time.
