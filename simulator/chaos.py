@@ -88,8 +88,11 @@ class Chaos:
         total = sum(rate for rate, _ in faults) + clients_rate
         while self._world.now_s < end_s:
             wait_s = self._chance.expovariate(total)
-            self._world.advance(max(_STEP_S_MIN, min(wait_s, _STEP_S_MAX)))
+            self._wait(max(_STEP_S_MIN, min(wait_s, _STEP_S_MAX)))
             self._do(self._chance.random() * total, faults)
+
+    def _wait(self, seconds: float) -> None:
+        self._world.advance(seconds)
 
     def _do(self, draw: float, faults: list[tuple[float, Fault]]) -> None:
         for rate, fault in faults:

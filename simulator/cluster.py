@@ -9,6 +9,7 @@ from simulator.consortium import Consortium
 from simulator.loop import VirtualLoop
 from simulator.machine import Machine, NodeProcess
 from simulator.network import Network
+from simulator.parameter_history import ParameterHistory
 from simulator.streams import Streams
 from simulator.trace import Event, EventKind, Trace
 from simulator.validator_history import ValidatorHistory
@@ -37,6 +38,7 @@ class Cluster:
         self.consortium = Consortium(n, parameters, first, spares=spares)
         self.genesis = self.consortium.genesis
         self.validators = ValidatorHistory(self.genesis)
+        self.parameters = ParameterHistory(self.genesis)
         self.machines: dict[str, Machine] = {}
         self.violation: Violation | None = None
 

@@ -87,21 +87,29 @@ class Consortium:
         """All transactions that anybody signed, here or in front of `World.submit`."""
         self._nonce = 0
 
-    def transaction(self, sender: str, now_ms: int, *actions: Action) -> bytes:
+    def transaction(
+        self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
+    ) -> bytes:
         """A signed transaction; by default one that enrols somebody."""
-        nonce = self._next_nonce()
-        return self._signed(sender, nonce, now_ms, actions or (_enrolment(nonce),), ())
+        nonce = self.next_nonce()
+        return self._signed(sender, nonce, now_ms + valid_ms, actions or (_enrolment(nonce),), ())
+
+    def bundle(self, sender: str, now_ms: int, count: int) -> bytes:
+        """A signed transaction with `count` actions."""
+        actions = [_enrolment(self.next_nonce()) for _ in range(count)]
+        return self.transaction(sender, now_ms, *actions)
 
     def with_attachment(self, sender: str, now_ms: int, size: int) -> tuple[bytes, bytes]:
         """A signed transaction that names an attachment of `size` bytes, and the attachment."""
-        nonce = self._next_nonce()
+        nonce = self.next_nonce()
         content = (sha256(nonce).digest() * (size // 32 + 1))[:size]
         digest = sha256(content).digest()
         opening = CategoryOpen(organization_owner(sender), nonce, digest)
         refs = (AttachmentRef(digest, size),)
-        return self._signed(sender, nonce, now_ms, (opening,), refs), content
+        return self._signed(sender, nonce, now_ms + VALID_MS, (opening,), refs), content
 
-    def _next_nonce(self) -> bytes:
+    def next_nonce(self) -> bytes:
+        """Sixteen bytes that nobody has used."""
         self._nonce += 1
         return self._nonce.to_bytes(16, "big")
 
@@ -109,14 +117,14 @@ class Consortium:
         self,
         sender: str,
         nonce: bytes,
-        now_ms: int,
+        valid_until_ms: int,
         actions: tuple[Action, ...],
         attachments: tuple[AttachmentRef, ...],
     ) -> bytes:
         transaction = Transaction(
             _principal(sender),
             nonce,
-            now_ms + VALID_MS,
+            valid_until_ms,
             tuple(ACTION.encode(each) for each in actions),
             attachments,
             (),

@@ -22,6 +22,7 @@ class EventDispatcher(MachineListener):
         self._loop = cluster.loop
         self._trace = cluster.trace
         self._validators = cluster.validators
+        self._parameters = cluster.parameters
         self._observers = observers
         self._cut = cut
         self.views_seen: set[int] = set()
@@ -68,6 +69,7 @@ class EventDispatcher(MachineListener):
             )
         )
         self._validators.committed(machine, committed)
+        self._parameters.committed(machine, committed)
         for observer in self._observers:
             observer.committed(machine, committed)
 

@@ -112,7 +112,7 @@ class GoalWatch(Observer):
         latest_ms = max(each.clock.wall_ms() for each in self.world.machines.values())
         ahead_ms = header.timestamp_ms - latest_ms
         is_least = header.timestamp_ms - 1 == self._times_ms.get(header.parent_hash)
-        if is_least and ahead_ms > self.world.genesis.parameters.timestamp_drift_ms_max:
+        if is_least and ahead_ms > self.world.parameters.at(header.height).timestamp_drift_ms_max:
             self.reached.add("chain ahead")
 
     def punished(self, machine: Machine, member: str, reason: str) -> None:

@@ -117,7 +117,7 @@ class PrefixChains(Invariant):
         world = self.world
         honest = [each.clock.latest_ms() for each in world.machines.values() if each.honest]
         fastest = sorted(honest, reverse=True)
-        limit_ms = world.genesis.parameters.timestamp_drift_ms_max
+        limit_ms = world.parameters.at(height).timestamp_drift_ms_max
         return fastest[min(world.validators.at(height).f, len(fastest) - 1)] + limit_ms
 
 

@@ -1,7 +1,7 @@
 """A simulated machine, and the node processes that run on it: the shipped node on simulated parts.
 
-The machine has what survives a restart: keys, disk, databases, clock. A `NodeProcess` is one run of
-the node, from its start to its end.
+The machine has what survives a restart: release, keys, disk, databases, clock. A `NodeProcess` is
+one run of the node, from its start to its end.
 """
 
 import asyncio
@@ -26,6 +26,7 @@ from node.member import MemberNode, Parts
 from node.metrics import Metrics
 from node.node_backend import NodeBackend
 from node.peer_events import PeerEvents
+from node.release import this_release
 from simulator.clocks import InlineWorkers, MachineClock
 from simulator.consortium import Keyring
 from simulator.disk import Files, Loss, MachineDisk, Platter
@@ -67,13 +68,19 @@ _RESTORE: Final = "put them back, or delete the data as well"
 class Committed(NamedTuple):
     """A block became durable at a node. `effects` is a digest of everything written with it, the
     certificate aside, which may differ between nodes; `validators` is the encoded set that votes
-    from the next height on, where the block wrote one."""
+    from the next height on, where the block wrote one; `batch` is all that it wrote."""
 
     block: Block
     certificate: Certificate
     effects: bytes
     transaction_ids: Sequence[bytes]
     validators: bytes | None = None
+    batch: Sequence[tuple[bytes, bytes | None]] = ()
+
+    def written(self, prefix: bytes) -> list[bytes]:
+        """The entries of the state that the block wrote under keys that begin with `prefix`."""
+        prefix = keyspace.STATE + prefix
+        return [value for key, value in self.batch if key.startswith(prefix) and value is not None]
 
 
 class MachineListener:
@@ -168,6 +175,7 @@ class NodeProcess:
             self.power,
             machine.clock.wall_ms,
             self.processor,
+            release=machine.release,
         )
         self.mesh = MachineMesh(network, self.endpoint, machine.members)
         self.node: MemberNode
@@ -204,6 +212,8 @@ class Machine:
         self.genesis = genesis
         self.members = genesis.validators.members
         self.keyring = keyring
+        self.release = this_release()
+        """What is installed; it changes only while no process runs."""
         self.clock = MachineClock(loop)
         self.platter = Platter()
         self.ledger = Tables(self.platter.faults)
@@ -222,6 +232,8 @@ class Machine:
         """Once, something that was synced was damaged, taken away or replaced: see `is_sound`."""
         self.refused = False
         """The last start ended in a refusal."""
+        self.outdated = False
+        """Its node has ended, or did not start, because the chain needs a later release."""
         self.process: NodeProcess | None = None
         self.stored_record: VoteRecord | None = None
         """What the last start found of its votes."""
@@ -248,8 +260,8 @@ class Machine:
     def boot(self, network: Network, metrics: Metrics) -> NodeProcess:
         """Starts a process: opens the stores, as the daemon does, and assembles the node.
 
-        Raises `StoreProblem` or `OSError` where the node refuses to start, `PowerCut` where an
-        armed crash falls into the start.
+        Raises `StoreProblem`, `OSError` or `OperatorError` where the node refuses to start,
+        `PowerCut` where an armed crash falls into the start.
         """
         process = self.process = NodeProcess(self, network, partial(self._listener.cut, self))
         process.context.run(self._assemble, process, metrics)
@@ -275,6 +287,7 @@ class Machine:
             workers,
             api_workers,
             metrics,
+            release=self.release,
         )
         process.endpoint.slowness = self.slowness
         keys = tuple(_WatchedKey(self, key, self._listener) for key in self.keyring.held)
@@ -330,7 +343,7 @@ class Machine:
                 validators = value
         ids = reader.transaction_ids(height)
         self._listener.committed(
-            self, Committed(block, certificate, effects.digest(), ids, validators)
+            self, Committed(block, certificate, effects.digest(), ids, validators, batch)
         )
 
     def lose_power(self, loss: Loss) -> int:

@@ -5,7 +5,7 @@ A connection has the shape of the real mesh's: two channels, in order each, `con
 single frames may be lost, which TCP never does while it is up: the protocol promises to live with
 it, and relays and full queues cause it. A blocked direction loses frames in silence until
 `SILENCE_S` has passed; then the connection ends, as by the pings of the real mesh. Points and bans
-are the shipped `p2p.scores`.
+are the shipped `p2p.scores`; versions of the wire and their translations are `p2p.versions`.
 
 Where the weather says so, links and processors take time for each byte. What waits for them is
 limited as in the real mesh: a full consensus connection ends, a full bulk one takes nothing more.
@@ -18,6 +18,8 @@ from functools import partial
 from random import Random
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from chain.codec import Value
 from chain.errors import InvalidMessage
 from consensus.messages import PACKET, Packet
@@ -25,6 +27,7 @@ from node.peer_events import PeerEvents
 from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS, Scores
+from p2p.versions import Release, common_version, incoming, outgoing
 from p2p.wire import Kind
 from simulator.loop import OWNER, VirtualLoop
 from simulator.power import Power, PowerCut
@@ -86,7 +89,7 @@ def costly(link_ms_per_mb: float = 80.0, work_ms_per_mb: float = 20.0) -> Weathe
 class Endpoint:
     """One life of a node, as the network sees it."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all that the network needs of a process
         self,
         name: str,
         member: str,
@@ -95,6 +98,8 @@ class Endpoint:
         power: Power,
         wall_ms: Callable[[], int],
         processor: Processor,
+        *,
+        release: Release,
     ) -> None:
         """`name` differs from `member` for twins only."""
         self.name = name
@@ -104,6 +109,7 @@ class Endpoint:
         self.power = power
         self.wall_ms = wall_ms
         self.processor = processor
+        self.release = release
         self.slowness = 1.0
         self.trusted: frozenset[str] = frozenset()
         """Members whose nodes it connects with: those that it knows of."""
@@ -127,6 +133,8 @@ class _Connection:
     one: Endpoint
     other: Endpoint
     since_s: float
+    versions: dict[str, int]
+    """By endpoint: the version of the wire that it has concluded from the greetings."""
     is_open: bool = True
     clogged_until_us: int = 0
     lanes: dict[tuple[str, Channel], "_Lane"] = field(default_factory=dict)
@@ -292,13 +300,17 @@ class Network:
             and names[::-1] not in self._blocked
             and frozenset(names) not in self._apart
         )
-        if not is_possible:
+        ours = common_version(one.release, other.release)
+        theirs = common_version(other.release, one.release)
+        if not is_possible or ours is None or theirs is None:
             return
         banned_until_s = self._banned_until_s(one, other)
         if banned_until_s is not None:
             self._loop.call_at(banned_until_s + 0.001, self._connect, one, other)
             return
-        connection = _Connection(one, other, self._loop.time())
+        connection = _Connection(
+            one, other, self._loop.time(), {one.name: ours, other.name: theirs}
+        )
         one.links[other.member] = other.links[one.member] = connection
         for endpoint, peer in ((one, other), (other, one)):
             self._tell("connect", endpoint, peer)
@@ -394,6 +406,9 @@ class Network:
         if draw < weather.clogging:
             self._trace.faults["clog"] += 1
             connection.clogged_until_us = self._loop.now_us + int(weather.clog_ms * 1_000)
+        payload = outgoing(connection.versions[frame.source], frame.kind, frame.payload)
+        if payload is not frame.payload:
+            frame = replace(frame, payload=payload)
         self._deliver_later(frame, words, connection, chance.random())
         if weather.duplicates and chance.random() < weather.duplicates:
             self._trace.faults["duplicate"] += 1
@@ -471,7 +486,8 @@ class Network:
         self._note("deliver", frame.target, frame.source, words)
         source = connection.end_of(target)
         try:
-            held = target.events.frame(source.member, frame.channel, frame.kind, frame.payload)
+            payload = incoming(connection.versions[target.name], frame.kind, frame.payload)
+            held = target.events.frame(source.member, frame.channel, frame.kind, payload)
         except InvalidMessage as refusal:
             self.punish(target, source.member, MALFORMED_POINTS, refusal.code)
             self._close(connection, refusal.code)

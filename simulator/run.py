@@ -14,6 +14,7 @@ from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT, verify_receipt
 from chain.validators import quorum
 from node.blocks.admission import EXPIRED
+from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from simulator.chaos import Chaos, mend
 from simulator.clients import Submission
@@ -92,9 +93,10 @@ def run_seed(
     real_signatures: bool = False,
     invariants: Iterable[Callable[[], Observer]] = INVARIANTS,
     finished: Callable[[World], None] = lambda _: None,
+    course: Callable[[World, Knobs, DecisionViews], None] | None = None,
 ) -> Outcome:
     """Runs `seed`, with its own knobs unless others are given. `finished` sees the world before it
-    is closed."""
+    is closed. `course` takes the place of the usual chaos, healing and demands."""
     knobs = knobs or draw(seed)
     goals, views = GoalWatch(), DecisionViews()
     outcome = Outcome(seed, knobs.n)
@@ -109,7 +111,7 @@ def run_seed(
         spares=knobs.spares,
     )
     try:
-        _run(world, knobs, views)
+        (course or _run)(world, knobs, views)
     except Violation as violation:
         outcome.invariant, outcome.violation = violation.invariant, str(violation)
         outcome.last = list(map(str, world.trace.last()))
@@ -142,11 +144,14 @@ def _run(world: World, knobs: Knobs, views: DecisionViews) -> None:
     demand_clean_end(world)
 
 
-def heal_core(world: World) -> list[str]:
+def heal_core(world: World, prepare: Callable[[list[str]], None] = lambda _: None) -> list[str]:
     """Ends all trouble for a random quorum of honest machines with their votes, and stops the
-    rest for good, some liars aside. Returns the quorum: see `_core`."""
+    rest for good, some liars aside. Returns the quorum (see `_core`), of which `prepare` hears
+    first."""
     world.membership.stop()
+    world.amendments.stop()
     core = _core(world)
+    prepare(core)
     world.network.weather = CALM
     for name, machine in world.machines.items():
         machine.clock.shift(0)
@@ -204,7 +209,7 @@ def _is_enough(world: World, core: list[str], later: list[frozenset[str]]) -> bo
 def demand_liveness(world: World, core: list[str], views: DecisionViews) -> None:
     """The core commits a new transaction, within f+2 view changes of where it stood once its last
     member had caught up."""
-    _await(
+    demand(
         world,
         lambda: len({world.height(name) for name in core}) == 1,
         core[0],
@@ -232,8 +237,17 @@ def demand_liveness(world: World, core: list[str], views: DecisionViews) -> None
 
 def _demand_what_waits(world: World, core: list[str]) -> None:
     """What clients handed to the core before is decided, though nobody submits anything new. That
-    excludes what no block may carry yet, because it was signed by a clock that was far ahead."""
-    latest_ms = max(map(world.signing_ms, core)) + world.genesis.parameters.validity_ms_max
+    excludes what no block may carry yet, because it was signed by a clock that was far ahead, and
+    what names an attachment that only others hold."""
+    latest_ms = max(map(world.signing_ms, core)) + world.parameters.present.validity_ms_max
+
+    lives = [world.machines[name].process for name in core]
+    stores = [each.node.parts.attachments for each in lives if each is not None]
+
+    def is_complete(entry: Entry) -> bool:
+        return entry.inline is not None or all(
+            any(store.has(each) for store in stores) for each in entry.attachments
+        )
 
     def waits(submission: Submission) -> bool:
         process = world.machines[submission.node].process
@@ -241,10 +255,11 @@ def _demand_what_waits(world: World, core: list[str]) -> None:
         return (
             entry is not None
             and world.now_ms < entry.prepared.transaction.valid_until_ms <= latest_ms
+            and is_complete(entry)
         )
 
     waiting = [each for each in world.submissions if each.node in core and waits(each)]
-    _await(
+    demand(
         world,
         lambda: not any(map(waits, waiting)),
         core[0],
@@ -258,7 +273,7 @@ def _see_through(world: World, core: list[str]) -> Submission:
     were an hour ahead comes before it."""
     submission = world.submit(core[0])
     end_ms = world.signing_ms(core[0]) + VALID_MS
-    _await(
+    demand(
         world,
         lambda: (
             submission.state == "refused"
@@ -295,7 +310,7 @@ def demand_what_was_acknowledged(world: World, core: list[str]) -> None:
 def _await_places(world: World, receipts: list[Submission], names: list[str]) -> None:
     """Until all of `names` are at the height of the last of `receipts`."""
     highest = max((each.place.height for each in receipts if each.place), default=0)
-    _await(
+    demand(
         world,
         lambda: all(world.height(name) >= highest for name in names),
         names[0],
@@ -315,7 +330,7 @@ def demand_convergence(world: World) -> None:
             world.wipe(name, "data")
             world.start(name)
     honest = known_and_honest(world)
-    _await(
+    demand(
         world,
         lambda: _all_run_at_one_tip(world, honest),
         honest[0],
@@ -377,7 +392,7 @@ def _end_abstention(world: World, honest: list[str]) -> None:
         world.advance(STATUS_S)
         height = world.height(honest[0])
         world.submit(honest[0])
-        _await(
+        demand(
             world,
             partial(_all_above, world, honest, height),
             honest[0],
@@ -401,7 +416,8 @@ def demand_clean_end(world: World) -> None:
         raise Violation("leak", left[0], -1, f"{len(left)} tasks go on after their node has ended")
 
 
-def _await(world: World, condition: Callable[[], bool], node: str, sentence: str) -> None:
+def demand(world: World, condition: Callable[[], bool], node: str, sentence: str) -> None:
+    """Waits for `condition`; if it does not come, `sentence` says what `node` failed to do."""
     try:
         world.until(condition, RECOVERY_S)
     except NotReached as late:

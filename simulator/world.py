@@ -23,8 +23,11 @@ from chain.genesis import Parameters
 from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.metrics import Metrics
+from node.operator.errors import OperatorError
+from p2p.versions import Release
 from simulator import shapes
 from simulator.administrators import Administrators
+from simulator.amendments import Amendments
 from simulator.byzantine import Adversary
 from simulator.clients import Clients, Submission
 from simulator.cluster import Cluster
@@ -49,6 +52,7 @@ SAMPLE_S: Final = 1.0
 """How often what grows is looked at."""
 WAIT_S: Final = 120.0
 """How long `until` waits unless told otherwise."""
+RELEASE_TOO_OLD: Final = "E037"
 
 
 class NotReached(Exception):  # noqa: N818 - what did not happen
@@ -97,6 +101,7 @@ class World(Cluster):
         self._sampled_us = 0
         self.administrators = Administrators(self, self.hand_over)
         self.membership = Membership(self, self.administrators, self._restart_running)
+        self.amendments = Amendments(self, self.administrators)
         self.observers: list[Observer] = [*(make() for make in invariants), *observers]
         self._listener = EventDispatcher(self, self.observers, self._cut)
         self._clients = Clients(self.loop, self._acknowledged, self.report)
@@ -166,7 +171,7 @@ class World(Cluster):
 
     def _start(self, machine: Machine) -> None:
         assert machine.process is None, f"{machine.name} is up"
-        machine.refused = False
+        machine.refused = machine.outdated = False
         try:
             process = machine.boot(self.network, self._metrics)
         except (StoreProblem, OSError) as problem:
@@ -175,6 +180,10 @@ class World(Cluster):
             if isinstance(problem, StoreProblem) and machine.is_sound:
                 sentence = f"refuses to start, though nothing synced was lost: {problem}"
                 self.report(Violation("stopped", machine.name, machine.height, sentence))
+            return
+        except OperatorError as error:
+            self._outdated(machine, error)
+            self._over(machine, "stop", str(error))
             return
         except PowerCut:
             return
@@ -194,6 +203,27 @@ class World(Cluster):
         self.network.join(process.endpoint)
         if adversary is not None:
             adversary.begin()
+
+    def _outdated(self, machine: Machine, error: OperatorError) -> None:
+        """The only thing that a simulated node may ask of its operator is a release with the rules
+        of its next block."""
+        machine.outdated = True
+        needed = self.parameters.version_at(machine.height + 1)
+        is_due = needed > machine.release.rules_version or not machine.honest
+        if error.code != RELEASE_TOO_OLD or not is_due:
+            sentence = f"ended, though it has the rules of its next block: {error}"
+            self.report(Violation("stopped", machine.name, machine.height, sentence))
+
+    def install(self, name: str, release: Release) -> None:
+        """`name` has `release` from now on. A node that runs is restarted for it."""
+        machine = self.machines[name]
+        was_running = machine.process is not None
+        if was_running:
+            self.crash(name, "kept")
+        machine.release = release
+        self.fault("install", name, release.name)
+        if was_running:
+            self.start(name)
 
     def _restart_running(self, member: str) -> None:
         """So that the machines of `member` load the keys that are there now."""
@@ -268,7 +298,9 @@ class World(Cluster):
             return  # it is over, and its tasks are being cleared away
         causes = _causes(failure) if failure is not None else []
         reason = "; ".join(f"{type(each).__name__}: {each}" for each in causes) or "it returned"
-        if not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
+        if len(causes) == 1 and isinstance(causes[0], OperatorError):
+            self._outdated(machine, causes[0])
+        elif not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
             height = process.node.engine.replica.height
             self.report(Violation("stopped", machine.name, height, f"ended by itself: {reason}"))
         self._stopped(machine, reason)

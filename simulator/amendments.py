@@ -1,0 +1,82 @@
+"""Changes of the parameters and activations of rules: administrators vote on them, repeatedly,
+until they are on the chain."""
+
+from dataclasses import dataclass, field
+
+from chain.readiness import SignedReadiness
+from ledger.schema.consortium import ParametersChange, ParameterValue, RulesActivate
+from simulator.administrators import Administrators, Tries
+from simulator.cluster import Cluster
+
+
+@dataclass(slots=True, eq=False)
+class Amendment:
+    """One proposal that administrators want enacted."""
+
+    proposal: bytes
+    subject: ParametersChange | RulesActivate
+    tries: Tries = field(default_factory=dict)
+
+
+class Amendments:
+    """Of one cluster."""
+
+    def __init__(self, cluster: Cluster, administrators: Administrators) -> None:
+        self._cluster = cluster
+        self._administrators = administrators
+        self._is_ticking = False
+        self._pending: list[Amendment] = []
+
+    def change(self, **values: int) -> None:
+        """The members vote, until it is decided, that the parameters get these values."""
+        named = sorted(values.items())
+        self._cluster.fault("parameters", "", " ".join(f"{name}={each}" for name, each in named))
+        self._want(ParametersChange(tuple(ParameterValue(*each) for each in named)))
+
+    def activate(self, subject: RulesActivate) -> None:
+        """The members vote for it until its version is decided, with whatever readiness the nodes
+        of the validators give: also where that is too little."""
+        self._cluster.fault("activation", "", "forced" if subject.forced else "")
+        self._want(subject)
+
+    def stop(self) -> None:
+        """Administrators give up what they wanted. What they handed in may still come to be."""
+        self._pending.clear()
+
+    @property
+    def pending(self) -> list[Amendment]:
+        """What is wanted and is not so yet, as far as any honest machine knows."""
+        self._pending = [each for each in self._pending if not self._is_settled(each)]
+        return self._pending
+
+    def _want(self, subject: ParametersChange | RulesActivate) -> None:
+        self._pending.append(Amendment(self._administrators.new_proposal(), subject))
+        if not self._is_ticking:
+            self._is_ticking = True
+            self._administrators.later(self._tick)
+
+    def _tick(self) -> None:
+        pending = self.pending
+        self._is_ticking = bool(pending)
+        for each in pending:
+            self._decide(each)
+        if self._is_ticking:
+            self._administrators.later(self._tick)
+
+    def _decide(self, amendment: Amendment) -> None:
+        administrators, subject = self._administrators, amendment.subject
+
+        def shown() -> tuple[SignedReadiness, ...]:
+            is_asked = isinstance(subject, RulesActivate)
+            return administrators.readiness_of_validators() if is_asked else ()
+
+        administrators.decide(amendment.proposal, subject, shown, amendment.tries)
+
+    def _is_settled(self, amendment: Amendment) -> bool:
+        history = self._cluster.parameters
+        match amendment.subject:
+            case ParametersChange(values=values):
+                return all(getattr(history.present, each.name) == each.value for each in values)
+            case RulesActivate(version=version):
+                decided = history.activation
+                return decided is not None and decided.subject.version >= version

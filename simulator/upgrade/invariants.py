@@ -1,0 +1,168 @@
+"""What must never happen while releases, rules and parameters change.
+
+Like the other checkers, they count for themselves. They know what is installed on a machine, which
+transactions the clients meant for which rules, and what the members enacted.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import combinations
+
+from chain.transaction import BODY, SIGNED
+from consensus.messages import Message, PrePrepare
+from simulator.invariants import Invariant, quorum_of
+from simulator.machine import Committed, Machine
+from simulator.upgrade.releases import Samples
+from storage import keyspace
+
+
+class ActivatedWhenReady(Invariant):
+    """No activation is decided unless all validators have run a release with its rules; if it is
+    forced, a quorum of them. Whoever has said that they are ready may have gone back since."""
+
+    name = "ready"
+
+    def __init__(self) -> None:
+        self._highest: dict[str, int] = {}
+
+    def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
+        """Notes the highest version that each member has run."""
+        del height, block_hash
+        before = self._highest.get(machine.member, 0)
+        self._highest[machine.member] = max(before, machine.release.rules_version)
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        """Looks at the deciding block."""
+        activation, height = self.world.parameters.activation, committed.block.header.height
+        if activation is None or activation.decided != height:
+            return
+        subject = activation.subject
+        ready = {name for name, version in self._highest.items() if version >= subject.version}
+        if not any(
+            len(ready & voters) >= (quorum_of(len(voters)) if subject.forced else len(voters))
+            for voters in self._validators_within(height)
+        ):
+            sentence = (
+                f"version {subject.version} is activated, which only {sorted(ready)} have run"
+            )
+            self.broken(machine.name, height, sentence)
+
+    def _validators_within(self, height: int) -> list[set[str]]:
+        """The block may change the validators as well, before the deciding vote or after it."""
+        before, after = (set(self.world.validators.at(height + each).members) for each in (0, 1))
+        changed = sorted(before ^ after)
+        return [
+            before.symmetric_difference(some)
+            for count in range(len(changed) + 1)
+            for some in combinations(changed, count)
+        ]
+
+
+class RulesOfTheirHeight(Invariant):
+    """A block carries only what the rules of its height take, and the state names these."""
+
+    name = "rules"
+
+    def __init__(self, samples: Samples) -> None:
+        self._samples = samples
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        """Looks for the samples of the other version."""
+        if not machine.honest:
+            return
+        history, height = self.world.parameters, committed.block.header.height
+        version = history.version_at(height)
+        for raw in committed.block.transactions:
+            if (needed := self._samples.versions.get(raw, version)) != version:
+                sentence = f"a block of version {version} carries what only {needed} takes"
+                self.broken(machine.name, height, sentence)
+        named, due = history.at(height + 1).rules_version, history.version_at(height + 1)
+        if named != due:
+            sentence = f"the state names version {named} for the next block, and not {due}"
+            self.broken(machine.name, height, sentence)
+
+
+class WithinItsRelease(Invariant):
+    """No node votes at a height whose rules it lacks, or commits its block. None converts its store
+    while its operator may still go back to the earlier release."""
+
+    name = "release"
+
+    def signed(self, machine: Machine, message: Message) -> None:
+        """Whether or not it is sent."""
+        self._check(machine, message.height, f"signed a {type(message).__name__}")
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        """Whether it voted, or is catching up."""
+        self._check(machine, committed.block.header.height, "committed a block")
+
+    def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
+        """Stores are converted at the start."""
+        del block_hash
+        history = self.world.parameters
+        is_early = history.version_at(height + 1) == history.version_at(1)
+        if machine.honest and is_early and is_converted(machine):
+            self.broken(machine.name, height, "converted its store before the activation")
+
+    def _check(self, machine: Machine, height: int, deed: str) -> None:
+        version = self.world.parameters.version_at(height)
+        if machine.honest and version > machine.release.rules_version:
+            self.broken(machine.name, height, f"{deed} of version {version}, which it lacks")
+
+
+class ParametersOfTheirHeight(Invariant):
+    """A block is within the limits of its height, and terms end as often as that height says."""
+
+    name = "parameters"
+
+    def __init__(self) -> None:
+        self._proposers: dict[int, str] = {}
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        """Measures each block once."""
+        header, raws = committed.block.header, committed.block.transactions
+        if not machine.honest or header.height in self._proposers:
+            return
+        self._proposers[header.height] = header.proposer
+        measured = [("block_transactions_max", len(raws)), ("block_bytes_max", sum(map(len, raws)))]
+        for raw in raws:
+            transaction = BODY.decode(SIGNED.decode(raw).body)
+            measured += [
+                ("transaction_bytes_max", len(raw)),
+                ("actions_max", len(transaction.actions)),
+                ("validity_ms_max", transaction.valid_until_ms - header.timestamp_ms),
+                *(("attachment_bytes_max", ref.size) for ref in transaction.attachments),
+            ]
+        limits = self.world.parameters.at(header.height)
+        for name, value in measured:
+            if value > getattr(limits, name):
+                sentence = f"{value} is above {name}, which is {getattr(limits, name)}"
+                self.broken(machine.name, header.height, sentence)
+
+    def signed(self, machine: Machine, message: Message) -> None:
+        """The proposer of the block before proposes first, unless their term or seat has ended."""
+        height = message.height
+        last = self._proposers.get(height - 1)
+        if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:
+            return
+        term = self.world.parameters.at(height).term_blocks
+        seats = sorted(self.world.validators.at(height).members)
+        following = next((each for each in seats if each > last), seats[0])
+        due = last if height % term and last in seats else following
+        if machine.member != due:
+            self.broken(machine.name, height, f"proposes; with terms of {term} blocks {due} does")
+
+
+def is_converted(machine: Machine) -> bool:
+    """True where its store has a later format than a new one has."""
+    return machine.ledger.pairs.get(keyspace.FORMAT) != bytes([keyspace.FORMAT_VERSION])
+
+
+def upgrade_invariants(samples: Samples) -> tuple[Callable[[], Invariant], ...]:
+    """For the run whose clients make `samples`."""
+    return (
+        ActivatedWhenReady,
+        partial(RulesOfTheirHeight, samples),
+        WithinItsRelease,
+        ParametersOfTheirHeight,
+    )
