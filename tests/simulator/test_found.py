@@ -3,6 +3,7 @@
 from chain.certificate import Commit
 from consensus.messages import PrePrepare
 from simulator.byzantine import Adversary
+from simulator.filters import Filter
 from simulator.goals import GoalWatch
 from simulator.run import VALID_MS, DecisionViews, demand_liveness
 from simulator.world import World
@@ -163,3 +164,23 @@ def test_what_a_fast_clock_signed_is_committed_once_it_is_valid() -> None:
         world.advance(50)
         assert not world.has_transaction("a", submission.id)
         world.until(lambda: world.has_transaction("a", submission.id), 120)
+
+
+def test_a_transaction_whose_attachment_the_core_lacks_is_not_owed() -> None:
+    """Its node lost the upload with its power, and got the transaction back from a peer."""
+    views = DecisionViews()
+    with World(observers=[views]) as world:
+        world.start()
+        world.advance(1)
+        world.drop(Filter({"message": "attachment-chunk"}))
+        submission = world.submit("b", attachment_bytes=300_000)
+        world.advance(0.5)
+        world.crash("b", "lost")
+        world.heal()
+        world.start("b")
+        process = world.machines["b"].process
+        assert process is not None
+        world.until(lambda: process.node.parts.mempool.find(submission.raw) is not None)
+
+        demand_liveness(world, ["a", "b", "c"], views)
+        assert not world.has_transaction("b", submission.id)

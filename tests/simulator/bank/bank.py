@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tests.simulator.bank import agreement, execution, hardship, liveness, members, memory
+from tests.simulator.bank import agreement, execution, hardship, liveness, members, memory, upgrades
 from tests.simulator.bank.bug import Bug
 
 BUGS: Final[tuple[Bug, ...]] = (
@@ -12,5 +12,6 @@ BUGS: Final[tuple[Bug, ...]] = (
     *liveness.BUGS,
     *members.BUGS,
     *hardship.BUGS,
+    *upgrades.BUGS,
 )
 CHECKERS: Final = tuple(f"S{number}" for number in range(1, 10))

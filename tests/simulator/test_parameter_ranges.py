@@ -1,0 +1,71 @@
+"""No value that a vote can give a parameter stops the chain."""
+
+import pytest
+
+from chain.genesis import PARAMETER_RANGES
+from simulator.consortium import PARAMETERS
+from simulator.network import Weather
+from simulator.world import World
+from tests.simulator.upgrades import AMENDED_S, amended
+
+LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}
+HIGHEST = {name: each.highest for name, each in PARAMETER_RANGES.items()}
+DISTANT = Weather(delay_ms_min=20, delay_ms_max=80)
+"""A height takes longer here than the shortest time-out."""
+
+
+def alone(name: str, value: int) -> dict[str, int]:
+    """The value, and that of another parameter where the two would contradict each other."""
+    values = {name: value}
+    for lesser, greater in (
+        ("timeout_base_ms", "timeout_ms_max"),
+        ("transaction_weight_max", "block_weight_max"),
+    ):
+        if name == lesser and value > getattr(PARAMETERS, greater):
+            values[greater] = value
+        if name == greater and value < getattr(PARAMETERS, lesser):
+            values[lesser] = value
+    return values
+
+
+def other_than(name: str, value: int) -> int:
+    """The value in genesis; where that is `value`, the middle of the range."""
+    first: int = getattr(PARAMETERS, name)
+    return first if first != value else (LOWEST[name] + HIGHEST[name]) // 2
+
+
+def decides(world: World) -> None:
+    node = world.running[-1]
+    submissions = [world.submit(node), world.submit(node, attachment_bytes=1_000)]
+    world.until(lambda: all(each.state != "pending" for each in submissions), AMENDED_S)
+    assert [(each.state, each.refusal) for each in submissions] == [("acknowledged", "")] * 2
+
+
+def survives(values: dict[str, int]) -> None:
+    """The network decides with `values`, loses its primary, decides, and votes them back."""
+    others = {name: other_than(name, value) for name, value in values.items()}
+    with World(4, weather=DISTANT) as world:
+        world.start()
+        amended(world, **others)
+        amended(world, **values)
+        decides(world)
+        world.crash(world.primary())
+        decides(world)
+        amended(world, **others)
+        decides(world)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["lowest", "highest"])
+@pytest.mark.parametrize("name", PARAMETER_RANGES)
+def test_the_chain_survives_each_end_of_each_range(name: str, end: str) -> None:
+    survives(alone(name, getattr(PARAMETER_RANGES[name], end)))
+
+
+def test_the_chain_survives_all_lowest_values_together() -> None:
+    survives(LOWEST)
+
+
+@pytest.mark.long
+def test_the_chain_survives_all_highest_values_together() -> None:
+    survives(HIGHEST)

@@ -1,0 +1,84 @@
+"""The family "upgrade", from this release to the next one, which only tests have.
+
+    python -m tests.simulator.upgrades FIRST..LAST
+
+prints every failure and how often each goal was reached. It exits with 1 where a seed fails, and
+with 2 where `SEEDS_FOR_GOALS` seeds or more leave a goal unreached.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from chain.keys import EncryptionKey, SigningKey, Suite
+from ledger.actions import Action
+from ledger.schema.identity import PrincipalEnrol
+from simulator.campaign import Run, guarded, prepare_worker
+from simulator.goals import SEEDS_FOR_GOALS
+from simulator.run import Outcome, known_and_honest
+from simulator.swarm import Knobs
+from simulator.upgrade.goals import UPGRADE_GOALS
+from simulator.upgrade.releases import Releases
+from simulator.upgrade.run import run_upgrade
+from simulator.world import World
+from tests.next_release import NEW, OLD, NoticePost, installed
+
+
+def _notice(fresh: bytes) -> Action:
+    return NoticePost(fresh * 2)  # type: ignore[return-value]  # an action of the next release
+
+
+def _weak_device(fresh: bytes) -> Action:
+    weak = EncryptionKey(Suite.X25519.value, b"e" * 32)
+    return PrincipalEnrol(fresh, "device", SigningKey(fresh * 2).public, weak)
+
+
+RELEASES: Final = Releases(OLD, NEW, _notice, _weak_device)
+AMENDED_S: Final = 900.0
+"""More than the longest time-out."""
+
+
+def upgrade(seed: int, knobs: Knobs | None = None) -> Outcome:
+    """One seed of the family."""
+    with installed():
+        return run_upgrade(seed, RELEASES, knobs=knobs)
+
+
+def amended(world: World, **values: int) -> None:
+    """The members vote for these parameters, and all nodes that follow the chain have them."""
+    world.amendments.change(**values)
+    world.until(lambda: not world.amendments.pending, AMENDED_S)
+    decided = world.validators.decided
+    world.until(lambda: all(world.height(name) >= decided for name in known_and_honest(world)))
+
+
+def main(arguments: Sequence[str]) -> int:
+    first, _, last = arguments[0].partition("..")
+    seeds = range(int(first), int(last or first) + 1)
+    goals: Counter[str] = Counter()
+    failures = 0
+    for seed in seeds:
+        outcome = guarded(Run(seed), partial(upgrade, seed))
+        goals.update(outcome.goals)
+        if not outcome.passed:
+            failures += 1
+            _say(f"seed {seed}: {outcome.violation or outcome.harness}")
+            if len(seeds) == 1:
+                _say("\n".join(outcome.last))
+    _say(f"{len(seeds)} seeds, {failures} failed")
+    _say(", ".join(f"{goal}: {goals[goal]}" for goal in UPGRADE_GOALS))
+    if failures:
+        return 1
+    return 2 * (len(seeds) >= SEEDS_FOR_GOALS and not all(goals[each] for each in UPGRADE_GOALS))
+
+
+def _say(line: str) -> None:
+    sys.stdout.write(f"{line}\n")
+    sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    prepare_worker()
+    sys.exit(main(sys.argv[1:]))
