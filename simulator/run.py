@@ -33,6 +33,8 @@ RECOVERY_S: Final = 300.0
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
 """After that long every node has told its tip."""
+CLEARING_S: Final = 0.1
+"""How long a cancelled task may take to clear up, such as closing a file in a worker."""
 CALM: Final = Weather()
 
 
@@ -412,6 +414,8 @@ def demand_clean_end(world: World) -> None:
     for name in world.running:
         world.crash(name, "kept")
     world.advance(0.001)
+    if world.leftovers():
+        world.advance(CLEARING_S)
     if left := world.leftovers():
         raise Violation("leak", left[0], -1, f"{len(left)} tasks go on after their node has ended")
 

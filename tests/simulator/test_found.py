@@ -1,11 +1,13 @@
 """What the simulator found in the shipped code, each as the story that shows it."""
 
+import asyncio
+
 from chain.certificate import Commit
 from consensus.messages import PrePrepare
 from simulator.byzantine import Adversary
 from simulator.filters import Filter
 from simulator.goals import GoalWatch
-from simulator.run import VALID_MS, DecisionViews, demand_liveness
+from simulator.run import VALID_MS, DecisionViews, demand_clean_end, demand_liveness
 from simulator.world import World
 from storage import keyspace
 from storage.keyspace import at_height
@@ -184,3 +186,20 @@ def test_a_transaction_whose_attachment_the_core_lacks_is_not_owed() -> None:
 
         demand_liveness(world, ["a", "b", "c"], views)
         assert not world.has_transaction("b", submission.id)
+
+
+def test_a_cancelled_task_that_still_closes_a_file_is_no_leak() -> None:
+    async def fetch() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0.002)
+
+    with World(1) as world:
+        begun(world)
+        process = world.machines["a"].process
+        assert process is not None
+        process.tasks.append(world.loop.create_task(fetch(), context=process.context))
+        world.advance(0.1)
+
+        demand_clean_end(world)
