@@ -72,7 +72,7 @@ def _run(samples: Samples, world: World, knobs: Knobs, views: DecisionViews) -> 
     _demand_activation(world, core, samples)
     _demand_stops(world, samples.releases)
     demand_convergence(world)
-    _demand_answers(world)
+    demand_answers(world)
     demand_clean_end(world)
 
 
@@ -120,7 +120,7 @@ def _demand_stops(world: World, releases: Releases) -> None:
     _upgrade(world, releases, old)
 
 
-def _demand_answers(world: World) -> None:
+def demand_answers(world: World) -> None:
     """What a node that still runs has accepted is committed, or refused with a code. That excludes
     what has expired, of which a client knows by itself, and what no block may carry yet."""
     names = known_and_honest(world)

@@ -26,20 +26,25 @@ from p2p.mesh import Channel
 from p2p.versions import Release
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import PARAMETERS
+from simulator.filters import Filter
 from simulator.invariants import INVARIANTS
 from simulator.network import Frame
 from simulator.run import DecisionViews, Outcome
 from simulator.swarm import Knobs
-from simulator.upgrade.invariants import ParametersOfTheirHeight
+from simulator.upgrade.invariants import ParametersOfTheirHeight, upgrade_invariants
+from simulator.upgrade.releases import Samples
+from simulator.upgrade.run import demand_answers
 from simulator.violation import Violation
 from simulator.world import World
 from storage import formats
+from tests.next_release import installed
 from tests.simulator.bank.bug import Bug
 from tests.simulator.bank.scripts import HOUR_MS, begun, goes_on, lose, scripted
-from tests.simulator.upgrades import amended, upgrade
+from tests.simulator.upgrades import RELEASES, amended, upgrade
 
 SMALL: Final = Knobs(4, chaos_s=10, transactions=15, partitions=5)
 SETTING: Final = "an upgrade of four"
+OVERTAKEN: Final = "a transaction of the old rules waits while the new ones are activated"
 
 
 def small_upgrade(seed: int) -> Outcome:
@@ -54,6 +59,29 @@ def committed(world: World) -> None:
 
 
 # Stages.
+
+
+def overtaken(seed: int) -> Outcome:
+    """A transaction that only the old rules take waits at one node, which cannot pass it on, until
+    the new rules apply. Then that node is heard again, and proposes in its turn."""
+    samples = Samples(RELEASES)
+
+    def script(world: World, views: DecisionViews) -> None:
+        begun(world)
+        amended(world, term_blocks=1)
+        world.drop(Filter({"message": "transactions", "source": ["d"]}))
+        world.drop(lambda frame, packet: frame.source == "d" and packet is not None)
+        samples.submit(world, "d", RELEASES.old)
+        world.amendments.activate(RELEASES.activation(1, forced=True))
+        world.until(lambda: not world.amendments.pending)
+        world.heal()
+        for _ in world.names:
+            committed(world)
+        goes_on(world, views)
+        demand_answers(world)
+
+    with installed():
+        return scripted(script, invariants=(*INVARIANTS, *upgrade_invariants(samples)))(seed)
 
 
 def impatient(world: World, views: DecisionViews) -> None:
@@ -199,20 +227,6 @@ BUGS: Final = (
                 0,
             ),
             (
-                "what waits is not checked by the new rules",
-                "a block follows the rules that the state names",
-                _not_checked_again,
-                "rules",
-                5,
-            ),
-            (
-                "what no longer fits is dropped in silence",
-                "what was accepted is committed, or refused with a code",
-                _dropped_in_silence,
-                "live",
-                5,
-            ),
-            (
                 "an old node votes after the activation",
                 "a node stops before the first block whose rules it lacks",
                 _never_stops,
@@ -248,6 +262,24 @@ BUGS: Final = (
                 1,
             ),
         )
+    ),
+    Bug(
+        "what waits is not checked by the new rules",
+        "what was accepted is committed, or refused with a code",
+        _not_checked_again,
+        "live",
+        0,
+        overtaken,
+        OVERTAKEN,
+    ),
+    Bug(
+        "what no longer fits is dropped in silence",
+        "what was accepted is committed, or refused with a code",
+        _dropped_in_silence,
+        "live",
+        0,
+        overtaken,
+        OVERTAKEN,
     ),
     Bug(
         "time-outs stay those of the start",
