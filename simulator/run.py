@@ -14,6 +14,7 @@ from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT, verify_receipt
 from chain.validators import quorum
 from node.blocks.admission import EXPIRED
+from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from simulator.chaos import Chaos, mend
 from simulator.clients import Submission
@@ -32,6 +33,8 @@ RECOVERY_S: Final = 300.0
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
 """After that long every node has told its tip."""
+CLEARING_S: Final = 0.1
+"""How long a cancelled task may take to clear up, such as closing a file in a worker."""
 CALM: Final = Weather()
 
 
@@ -92,9 +95,10 @@ def run_seed(
     real_signatures: bool = False,
     invariants: Iterable[Callable[[], Observer]] = INVARIANTS,
     finished: Callable[[World], None] = lambda _: None,
+    course: Callable[[World, Knobs, DecisionViews], None] | None = None,
 ) -> Outcome:
     """Runs `seed`, with its own knobs unless others are given. `finished` sees the world before it
-    is closed."""
+    is closed. `course` takes the place of the usual chaos, healing and demands."""
     knobs = knobs or draw(seed)
     goals, views = GoalWatch(), DecisionViews()
     outcome = Outcome(seed, knobs.n)
@@ -109,7 +113,7 @@ def run_seed(
         spares=knobs.spares,
     )
     try:
-        _run(world, knobs, views)
+        (course or _run)(world, knobs, views)
     except Violation as violation:
         outcome.invariant, outcome.violation = violation.invariant, str(violation)
         outcome.last = list(map(str, world.trace.last()))
@@ -142,11 +146,14 @@ def _run(world: World, knobs: Knobs, views: DecisionViews) -> None:
     demand_clean_end(world)
 
 
-def heal_core(world: World) -> list[str]:
+def heal_core(world: World, prepare: Callable[[list[str]], None] = lambda _: None) -> list[str]:
     """Ends all trouble for a random quorum of honest machines with their votes, and stops the
-    rest for good, some liars aside. Returns the quorum: see `_core`."""
+    rest for good, some liars aside. Returns the quorum (see `_core`), of which `prepare` hears
+    first."""
     world.membership.stop()
+    world.amendments.stop()
     core = _core(world)
+    prepare(core)
     world.network.weather = CALM
     for name, machine in world.machines.items():
         machine.clock.shift(0)
@@ -181,7 +188,9 @@ def _core(world: World) -> list[str]:
     sound = [
         name
         for name, machine in machines.items()
-        if machine.honest and not machine.votes_lost and world.membership.is_known(machine.member)
+        if machine.honest
+        and not machine.votes_lost
+        and world.administrators.is_known(machine.member)
     ]
     voters = [name for name in sound if machines[name].member in seats.present]
     core = chance.sample(voters, seats.present.quorum)
@@ -202,7 +211,7 @@ def _is_enough(world: World, core: list[str], later: list[frozenset[str]]) -> bo
 def demand_liveness(world: World, core: list[str], views: DecisionViews) -> None:
     """The core commits a new transaction, within f+2 view changes of where it stood once its last
     member had caught up."""
-    _await(
+    demand(
         world,
         lambda: len({world.height(name) for name in core}) == 1,
         core[0],
@@ -230,8 +239,17 @@ def demand_liveness(world: World, core: list[str], views: DecisionViews) -> None
 
 def _demand_what_waits(world: World, core: list[str]) -> None:
     """What clients handed to the core before is decided, though nobody submits anything new. That
-    excludes what no block may carry yet, because it was signed by a clock that was far ahead."""
-    latest_ms = max(map(world.signing_ms, core)) + world.genesis.parameters.validity_ms_max
+    excludes what no block may carry yet, because it was signed by a clock that was far ahead, and
+    what names an attachment that only others hold."""
+    latest_ms = max(map(world.signing_ms, core)) + world.parameters.present.validity_ms_max
+
+    lives = [world.machines[name].process for name in core]
+    stores = [each.node.parts.attachments for each in lives if each is not None]
+
+    def is_complete(entry: Entry) -> bool:
+        return entry.inline is not None or all(
+            any(store.has(each) for store in stores) for each in entry.attachments
+        )
 
     def waits(submission: Submission) -> bool:
         process = world.machines[submission.node].process
@@ -239,10 +257,11 @@ def _demand_what_waits(world: World, core: list[str]) -> None:
         return (
             entry is not None
             and world.now_ms < entry.prepared.transaction.valid_until_ms <= latest_ms
+            and is_complete(entry)
         )
 
     waiting = [each for each in world.submissions if each.node in core and waits(each)]
-    _await(
+    demand(
         world,
         lambda: not any(map(waits, waiting)),
         core[0],
@@ -256,7 +275,7 @@ def _see_through(world: World, core: list[str]) -> Submission:
     were an hour ahead comes before it."""
     submission = world.submit(core[0])
     end_ms = world.signing_ms(core[0]) + VALID_MS
-    _await(
+    demand(
         world,
         lambda: (
             submission.state == "refused"
@@ -293,7 +312,7 @@ def demand_what_was_acknowledged(world: World, core: list[str]) -> None:
 def _await_places(world: World, receipts: list[Submission], names: list[str]) -> None:
     """Until all of `names` are at the height of the last of `receipts`."""
     highest = max((each.place.height for each in receipts if each.place), default=0)
-    _await(
+    demand(
         world,
         lambda: all(world.height(name) >= highest for name in names),
         names[0],
@@ -313,7 +332,7 @@ def demand_convergence(world: World) -> None:
             world.wipe(name, "data")
             world.start(name)
     honest = known_and_honest(world)
-    _await(
+    demand(
         world,
         lambda: _all_run_at_one_tip(world, honest),
         honest[0],
@@ -361,7 +380,7 @@ def demand_receipts(world: World, honest: list[str]) -> None:
 def known_and_honest(world: World) -> list[str]:
     """Machines that run, do not lie, and are connected with: of a node that was never announced
     nobody knows."""
-    machines, is_known = world.machines, world.membership.is_known
+    machines, is_known = world.machines, world.administrators.is_known
     return [
         name for name in world.running if machines[name].honest and is_known(machines[name].member)
     ]
@@ -375,7 +394,7 @@ def _end_abstention(world: World, honest: list[str]) -> None:
         world.advance(STATUS_S)
         height = world.height(honest[0])
         world.submit(honest[0])
-        _await(
+        demand(
             world,
             partial(_all_above, world, honest, height),
             honest[0],
@@ -395,11 +414,14 @@ def demand_clean_end(world: World) -> None:
     for name in world.running:
         world.crash(name, "kept")
     world.advance(0.001)
+    if world.leftovers():
+        world.advance(CLEARING_S)
     if left := world.leftovers():
         raise Violation("leak", left[0], -1, f"{len(left)} tasks go on after their node has ended")
 
 
-def _await(world: World, condition: Callable[[], bool], node: str, sentence: str) -> None:
+def demand(world: World, condition: Callable[[], bool], node: str, sentence: str) -> None:
+    """Waits for `condition`; if it does not come, `sentence` says what `node` failed to do."""
     try:
         world.until(condition, RECOVERY_S)
     except NotReached as late:
