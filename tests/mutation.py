@@ -42,6 +42,8 @@ TESTS: Final = (
     "tests/node/test_engine.py",
     "tests/node/test_admission.py",
     "tests/ledger/test_prepare.py",
+    "tests/ledger/test_amendments.py",
+    "tests/node/test_amendments.py",
     "tests/consensus/test_view_change.py",
     "tests/consensus/test_rules.py",
 )
