@@ -75,13 +75,14 @@ class Range(NamedTuple):
     meaning: str
 
 
-# The lower ends leave room for the largest proposal and vote, so that a change can be undone, and
-# for the validity with which clients sign. The upper ends keep a block within the longest time-out,
-# and a dead primary from being waited for without end.
+# The lower ends leave room for the largest proposal and vote, so that a change can be undone, for
+# the batches in which gateways release keys, and for the validity with which clients sign. The
+# upper ends keep a block within the longest time-out, and a dead primary from being waited for
+# without end.
 PARAMETER_RANGES: Final = {
-    "actions_max": Range(16, ACTIONS_MAX, "actions in a transaction"),
-    "attachments_max": Range(16, ATTACHMENTS_MAX, "attachments of a transaction"),
-    "transaction_bytes_max": Range(65_536, TRANSACTION_BYTES_MAX, "size of a transaction"),
+    "actions_max": Range(64, ACTIONS_MAX, "actions in a transaction"),
+    "attachments_max": Range(64, ATTACHMENTS_MAX, "attachments of a transaction"),
+    "transaction_bytes_max": Range(262_144, TRANSACTION_BYTES_MAX, "size of a transaction"),
     "transaction_weight_max": Range(512, 16_384, "state writes of a transaction"),
     "inline_attachment_bytes_max": Range(
         65_536, INLINE_ATTACHMENT_BYTES_MAX, "attachments sent along with a transaction"

@@ -625,6 +625,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The id of a principal in genesis is reserved: it is the owner id of an organisation.",
             "Generate a new random id for the principal.",
         ),
+        "handover.shared": Explanation(
+            "Another action names the attachment of a handover.",
+            "Give each action an attachment of its own.",
+        ),
         "key.invalid_point": Explanation(
             "A signing key is not a canonical Ed25519 key of prime order, or nobody can seal to an "
             "encryption key.",

@@ -140,9 +140,10 @@ def _members(state: EntryScanner) -> list[bytes]:
 
 
 def _abstainer(subject: Subject, members: int) -> str | None:
-    """The member that does not vote on `subject`. One of two votes on its own departure: no member
-    decides alone, so it could otherwise never leave."""
-    if isinstance(subject, OrganizationRelease) and members == VOTES_MIN:
+    """The member that does not vote on `subject`. One of two votes on its own seat and departure:
+    no member decides alone, so neither could change otherwise."""
+    both = OrganizationRelease | ValidatorAdmit | ValidatorRemove
+    if isinstance(subject, both) and members == VOTES_MIN:
         return None
     return concerned(subject)
 

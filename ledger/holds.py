@@ -21,8 +21,10 @@ from ledger.schema.care import (
     hold_open_key,
     holds_in_force_key,
 )
+from ledger.schema.identity import PRINCIPAL, principal_key
 from ledger.scopes import check_open
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 
 
 def place(request: Request, action: HoldPlace) -> None:
@@ -55,7 +57,13 @@ def release(request: Request, action: HoldRelease) -> None:
     entry = request.state.read(hold_key(action.hold), HOLD)
     if entry is None:
         raise Rejected("hold.unknown", "hold")
-    if not is_steward(request, entry.organization):
+    placer = entry.organization
+    if acting_for(request.state, placer) is None:
+        # Nobody has taken its place, so the hold passes to whoever decides for the patient.
+        patient = request.state.read(principal_key(owner_of(action.hold)), PRINCIPAL)
+        assert patient is not None, "a hold is on a registered patient"
+        placer = patient.organization
+    if not is_steward(request, placer):
         raise Rejected("hold.not_permitted", "hold")
     if entry.released_ms is not None:
         raise Rejected("hold.released_already", "hold")

@@ -14,7 +14,7 @@ from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
 from node.clock import Clock
-from node.condition import CODES, SILENT, Facts, Reason, common_offset, is_any, reasons
+from node.condition import CODES, CUT_OFF, SILENT, Facts, Reason, common_offset, is_any, reasons
 from node.in_force import InForce
 from node.metrics import Metrics
 from node.observations import Observations
@@ -73,6 +73,10 @@ class Health:
         for reason in reasons(self._facts(), behind_s=0.0):
             if reason.code in SILENT:
                 raise NotReady(reason.cause)
+
+    def is_level(self) -> bool:
+        """True if a quorum is connected, and not ahead of this node."""
+        return not is_any(reasons(self._facts(), behind_s=0.0), CUT_OFF)
 
     def warnings(self) -> tuple[NodeWarning, ...]:
         """What its operator has to act on, although it may be ready."""

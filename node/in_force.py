@@ -53,7 +53,10 @@ class InForce:
     def fit(self, prepared: Prepared, wall_ms: int) -> Prepared:
         """A transaction that was admitted earlier, as it is under these parameters. Raises
         `InvalidMessage` if the next block cannot carry it."""
-        check_validity(prepared, self.parameters, next_block_ms(wall_ms, self._tip()))
+        at_ms = next_block_ms(wall_ms, self._tip())
+        # Only the time of a block ends a transaction: this node's clock may be ahead.
+        if prepared.transaction.valid_until_ms > at_ms:
+            check_validity(prepared, self.parameters, at_ms)
         return prepare_again(prepared, self.parameters)
 
     def log_changes(self, before: "InForce") -> None:

@@ -90,6 +90,8 @@ async def note(call: Call) -> web.Response:
     if await ask(call, lambda state: is_suspended(decoded(state), reader)):
         raise not_found("note", "path.hash")
 
+    chain_id = submitter.network.chain_id
+
     def opened() -> str | None:
         # What is sealed to one member is not for the privacy officers of another.
         is_ours = call.authenticated.member == submitter.member
@@ -97,9 +99,11 @@ async def note(call: Call) -> web.Response:
             return None
         try:
             raw = submitter.backend.attachments.read(digest)
-            # A successor judges the open cases of its predecessors, and needs their reasons.
-            keyring = submitter.wallet.keyring() + inheritance.keyring()
-            return open_note(raw, submitter.network.chain_id, patient, keyring)
+            try:
+                return open_note(raw, chain_id, patient, submitter.wallet.keyring())
+            except NotForUs:
+                # A successor judges the open cases of its predecessors, and needs their reasons.
+                return open_note(raw, chain_id, patient, inheritance.keyring())
         except (AttachmentMissing, AttachmentErased, NotForUs, Tampered, InvalidMessage):
             return None
 

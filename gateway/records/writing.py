@@ -303,7 +303,8 @@ class RecordWriter:
                     names[each] = found
                 else:
                     closed.setdefault(each.owner, (each, found))
-            most = min(OPENED_AT_ONCE_MAX, self._submitter.parameters().actions_max)
+            limits = self._submitter.parameters()
+            most = min(OPENED_AT_ONCE_MAX, limits.actions_max, limits.attachments_max)
             return dict(islice(closed.values(), most))
 
         if await in_thread(look):

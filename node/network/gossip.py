@@ -63,6 +63,8 @@ HARMLESS: Final = frozenset(
     }
 )
 """Refusals that an honest peer can cause, because it is ahead or behind."""
+FORGED: Final = frozenset({"card.altered", "readiness.wrong_signature"})
+"""Refusals of signatures within actions, which are false at every height."""
 FAULT_POINTS: Final = 10
 
 
@@ -328,7 +330,8 @@ class Gossip:
     def _refuse(self, member: str, refusal: InvalidMessage | Rejected) -> None:
         self._metrics.refused.labels(code=refusal.code).inc()
         # Which actions are well-formed depends on the version of the rules, and so on the height.
-        if refusal.code not in HARMLESS and not refusal.field.startswith("actions["):
+        may_differ = refusal.field.startswith("actions[") and refusal.code not in FORGED
+        if refusal.code not in HARMLESS and not may_differ:
             self._mesh.punish(member, FAULT_POINTS, refusal.code)
 
     def _take(self, item: TransactionItem, admitted: Admitted, now_s: float) -> bool:

@@ -303,7 +303,7 @@ def test_members_change_parameters(cli: GovernanceCommands) -> None:
     for by in MEMBERS:
         cli.vote(proposal, by)
     shown = cli.output("parameters", "show", "--as", "hospital-b-administrator").splitlines()
-    assert ["actions_max", "64", "16", "4096"] in [line.split()[:4] for line in shown]
+    assert ["actions_max", "64", "64", "4096"] in [line.split()[:4] for line in shown]
 
 
 @pytest.mark.parametrize(

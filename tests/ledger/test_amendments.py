@@ -50,18 +50,18 @@ DEVICE = PrincipalEnrol(person("sensor"), "device", key("sensor").public, ENCRYP
 
 class TestParameters:
     def test_a_change_applies_from_the_next_block_on(self, world: World) -> None:
-        many = [put(record_by("hospital-a", str(n)), str(n)) for n in range(17)]
-        assert decide(world, change("less", actions_max=16), THREE[:2]) == OK
+        many = [put(record_by("hospital-a", str(n)), str(n)) for n in range(65)]
+        assert decide(world, change("less", actions_max=64), THREE[:2]) == OK
         large = world.prepared("doctor-a", *many)
         assert len(world.commit(world.prepared("admin-w", vote("less")), large).results) == 2
-        assert queries.parameters(world.state) == Parameters(actions_max=16)
+        assert queries.parameters(world.state) == Parameters(actions_max=64)
         with pytest.raises(InvalidMessage, match=r"transaction\.too_many_actions"):
             execute(world.state, world.next_block, [large])
 
     def test_every_member_votes(self, world: World) -> None:
-        assert decide(world, change("less", actions_max=16), THREE[:2]) == OK
+        assert decide(world, change("less", actions_max=64), THREE[:2]) == OK
         assert world.submit("admin-r", vote("less")) == OK
-        assert world.parameters.actions_max == 16
+        assert world.parameters.actions_max == 64
 
     def test_only_what_is_named_changes_and_the_highest_values_are_kept(self, world: World) -> None:
         assert world.submit("admin-a", change("terms", term_blocks=5)) == OK

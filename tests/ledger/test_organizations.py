@@ -23,6 +23,7 @@ from tests.ledger.governance_world import (
     joining,
     keys_of,
     ready,
+    removal,
     suspension,
     vote,
 )
@@ -224,3 +225,16 @@ def test_a_card_has_the_fingerprint_of_its_member_in_genesis() -> None:
     assert type(LABORATORY.member) is Member
     assert card_fingerprint(LABORATORY) == card_fingerprint(LABORATORY.member)
     assert card_fingerprint(LABORATORY) != card_fingerprint(resigned(name="Other"))
+
+
+def test_of_two_members_both_vote_on_a_seat() -> None:
+    world, first, second = World(), card_of("a"), card_of("b")
+    founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
+    world.state, both = DictState(dict(genesis_writes(founded))), ("a admin", "b admin")
+    assert decide(world, joining("in", second), both[:1]) == OK
+    assert decide(world, admission("seat", "b"), both, [ready(world, "b")]) == OK
+    assert queries.validators(world.state).members == ("a", "b")
+    assert decide(world, removal("out", "a", forced=True), both[1:]) == OK
+    assert queries.validators(world.state).members == ("a", "b"), "neither decides alone"
+    assert world.submit("a admin", vote("out")) == OK
+    assert queries.validators(world.state).members == ("b",)

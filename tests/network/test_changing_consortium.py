@@ -275,10 +275,10 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
 async def test_a_limit_changes_while_one_node_is_off_and_another_is_killed(
     consortium: Consortium,
 ) -> None:
-    many = [enrolment() for _ in range(17)]
+    many = [enrolment() for _ in range(65)]
     async with consortium.load():
         await consortium.ended(SELLER, signal.SIGTERM)
-        settings = ("actions_max=16", "term_blocks=20", "timeout_base_ms=800")
+        settings = ("actions_max=64", "term_blocks=20", "timeout_base_ms=800")
         opened = await consortium.by(A, "parameters", "propose", *settings)
         await consortium.vote(opened["proposal"], A, B, MAKER)
         deciding = consortium.signed(NEW, ProposalVote(bytes.fromhex(opened["proposal"]), "for"))
@@ -289,11 +289,11 @@ async def test_a_limit_changes_while_one_node_is_off_and_another_is_killed(
             consortium.start(name)
         await consortium.ready(*NODES, NEW)
     await consortium.agree(*NODES, NEW)
-    assert (await consortium.by(NEW, "parameters", "show"))["parameters"]["actions_max"] == 16
+    assert (await consortium.by(NEW, "parameters", "show"))["parameters"]["actions_max"] == 64
     for name in (*NODES, NEW):
         with pytest.raises(ApiError, match="too_many_actions"):
             await consortium.submit(name, B, *many)
-    await consortium.submit(SELLER, B, *many[:16])
+    await consortium.submit(SELLER, B, *many[:64])
 
 
 async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(

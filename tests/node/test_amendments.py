@@ -5,8 +5,10 @@ from collections.abc import Iterator
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.readiness import Readiness, sign_readiness
+from chain.readiness import Readiness, SignedReadiness, sign_readiness
+from client.genesis_file import MemberList
 from ledger.actions import Action
+from ledger.queries import members
 from ledger.schema.consortium import (
     ParametersChange,
     ParameterValue,
@@ -23,6 +25,7 @@ from node.operator.errors import OperatorError
 from p2p.mesh import Channel
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, _enrolment
+from simulator.world import World
 from tests import next_release
 from tests.ledger.ledger_world import ENCRYPTION, digest, key, person
 from tests.next_release import NEW, OLD, NoticePost
@@ -94,7 +97,7 @@ def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:
 @pytest.mark.parametrize(
     ("before", "after", "code"),
     [
-        ({}, {"actions_max": 16}, "transaction.too_many_actions"),
+        ({}, {"actions_max": 64}, "transaction.too_many_actions"),
         (
             {"validity_ms_max": 3 * HOUR_MS},
             {"validity_ms_max": HOUR_MS},
@@ -109,15 +112,15 @@ def test_what_waits_and_no_longer_fits_is_refused_with_a_code(
         one.set(**before)
     valid_ms = 2 * HOUR_MS if before else VALID_MS
     fitting = one.pool(one.transaction())
-    client = one.awaited(one.signed(*enrolments(17), valid_ms=valid_ms))
+    client = one.awaited(one.signed(*enrolments(65), valid_ms=valid_ms))
     one.set(**after)
     assert client.exception().code == code
     assert [entry.id for entry in one.node.parts.mempool] == [fitting.id]
 
 
 def test_what_a_thread_admitted_before_a_change_is_checked_again(one: Voted) -> None:
-    entry = one.pool(one.signed(*enrolments(17)))
-    one.set(actions_max=16)
+    entry = one.pool(one.signed(*enrolments(65)))
+    one.set(actions_max=64)
     with pytest.raises(InvalidMessage, match="too_many_actions"):
         one.node.parts.mempool.add(entry)
 
@@ -145,12 +148,15 @@ def test_larger_attachments_of_earlier_blocks_are_still_fetched(one: Voted) -> N
 
 
 def test_a_peer_with_other_parameters_or_rules_is_not_punished(one: Voted) -> None:
-    one.set(actions_max=16)
-    for raw in (one.signed(*enrolments(17)), one.signed(NoticePost(digest("notice")))):
+    one.set(actions_max=64)
+    for raw in (one.signed(*enrolments(65)), one.signed(NoticePost(digest("notice")))):
         assert not one.gossiped(raw)
     assert one.punished == []
     assert not one.gossiped(one.transaction()[:-1] + b"?")
-    assert one.punished == [("b", "transaction.wrong_signature")]
+    forged = SignedReadiness(Readiness("a", key("a").public, 0, one.now_ms, 1), bytes(64))
+    assert not one.gossiped(one.signed(ProposalVote(bytes(16), "for", (forged,))))
+    codes = [code for _, code in one.punished]
+    assert codes == ["transaction.wrong_signature", "readiness.wrong_signature"]
 
 
 def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> None:
@@ -203,3 +209,15 @@ def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(on
     one.decide(one.executed(raw).block)
     assert draining.done()
     assert client.result().result.ok
+
+
+def test_a_list_of_members_that_claims_any_height_counts_only_until_the_node_is_level() -> None:
+    with World(4) as world:
+        world.start_all()
+        node = world.machines["d"].process.node
+        others = tuple(each for each in members(node.parts.store.state) if each.id != "c")
+        node._later_members = MemberList(2**50, others)
+        node.follow_members()
+        assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b"]
+        world.advance(10)
+        assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
