@@ -1,5 +1,6 @@
 """The members of a simulated consortium: names, keys, genesis, and transactions they sign."""
 
+from collections.abc import Callable
 from functools import lru_cache
 from hashlib import sha256
 from typing import Final
@@ -91,25 +92,27 @@ class Consortium:
         self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
     ) -> bytes:
         """A signed transaction; by default one that enrols somebody."""
-        nonce = self.next_nonce()
-        return self._signed(sender, nonce, now_ms + valid_ms, actions or (_enrolment(nonce),), ())
+        nonce = self._next_nonce()
+        return self._signed(sender, nonce, now_ms, actions or (_enrolment(nonce),), (), valid_ms)
 
-    def bundle(self, sender: str, now_ms: int, count: int) -> bytes:
-        """A signed transaction with `count` actions."""
-        actions = [_enrolment(self.next_nonce()) for _ in range(count)]
+    def bundle(
+        self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
+    ) -> bytes:
+        """A signed transaction with `count` actions: enrolments, or what `make` makes of 16 bytes
+        that nobody has used."""
+        actions = [(make or _enrolment)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 
     def with_attachment(self, sender: str, now_ms: int, size: int) -> tuple[bytes, bytes]:
         """A signed transaction that names an attachment of `size` bytes, and the attachment."""
-        nonce = self.next_nonce()
+        nonce = self._next_nonce()
         content = (sha256(nonce).digest() * (size // 32 + 1))[:size]
         digest = sha256(content).digest()
         opening = CategoryOpen(organization_owner(sender), nonce, digest)
         refs = (AttachmentRef(digest, size),)
-        return self._signed(sender, nonce, now_ms + VALID_MS, (opening,), refs), content
+        return self._signed(sender, nonce, now_ms, (opening,), refs), content
 
-    def next_nonce(self) -> bytes:
-        """Sixteen bytes that nobody has used."""
+    def _next_nonce(self) -> bytes:
         self._nonce += 1
         return self._nonce.to_bytes(16, "big")
 
@@ -117,14 +120,15 @@ class Consortium:
         self,
         sender: str,
         nonce: bytes,
-        valid_until_ms: int,
+        now_ms: int,
         actions: tuple[Action, ...],
         attachments: tuple[AttachmentRef, ...],
+        valid_ms: int = VALID_MS,
     ) -> bytes:
         transaction = Transaction(
             _principal(sender),
             nonce,
-            valid_until_ms,
+            now_ms + valid_ms,
             tuple(ACTION.encode(each) for each in actions),
             attachments,
             (),

@@ -38,8 +38,7 @@ class Samples:
     def submit(self, world: World, node: str, release: Release) -> Submission:
         """A client hands `node` a transaction that only the rules of `release` take."""
         make = self.releases.added if release == self.releases.new else self.releases.withdrawn
-        action = make(world.consortium.next_nonce())
         sender = world.machines[node].member
-        raw = world.consortium.transaction(sender, world.signing_ms(node), action)
+        raw = world.consortium.bundle(sender, world.signing_ms(node), 1, make)
         self.versions[raw] = release.rules_version
         return world.submit(node, raw=raw)
