@@ -31,6 +31,7 @@ from ledger.schema.care import (
     TombstoneEntry,
     Walk,
     attestation_key,
+    erased_record_key,
     erasure_key,
     erasure_open_key,
     tombstone_key,
@@ -126,7 +127,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     if entry.record is None:
         close(request, owner_of(erasure), entry.category, erased=True)
     else:
-        set_tombstone(request, entry.record, TombstoneEntry(erasure))
+        request.state.write(erased_record_key(entry.record), TOMBSTONE, TombstoneEntry(erasure))
     retained = policies(request.state).retention_ms > 0
     return _moved(request, entry, "examining" if retained else "burying", START)
 
@@ -159,7 +160,7 @@ def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEnt
     if entry.record is None:
         close(request, owner_of(erasure), entry.category, erased=False)
     else:
-        set_tombstone(request, entry.record, None)
+        request.state.write(erased_record_key(entry.record), TOMBSTONE, None)
     return _moved(request, entry, "refused", START)
 
 

@@ -21,7 +21,6 @@ from ledger.schema.care import (
     hold_open_key,
     holds_in_force_key,
 )
-from ledger.schema.identity import PRINCIPAL, principal_key
 from ledger.scopes import check_open
 from ledger.state import EntryReader
 from ledger.succession import acting_for
@@ -60,9 +59,7 @@ def release(request: Request, action: HoldRelease) -> None:
     placer = entry.organization
     if acting_for(request.state, placer) is None:
         # Nobody has taken its place, so the hold passes to whoever decides for the patient.
-        patient = request.state.read(principal_key(owner_of(action.hold)), PRINCIPAL)
-        assert patient is not None, "a hold is on a registered patient"
-        placer = patient.organization
+        placer = check_registered(request.state, owner_of(action.hold), "hold").organization
     if not is_steward(request, placer):
         raise Rejected("hold.not_permitted", "hold")
     if entry.released_ms is not None:

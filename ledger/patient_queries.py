@@ -382,8 +382,7 @@ def erased_hashes(
 
 
 def is_erased(state: StateReader, digest: bytes) -> bool:
-    """True for the hash of an erased attachment, or the id of a record that was erased
-    individually."""
+    """True for the hash of an erased attachment."""
     return decoded(state).read(tombstone_key(digest), TOMBSTONE) is not None
 
 

@@ -14,7 +14,7 @@ from ledger.ids import owner_of
 from ledger.patients import REGISTRAR_KINDS
 from ledger.proxies import check_registered
 from ledger.request import Request
-from ledger.schema.care import TombstoneEntry
+from ledger.schema.care import TOMBSTONE, TombstoneEntry, erased_record_key
 from ledger.schema.identity import PRINCIPAL, principal_key
 from ledger.schema.person import (
     LINKS_MAX,
@@ -107,7 +107,7 @@ def move(request: Request, action: RecordMove) -> None:
     if is_held(request.state, patient, None):
         raise Rejected("erasure.on_hold", "record")
     tombstone = TombstoneEntry(action.to)
-    set_tombstone(request, action.record, tombstone)
+    request.state.write(erased_record_key(action.record), TOMBSTONE, tombstone)
     for content in ciphertexts(request.state, action.record, old):
         set_tombstone(request, content, tombstone)
     moved = MovedEntry(action.record, request.block.timestamp_ms)

@@ -12,7 +12,13 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.rekeying import rekeyings
 from ledger.request import Request
-from ledger.schema.care import TOMBSTONE, TOMBSTONE_PREFIX, TombstoneEntry, tombstone_key
+from ledger.schema.care import (
+    TOMBSTONE,
+    TOMBSTONE_PREFIX,
+    TombstoneEntry,
+    erased_record_key,
+    tombstone_key,
+)
 from ledger.schema.fields import Categories
 from ledger.schema.record import (
     EPOCH,
@@ -54,11 +60,11 @@ def check_open(state: EntryReader, patient: bytes, categories: Categories, field
 
 def is_record_erased(state: EntryReader, record: bytes) -> bool:
     """True if this record was erased individually."""
-    return state.read(tombstone_key(record), TOMBSTONE) is not None
+    return state.read(erased_record_key(record), TOMBSTONE) is not None
 
 
-def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry | None) -> None:
-    """Marks a record or an attachment as erased; None takes the mark back."""
+def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> None:
+    """Marks the attachment with this hash as erased."""
     request.state.write_rare(TOMBSTONE_PREFIX, tombstone_key(erased), TOMBSTONE, entry)
 
 

@@ -281,6 +281,7 @@ GOAL_REPORT_PREFIX: Final = b"goal-report/"
 ERASURE_PREFIX: Final = b"erasure/"
 ERASURE_OPEN_PREFIX: Final = b"erasure-open/"
 TOMBSTONE_PREFIX: Final = b"tombstone/"
+ERASED_RECORD_PREFIX: Final = b"erased-record/"
 ATTESTATION_PREFIX: Final = b"attestation/"
 HOLD_PREFIX: Final = b"hold/"
 HOLDS_IN_FORCE_PREFIX: Final = b"holds-in-force/"
@@ -337,8 +338,14 @@ def erasure_open_key(home: bytes, requested_ms: int, erasure: bytes) -> bytes:
     return b"".join((ERASURE_OPEN_PREFIX, home, time_bytes(requested_ms), erasure))
 
 
+def erased_record_key(record: bytes) -> bytes:
+    """The key that marks a record as erased."""
+    # Not among the hashes: an author could give a record the hash of any attachment as its id.
+    return ERASED_RECORD_PREFIX + record
+
+
 def tombstone_key(erased: bytes) -> bytes:
-    """The key of the tombstone for a hash or a record."""
+    """The key that marks the attachment with this hash as erased."""
     return TOMBSTONE_PREFIX + erased
 
 

@@ -1,14 +1,23 @@
 """Erasure: refused under a hold or a retention period, final afterwards, attested (invariant 6 of
 docs/ledger.md)."""
 
+from unittest.mock import patch
+
 import pytest
 
 from chain.block import OK, Result
 from ledger import patient_queries as queries
 from ledger.erasures import STEP_HASHES_MAX
-from ledger.schema.care import CarePlanRespond, ErasureApprove, ErasureAttest, HoldRelease
+from ledger.schema.care import (
+    CarePlanRespond,
+    ErasureApprove,
+    ErasureAttest,
+    ErasureRequest,
+    HoldRelease,
+)
 from ledger.schema.consent import AccessDispute
 from ledger.schema.fields import StandingKey
+from ledger.schema.identity import PatientRegister
 from ledger.schema.policies import DAY_MS, Policies
 from ledger.schema.record import (
     SCOPE,
@@ -21,6 +30,9 @@ from ledger.schema.record import (
     ScopeEntry,
     scope_key,
 )
+from ledger.scopes import is_record_erased
+from ledger.state import decoded
+from tests.ledger import ledger_world
 from tests.ledger.consent_world import (
     ANNA,
     HOSPITAL_A,
@@ -43,6 +55,7 @@ from tests.ledger.consent_world import (
     rotation,
 )
 from tests.ledger.ledger_world import (
+    ENCRYPTION,
     GENERAL,
     World,
     digest,
@@ -383,3 +396,17 @@ def test_so_many_erased_categories_that_only_the_whole_is_left(world: World) -> 
     everything_else = case_of("anna", "all")
     assert world.submit("anna", erasure("all")) == OK
     assert world.submit("admin-a", ErasureApprove(everything_else)) == OK
+
+
+def test_erasing_a_record_whose_id_is_the_hash_of_an_attachment_spares_that(world: World) -> None:
+    victim = digest("somebody else's")
+    patient, case = victim[:16], victim[:16] + bytes(16)
+    chosen = PatientRegister(patient, key("x").public, ENCRYPTION, GENERAL, digest("seals"))
+    with patch.object(
+        ledger_world, "person", lambda name: patient if name == "x" else person(name)
+    ):
+        assert world.submit("doctor-b", chosen, put(victim), approvals=[("x", key("x"))]) == OK
+        assert world.submit("x", ErasureRequest(case, None, victim)) == OK
+    assert world.submit("admin-b", ErasureApprove(case)) == OK
+    assert is_record_erased(decoded(world.state), victim)
+    assert not queries.is_erased(world.state, victim)

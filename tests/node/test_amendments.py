@@ -213,7 +213,7 @@ def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(on
 
 def test_a_list_of_members_that_claims_any_height_counts_only_until_the_node_is_level() -> None:
     with World(4) as world:
-        world.start_all()
+        world.start()
         node = world.machines["d"].process.node
         others = tuple(each for each in members(node.parts.store.state) if each.id != "c")
         node._later_members = MemberList(2**50, others)

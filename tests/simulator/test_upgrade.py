@@ -150,8 +150,8 @@ def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(stage: Stage
 def test_what_waits_is_refused_when_a_limit_is_lowered(stage: Stage) -> None:
     world = stage.world
     world.drop(Filter({"message": "transactions", "source": ["d"]}))
-    waiting = world.submit("d", raw=world.consortium.bundle("d", world.now_ms, 17))
-    amended(world, actions_max=16)
+    waiting = world.submit("d", raw=world.consortium.bundle("d", world.now_ms, 65))
+    amended(world, actions_max=64)
     world.until(lambda: waiting.state != "pending")
     assert waiting.refusal == "transaction.too_many_actions"
     assert "limits refuse" in stage.goals.reached()

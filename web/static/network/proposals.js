@@ -21,7 +21,8 @@ export async function proposalsFor(session) {
     Object.assign(each, await session.get(`/v1/proposals/${each.id}`));
     const voted = each.votes.map((/** @type {any} */ vote) => vote.organization);
     // One of two members votes on its own departure.
-    const isOfTwo = subject.type === "organization.release" && consortium.members.length === 2;
+    const isOfTwo =
+      /^(validator\.|organization\.release)/.test(subject.type) && consortium.members.length === 2;
     const concerned = isOfTwo ? [] : [subject.organization];
     each.isWaiting = ![...concerned, ...consortium.suspended, ...voted].includes(own);
   }
