@@ -58,7 +58,7 @@ ELSEWHERE = {"patient duplicates", "access disputes"}
 """Who is who: `test_repairs`. What privacy officers have to judge: `test_duty_reading`."""
 ABOUT_NO_PATIENT = {
     *("wallet", "token", "principal", "organization", "validator", "proposal", "supply"),
-    *("receipt", "chain"),
+    *("receipt", "chain", "parameters", "rules"),
 }
 """Groups. Whom goods were given to is on no chain: `test_supply_patients`."""
 

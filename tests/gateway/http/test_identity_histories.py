@@ -14,7 +14,7 @@ import pytest
 
 from cli import bundle_submission
 from cli.bundle_submission import BundleSubmitter, Destination
-from cli.connection import Endpoint, UnlockedWallet
+from cli.connection import Address, Endpoint, UnlockedWallet
 from client.api import Api
 from client.bundle import read_bundle
 from client.errors import ApiError
@@ -189,7 +189,7 @@ class History:
         if not file.exists():
             save_wallet(file, wallet, PASSPHRASE, random.Random(1).randbytes, FAST)
         unlocked = UnlockedWallet(wallet, file, PASSPHRASE)
-        endpoint = Endpoint(self.world.a.runner.url, unlocked, None, None, 5.0)
+        endpoint = Endpoint(Address(self.world.a.runner.url, None, 5.0), unlocked, None)
         transport: Any = HospitalTransport(self.world.a)
         submitter = BundleSubmitter(endpoint, Api(transport), file, self.world.hospitals.network)
         claimed = None
