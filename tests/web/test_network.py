@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from chain.card import card_fingerprint
 from client.genesis_file import save_card
@@ -105,7 +105,7 @@ def propose(page: Page, subject: str) -> None:
     expect(page.get_by_role("heading", name=subject)).to_be_visible()
 
 
-def vote(page: Page, side: str = "In favour") -> None:
+def vote(page: Page | Locator, side: str = "In favour") -> None:
     page.get_by_role("radio", name=side).check()
     page.get_by_role("button", name="Cast the vote").click()
 
@@ -176,8 +176,7 @@ def test_proposals_about_members_and_limits_say_what_they_would_do(
     joining = page.get_by_role("article").filter(has_text="Admit Clinic to the consortium")
     expect(joining).to_contain_text(card_fingerprint(card))
     check(page)
-    joining.get_by_role("radio", name="In favour").check()
-    joining.get_by_role("button", name="Cast the vote").click()
+    vote(joining)
     expect(joining).to_contain_text("Hospital A: In favour")
 
 
@@ -192,7 +191,7 @@ def test_a_proposal_to_release_a_member_shows_what_is_lost(
     expect(card).to_contain_text("There is no successor.")
     expect(card.locator("blockquote")).to_have_text("Its <b>notes</b>")
     check(page)
-    vote(page)
+    vote(card)
     expect(card).to_contain_text("Hospital A: In favour")
     others_agree(consortium, "hospital-b", "manufacturer", "regulator")
     later = devices.open(ADMINISTRATOR, "network/votes")
