@@ -238,8 +238,6 @@ class Proposals:
         that are ahead of their chain would answer otherwise.
         """
         committed = self._attachments.committed(_named_by(entries))
-        if not committed:
-            return []
         return [entry for entry in entries if not committed.isdisjoint(entry.attachments)]
 
 

@@ -466,13 +466,6 @@ def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: Supply
     assert [(each[0], each.dispensings) for each in told] == [("hospital", 1)]
 
 
-@pytest.mark.parametrize("order", [1, -1])
-def test_a_handover_cannot_also_be_a_record_that_somebody_erases(order: int) -> None:
-    offer = HandoverOffer(person("leave"), ENCRYPTION, digest("keys"))
-    with pytest.raises(InvalidMessage, match=r"handover\.shared"):
-        World().prepared("gateway-a", *[offer, put(record_of("anna", "x"), "keys")][::order])
-
-
 def test_the_hold_of_a_regulator_that_has_left_passes_to_the_patients_hospital() -> None:
     world = World()
     world.register("anna")

@@ -1,10 +1,14 @@
 """What a node refuses from a client, who listens, and takes from a peer, who only passes it on."""
 
+from hashlib import sha256
+
 import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
-from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, SIGNED
+from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, SIGNED, AttachmentRef
+from ledger.ids import organization_owner
+from ledger.schema.record import CategoryOpen
 from node.blocks.admission import Admitted, Offered, OnChain, Outcome
 from simulator.consortium import _enrolment
 from tests.node.lone_validator import LoneValidator
@@ -57,6 +61,15 @@ def test_only_what_a_transaction_names_comes_along_and_not_too_much_of_it(strict
             assert refusal(outcome) == too_large
         else:
             assert isinstance(outcome, Admitted), "a peer may have taken it under a higher limit"
+
+
+def test_an_attachment_has_the_size_that_its_transaction_names() -> None:
+    with LoneValidator() as one:
+        digest, consortium = sha256(b"sealed").digest(), one.world.consortium
+        opening = CategoryOpen(organization_owner("a"), bytes(16), digest)
+        named = (AttachmentRef(digest, 1),)
+        raw = consortium._signed("a", bytes(16), one.now_ms + 60_000, (opening,), named)
+        assert refusal(admitted(one, raw, b"sealed"))[0] == "transaction.attachment_wrong"
 
 
 def test_what_has_expired_is_refused_unless_it_is_on_the_chain() -> None:
