@@ -22,7 +22,9 @@ from node.backend import Busy
 from node.in_force import InForce
 from node.node_backend import NodeBackend
 from node.operator.errors import OperatorError
-from p2p.mesh import Channel
+from node.release import warnings_of
+from p2p.mesh import Channel, PeerView
+from p2p.versions import Release
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, _enrolment
 from simulator.world import World
@@ -32,6 +34,7 @@ from tests.next_release import NEW, OLD, NoticePost
 from tests.node.lone_validator import OTHERS, LoneValidator
 
 HOUR_MS = 3_600_000
+FAR_AHEAD = Release("0.3.0", 3, 2, 3)
 DEVICE = PrincipalEnrol(person("sensor"), "device", key("sensor").public, ENCRYPTION)
 
 
@@ -221,3 +224,14 @@ def test_a_list_of_members_that_claims_any_height_counts_only_until_the_node_is_
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b"]
         world.advance(10)
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize(("ours", "older"), [(OLD, "this node"), (FAR_AHEAD, "b")])
+def test_releases_too_far_apart_are_a_warning_that_names_the_older(ours, older: str) -> None:
+    theirs = FAR_AHEAD if ours is OLD else OLD
+    peer = PeerView("b", (), None, None, 0, None, False, 0, 0, 0, None, None, None, theirs, b"g")
+    (warning,) = warnings_of(ours, b"g", None, [peer])
+    assert (warning.code, warning.fix) == (
+        "peer.other_release",
+        f"upgrade {older}; its store is kept",
+    )

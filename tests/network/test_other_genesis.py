@@ -1,0 +1,36 @@
+"""A member that starts its node with another genesis file is told so, and so are the others."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from chain.text import fingerprint
+from client.genesis_file import load_genesis, save_genesis
+from tests.network.consortium import A, B, Consortium
+from tests.network.world import until
+
+pytestmark = [pytest.mark.network, pytest.mark.long]
+
+
+async def test_both_sides_warn_with_both_fingerprints(tmp_path: Path) -> None:
+    consortium = Consortium(tmp_path)
+    ours = load_genesis(consortium.genesis)
+    theirs = replace(ours, time_ms=ours.time_ms + 1)
+    save_genesis(consortium.paths[B] / "genesis.json", theirs)
+    prints = fingerprint(ours.hash), fingerprint(theirs.hash)
+    try:
+        for name in (A, B):
+            consortium.start(name)
+        for name in (A, B):
+            await until(lambda: asyncio.to_thread(has_logged, consortium, name, prints))  # noqa: B023
+            said = await consortium.medlock("status", "--dir", consortium.paths[name])
+            (line,) = (each for each in said.out.decode().splitlines() if "other_genesis" in each)
+            assert all(each in line for each in prints)
+    finally:
+        consortium.kill()
+
+
+def has_logged(consortium: Consortium, name: str, prints: tuple[str, str]) -> bool:
+    return any(all(each in line for each in prints) for line in consortium.log(name).splitlines())
