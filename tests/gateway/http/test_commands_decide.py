@@ -132,9 +132,10 @@ async def test_commands_give_each_person_the_ledgers_decision(
         named = {each.name: each for each in people}
         about = ("--patient", table.liz.hex())
         clinician = named["hospital-a-clinician"]
-        plan = await desk.ok(clinician, "careplan", "propose", PLAN, *about)
+        # Before the plan, which is a record too: the list is in the order of the random ids.
         listed = (await desk.ok(patient, "record", "list"))["records"]
         record, other = (each["id"] for each in listed[:2])
+        plan = await desk.ok(clinician, "careplan", "propose", PLAN, *about)
         erasure = await desk.ok(patient, "erasure", "request", "--record", other)
         places = {
             "patient": table.liz.hex(),
