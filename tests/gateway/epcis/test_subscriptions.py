@@ -13,8 +13,10 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from gateway.database.encrypted_map import EncryptedMap
 from gateway.supply import subscriptions as sending
-from gateway.supply.supply import EpcisSettings
+from gateway.supply.stored_queries import SUBSCRIPTION
+from gateway.supply.supply import SUBSCRIPTIONS_SHELF, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Receiver,
@@ -27,7 +29,7 @@ from tests.gateway.epcis.epcis_client import (
     receiving,
 )
 from tests.gateway.gateway_world import Hospitals, until
-from tests.gateway.http.http_world import hospital, served
+from tests.gateway.http.http_world import Hospital, hospital, served
 
 STORED = {"name": "stored", "query": {"EQ_bizStep": ["storing"]}}
 TOKEN = "a secret of the receiver's"
@@ -292,6 +294,11 @@ async def test_a_schedule(world: World, receiver: Receiver) -> None:
     assert receiver.ids == [event_id(1)]
 
 
+def has_stored_a_delivery(node: Hospital) -> bool:
+    ((_, raw),) = EncryptedMap(node.gateway.database, SUBSCRIPTIONS_SHELF).items()
+    return SUBSCRIPTION.decode(raw).notified_ms is not None
+
+
 async def test_a_subscription_outlives_a_restart(
     hospitals: Hospitals, tmp_path: Path, receiver: Receiver
 ) -> None:
@@ -301,7 +308,8 @@ async def test_a_subscription_outlives_a_restart(
         location = await subscribed(EpcisClient(world.b), receiver)
         world.clock.now_s += 1
         await EpcisClient(world.b).captured(stored(1))
-        await until(lambda: receiver.ids == [event_id(1)])
+        # Until the confirmation is stored, a restart rightly sends the event again.
+        await until(lambda: has_stored_a_delivery(world.b))
         await world.settled()
         await world.b.stop()
         await EpcisClient(world.a).captured(stored(2))
