@@ -1,7 +1,6 @@
 """FHIR JSON keeps the exact text of its numbers, and has one canonical form."""
 
 import json
-import time
 import traceback
 import tracemalloc
 
@@ -11,6 +10,7 @@ from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
 from client.fhir_json import DEPTH_MAX, Number, canonical, parse
+from tests.cpu_time import cpu_s
 
 CANARY = "Kowalczyk-77"
 
@@ -151,6 +151,4 @@ def test_commas_in_texts_are_no_values() -> None:
 
 def test_counting_takes_time_in_proportion_to_the_document() -> None:
     """An open string full of escaped quotes is where a naive pattern begins again and again."""
-    began_s = time.process_time()
-    refused(b'["' + b'\\",' * (1 << 20))
-    assert time.process_time() - began_s < 5
+    assert cpu_s(lambda: refused(b'["' + b'\\",' * (1 << 20))) < 5

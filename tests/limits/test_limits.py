@@ -1,14 +1,13 @@
 """Fair shares: whoever fills a table or a queue harms only themselves."""
 
 import ast
-import time
-from collections.abc import Callable
 from itertools import count, islice
 from pathlib import Path
 
 from limits.budget import FairBudget
 from limits.queue import FairQueue
 from limits.table import FairTable
+from tests.cpu_time import cpu_s
 
 ROOT = Path(__file__).parents[2]
 
@@ -82,16 +81,6 @@ def test_who_sends_many_takes_nothing_more_from_other_parties() -> None:
     assert budget.room(("honest", 0)) >= 125
 
 
-def _least(action: Callable[[], None]) -> float:
-    """CPU seconds, the least of five runs: whatever else the machine does only adds."""
-    found = []
-    for _ in range(5):
-        started = time.process_time()
-        action()
-        found.append(time.process_time() - started)
-    return min(found)
-
-
 def _replacing_s(size: int) -> float:
     """What 1,000 more entries cost in a full table, half of which has been replaced before."""
     table: FairTable[str, int, None] = FairTable(size)
@@ -102,7 +91,7 @@ def _replacing_s(size: int) -> float:
             table.put("a", number, None)
 
     put(size + size // 2)
-    return _least(put)
+    return cpu_s(put, runs=5)
 
 
 def test_dropping_the_oldest_entry_costs_the_same_however_many_went_before() -> None:

@@ -1,8 +1,6 @@
 """References within a bundle are rewritten to the new ids of its resources; everything else stays
 unchanged."""
 
-import time
-
 import pytest
 
 from client.fhir_json import Value, canonical
@@ -13,6 +11,7 @@ from gateway.fhir.planning import (
     lookups,
 )
 from gateway.fhir.references import references
+from tests.cpu_time import cpu_s
 from tests.gateway.fhir.bundle_world import (
     BASE,
     KNOWN,
@@ -64,10 +63,8 @@ def test_the_samples_belong_to_their_patient_or_to_the_hospital(
 
 def test_a_sample_bundle_is_planned_in_time(sample_bundles: dict[str, dict[str, Value]]) -> None:
     value = sample_bundles["Clemente_Kreiger"]
-    planned(read_bundle(value))
-    started = time.process_time()
-    planned(read_bundle(value))
-    assert time.process_time() - started < 0.5, "70 resources; 0.05 s on an idle core"
+    took_s = cpu_s(lambda: planned(read_bundle(value)), runs=3)
+    assert took_s < 0.5, "70 resources; 0.05 s on an idle core"
 
 
 # Rewriting.
@@ -187,6 +184,4 @@ def test_foreign_urls_stay() -> None:
 def test_a_narrative_that_begins_many_links_costs_no_more_than_its_length(piece: str) -> None:
     div = f"<div>a<!-- {piece * (200_000 // len(piece))} --></div>"
     request = bundle(post(patient(text={"status": "generated", "div": div})))
-    started = time.process_time()
-    planned(request)
-    assert time.process_time() - started < 1
+    assert cpu_s(lambda: planned(request)) < 1
