@@ -1,4 +1,4 @@
-"""What a function costs, whatever the tests before it have left in the process."""
+"""Measures the processor time of a function, unaffected by earlier tests in the same process."""
 
 import time
 import timeit
@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 
 def cpu_s(action: Callable[[], object], runs: int = 1) -> float:
-    """Processor seconds of this thread for `action`, the least of `runs`: a busy machine only adds.
+    """The processor seconds that this thread spends on `action`: the minimum of `runs` runs.
 
     `timeit` switches the garbage collector off. One full collection in a process that has run
     thousands of tests can take longer than anything that is measured.

@@ -217,11 +217,7 @@ async def test_the_first_member_is_released(consortium: Consortium) -> None:
     opened = await consortium.by(B, *leaving, release=NEXT_RELEASE)
     await consortium.vote(opened, B, MAKER, NEW)
     await consortium.submit(B, B, enrolment())
-
-    async def is_dropped() -> bool:
-        return A not in (await consortium.agree(*others))["peers"]
-
-    await until(is_dropped)
+    assert A not in (await consortium.agree(*others))["peers"]
     with pytest.raises(ApiError):
         await consortium.submit(B, A, enrolment())
     assert (await consortium.ended(A, signal.SIGTERM))[0] == 0

@@ -310,6 +310,7 @@ async def test_a_subscription_outlives_a_restart(
         await EpcisClient(world.b).captured(stored(1))
         # Until the confirmation is stored, a restart rightly sends the event again.
         await until(lambda: has_stored_a_delivery(world.b))
+        assert receiver.ids == [event_id(1)]
         await world.settled()
         await world.b.stop()
         await EpcisClient(world.a).captured(stored(2))
