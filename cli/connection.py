@@ -16,9 +16,9 @@ from cli.arguments import Duration
 from cli.output import say
 from client.api import Api
 from client.errors import WalletError
-from client.passphrase import forbid_core_dumps, read_passphrase
 from client.transport import RetryPolicy, Transport
-from client.wallet import Wallet, load_wallet
+from client.wallets.passphrase import forbid_core_dumps, read_passphrase
+from client.wallets.wallet import Wallet, load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError

@@ -12,14 +12,14 @@ from typing import Any, Final, TypeVar, cast, get_args
 
 import click
 
-from cli.bundle_submission import now_ms
-from cli.category import category_word, find_category
+from cli.records.bundle_submission import now_ms
+from cli.records.category import category_word, find_category
 from cli.session import Session
+from client.crypto.note import NOTE_BYTES_MAX, open_note
 from client.errors import ApiError, NotForUs, Tampered
 from client.files import read_bounded
-from client.note import NOTE_BYTES_MAX, open_note
 from client.privacy_api import PrivacyApi
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from ledger.schema.fields import Outcome, Purpose
 from node.operator.errors import OperatorError
 

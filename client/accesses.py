@@ -5,7 +5,7 @@ from typing import Any
 
 from chain.codec import Record
 from chain.types import Hash, PrincipalKind
-from client.answers import parsed, part, shaped
+from client.responses import parsed, part, shaped
 from client.wire import from_hex
 from ledger.schema.consent import AccessEntry, DisputeEntry
 

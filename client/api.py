@@ -28,13 +28,13 @@ from chain.state_proof import StateProof
 from chain.transaction import SIGNED
 from chain.types import MemberId, Milliseconds
 from client.accesses import ListedAccess, listed_access
-from client.answers import listed, parsed, part, shaped
 from client.errors import ApiError, Tampered
+from client.responses import listed, parsed, part, shaped
 from client.transport import Answer, Body, Call, RetryPolicy, Transport, unusable
 from client.verifier import NotVerified, verify_state
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission, from_base64url, from_hex
-from ledger.decision import Decision
-from ledger.patient_queries import Release
+from ledger.access.decision import Decision
+from ledger.access.patient_queries import Release
 from ledger.schema.care import (
     AttestationEntry,
     CarePlanEntry,

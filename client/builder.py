@@ -23,21 +23,21 @@ from chain.transaction import (
     approval_payload,
     sign_transaction,
 )
-from client.category import (
+from client.crypto.category import (
     CategoryKey,
     CategoryName,
     Recipient,
     SealedAttachment,
     new_category_key,
 )
-from client.category import seal_category_key as seal_to
-from client.content import DataKey, content_id_of, seal_content
-from client.handover import seal_handover
-from client.label import label_of
-from client.note import seal_note
-from client.product_key import KEY_BYTES, seal_product_key
-from client.sealing import Random
-from client.wallet import Wallet
+from client.crypto.category import seal_category_key as seal_to
+from client.crypto.content import DataKey, content_id_of, seal_content
+from client.crypto.handover import seal_handover
+from client.crypto.label import label_of
+from client.crypto.note import seal_note
+from client.crypto.product_key import KEY_BYTES, seal_product_key
+from client.crypto.sealing import Random
+from client.wallets.wallet import Wallet
 from ledger.actions import ACTION, Action
 from ledger.ids import RANDOM_BYTES, event_record, new_case_id, new_consent_id, new_record_id
 from ledger.schema.care import CarePlanPropose, EmergencyOpen, ErasureRequest, HoldPlace

@@ -10,7 +10,7 @@ from hmac import compare_digest
 from typing import Final
 
 from client.api import Api
-from client.category import CategoryKey
+from client.crypto.category import CategoryKey
 from client.epcis.events import Event
 from client.epcis.sameness import EventIdentity, event_identity
 from client.epcis_reading import document_name, open_document

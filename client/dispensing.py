@@ -11,7 +11,7 @@ from hmac import compare_digest
 from hmac import new as keyed
 from typing import Final
 
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 
 TAG_BYTES: Final = 16
 _PURPOSE: Final = b"medlock dispense tags"

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
 
-from client.category import CategoryKey, CategoryName
-from client.content import content_id_of, open_content
+from client.crypto.category import CategoryKey, CategoryName
+from client.crypto.content import content_id_of, open_content
 from client.epcis.document import parse_document
 from client.epcis.events import Event
 from client.epcis.facts import NO_KEYS, capture_of, serials_named
@@ -19,7 +19,7 @@ from client.errors import Tampered
 from client.event_capture import event_key, own_key
 from ledger.ids import event_record, organization_owner
 from ledger.schema.goods import EventEntry, SupplyCapture
-from ledger.supply.facts import facts_of
+from ledger.supply.events.facts import facts_of
 
 _TOLD: Final = (
     "kind",

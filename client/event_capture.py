@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from chain.codec import Record
 from chain.types import Hash
 from client.builder import BuiltTransaction, TransactionBuilder
-from client.category import CategoryKey
+from client.crypto.category import CategoryKey
 from client.epcis.event_hash import event_hash_id
 from client.epcis.events import Event
 from client.epcis.facts import declaration_key, parties_named, products_named
 from client.fhir_json import canonical
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import EventKey

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from chain.genesis import Parameters
 from chain.readiness import SignedReadiness
 from chain.types import MemberId
-from client.answers import part, shaped
 from client.api import Api, Listed, listed_as
+from client.responses import part, shaped
 from client.transport import unusable
 from ledger.schema.consortium import (
     ProposalEntry,

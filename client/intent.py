@@ -18,15 +18,15 @@ from chain.errors import InvalidMessage
 from chain.keys import SigningKey
 from chain.transaction import BODY, SIGNED, SignedTransaction, sign_transaction
 from chain.types import Hash
-from client.category import CategoryKey
-from client.encrypted_file import FILE_BYTES_MAX, PLAIN_BYTES_MAX, limits_of, lock, unlock
+from client.crypto.category import CategoryKey
+from client.crypto.sealing import Random
 from client.errors import WalletError
 from client.event_capture import CapturedEvent, CaptureSubmission
 from client.files import locked, read_bounded, write_whole
 from client.redacted import Redacted
-from client.sealing import Random
 from client.submission import BundleSubmission, PutRecord
-from client.wallet import Wallet
+from client.wallets.encrypted_file import FILE_BYTES_MAX, PLAIN_BYTES_MAX, limits_of, lock, unlock
+from client.wallets.wallet import Wallet
 
 ATTEMPTS_MAX: Final = 64
 _KIND: Final = "medlock-intent"

@@ -4,8 +4,8 @@ read."""
 from collections.abc import AsyncIterator
 
 from client.accesses import ListedAccess, listed_access
-from client.answers import part
 from client.api import Api, Listed, listed_as
+from client.responses import part
 from ledger.schema.care import EmergencyEntry
 
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from client.api import Api, ListedRecord
-from client.category import CategoryKey, CategoryName, open_category_key
-from client.content import content_id_of, open_content
+from client.crypto.category import CategoryKey, CategoryName, open_category_key
+from client.crypto.content import content_id_of, open_content
 from client.errors import ClientError, NotForUs, Tampered
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordContent, RecordEntry
 

@@ -15,9 +15,9 @@ from chain.keys import EncryptionKey
 from chain.types import PrincipalId, RecordId
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.bundle import Bundle
-from client.category import CategoryKey, Recipient
-from client.sealing import Random
-from client.wallet import Wallet, card, new_wallet
+from client.crypto.category import CategoryKey, Recipient
+from client.crypto.sealing import Random
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import OWNER_BYTES, organization_owner
 
 

@@ -11,15 +11,15 @@ from http import HTTPStatus
 
 from client.api import Api
 from client.builder import TransactionBuilder
-from client.category import SEALS, CategoryKey, CategoryName, Recipient
+from client.crypto.category import SEALS, CategoryKey, CategoryName, Recipient
 from client.errors import ApiError, NotForUs
 from client.reading import RecordReader
 from client.submission import Organization, organization_recipient
-from client.wallet import recipient
+from client.wallets.wallet import recipient
 from ledger.ids import organization_owner
+from ledger.records.scopes import revoked_ms
 from ledger.schema.identity import REKEYINGS, REKEYINGS_KEY
 from ledger.schema.record import EPOCH, SCOPE, epoch_key, scope_key
-from ledger.scopes import revoked_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ async def _current(api: Api, name: CategoryName) -> CategoryName | None:
 
 async def _is_past(api: Api, name: CategoryName) -> bool:
     """True if something was revoked, or a member replaced its key, after the epoch was opened
-    (`ledger.scopes`)."""
+    (`ledger.records.scopes`)."""
     scope = await api.value(scope_key(name.owner), SCOPE)
     fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
     rekeyings = await api.value(REKEYINGS_KEY, REKEYINGS)

@@ -63,11 +63,11 @@ from consensus.messages import (
     Status,
     ViewChange,
 )
-from consensus.occupancy import occupancy
 from consensus.own_votes import rules_out, sealed_by, votes_of
 from consensus.peers import Peers
 from consensus.timing import Backoff, Timers, Timing, is_due
 from consensus.tip import Tip
+from consensus.usage import occupancy
 from consensus.view_change import highest_prepared, new_view_holds
 from consensus.vote_signer import Signer, VoteSigner
 from consensus.votes import Accepted, VoteRecord

@@ -10,8 +10,8 @@ import msgspec
 
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
+from gateway.epcis.service.supply import QUERIES_SHELF, SUBSCRIPTIONS_SHELF
 from gateway.records.staff_names import STAFF_SHELF
-from gateway.supply.supply import QUERIES_SHELF, SUBSCRIPTIONS_SHELF
 from node.operator.errors import OperatorError
 
 BACKUP_BYTES_MAX: Final = 1 << 30

@@ -15,13 +15,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from chain.document import to_document
-from client.sealing import Random
-from client.wallet import Wallet, update_wallet
+from client.crypto.sealing import Random
+from client.wallets.wallet import Wallet, update_wallet
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
 from gateway.database.retry import patiently, watch
+from gateway.epcis.service.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.failures import Failures
+from gateway.fair_executor import Turns
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.key_release import KeyReleaser
@@ -34,22 +36,20 @@ from gateway.keys.standby import stand_by
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
 from gateway.oidc.provider import OidcSettings
 from gateway.oidc.sessions import StaffSessions
-from gateway.records.catalogue import Catalogue
-from gateway.records.catalogue_follower import LAG_S, CatalogueUpdater
 from gateway.records.deferred import DeferredAccesses
 from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
+from gateway.records.index_status import EVENTS_FIRST_LIVE, FIRST_LIVE, Readiness
 from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
-from gateway.records.readiness import EVENTS_FIRST_LIVE, FIRST_LIVE, Readiness
 from gateway.records.reading import AuditedReader
+from gateway.records.record_index import Catalogue
+from gateway.records.record_index_follower import LAG_S, CatalogueUpdater
 from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroducer, StaffNames
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
-from gateway.supply.supply import DEFAULTS, EpcisSettings, Supply
-from gateway.turns import Turns
 from limits.occupancy import Occupancy
 from node.backend import Backend, Busy
 from node.clock import Clock

@@ -12,10 +12,10 @@ from typing import Final
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
 from client.builder import BuiltTransaction, Network, TransactionBuilder
-from client.category import Recipient
-from client.key_replacement import settled
-from client.sealing import Random
-from client.wallet import Wallet
+from client.crypto.category import Recipient
+from client.crypto.sealing import Random
+from client.wallets.key_replacement import settled
+from client.wallets.wallet import Wallet
 from ledger import queries
 from ledger.authority import organization_of
 from ledger.ids import organization_owner

@@ -8,8 +8,9 @@ from chain.errors import Rejected
 from chain.transaction import Approval
 from chain.types import PrincipalKind
 from ledger.actions import Action
+from ledger.governance.succession import acting_for, check_not_former
+from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import OWNER_BYTES, organization_owner
-from ledger.proxies import PROXY_KINDS
 from ledger.request import Request
 from ledger.schema.care import ErasureAttest
 from ledger.schema.identity import (
@@ -25,7 +26,6 @@ from ledger.schema.identity import (
 from ledger.schema.policies import policies
 from ledger.schema.succession import HandoverOffer
 from ledger.state import EntryReader
-from ledger.succession import acting_for, check_not_former
 
 PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 """Who reviews emergencies and resolves disputes. The kind of a principal never changes, so it is

@@ -8,10 +8,10 @@ from types import MappingProxyType
 from typing import Final
 
 from ledger.explanation import Explanation
-from ledger.governance_codes import GOVERNANCE_REJECTIONS
-from ledger.recovery_codes import RECOVERY_REJECTIONS
+from ledger.governance.codes import GOVERNANCE_REJECTIONS
+from ledger.identity.recovery_codes import RECOVERY_REJECTIONS
 from ledger.supply.codes import SUPPLY_REJECTIONS
-from ledger.supply.quality_codes import QUALITY_REJECTIONS
+from ledger.supply.quality.codes import QUALITY_REJECTIONS
 
 _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
     {

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis
-from ledger.organizations import add_member, check_joining
+from ledger.governance.organizations import add_member, check_joining
 from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, VALIDATORS_KEY
 from ledger.state import Overlay, decoded
 from ledger.versions import rule_set

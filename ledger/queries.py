@@ -5,6 +5,7 @@ from typing import Final
 
 from chain.genesis import Parameters
 from chain.validators import ValidatorSet
+from ledger.governance.succession import acting_for
 from ledger.ids import organization_owner
 from ledger.request import valid_keys
 from ledger.schema.consortium import (
@@ -49,7 +50,6 @@ from ledger.schema.succession import (
     admission_key,
 )
 from ledger.state import EntryReader, StateReader, decoded
-from ledger.succession import acting_for
 
 _ID_BYTES: Final = 16
 

@@ -32,7 +32,7 @@ from ledger.schema.identity import (
 from ledger.schema.quality import RecallAcknowledge, RecallOpen
 from ledger.schema.record import RecordAmend, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
-from ledger.supply.wellformed import check_capture, check_product, check_totals
+from ledger.supply.events.wellformed import check_capture, check_product, check_totals
 
 Ordered = TypeVar("Ordered", bytes, str)
 

@@ -17,9 +17,9 @@ from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD
 from ledger.genesis import genesis_writes
 from ledger.queries import validators as validators_of
+from node.active_parameters import InForce
 from node.blocks.engine import Engine
 from node.blocks.overrides import latest
-from node.in_force import InForce
 from node.member import MemberNode, Parts
 from storage.protocols import Store
 from storage.votes import VoteStore

@@ -7,15 +7,15 @@ from typing import Final
 
 from chain.block import Header
 from consensus.replica import Replica
+from ledger.governance.succession import former_member
 from ledger.queries import organization
 from ledger.state import decoded
-from ledger.succession import former_member
+from node.active_parameters import InForce
 from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
 from node.clock import Clock
 from node.condition import CODES, CUT_OFF, SILENT, Facts, Reason, common_offset, is_any, reasons
-from node.in_force import InForce
 from node.metrics import Metrics
 from node.observations import Observations
 from node.release import WARNING_CODES, NodeWarning, warnings_of

@@ -17,7 +17,7 @@ from node.blocks.receipts import ReceiptWriter
 from node.blocks.stall import explain_stall
 from node.condition import CUT_OFF, Reason, is_any
 from node.member import MemberNode
-from node.seats import LostSeat
+from node.validator_sets import LostSeat
 from node.workers import CHOSEN
 from p2p.mesh import Channel
 

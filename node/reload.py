@@ -15,8 +15,8 @@ from typing import Final
 import msgspec
 
 from client.files import write_whole
-from node.api.listener import Certificate, Runner, TlsFiles, load_certificate
-from node.api.registered_keys import RegisteredKeys
+from node.api.auth.registered_keys import RegisteredKeys
+from node.api.server.listener import Certificate, Runner, TlsFiles, load_certificate
 from node.operator import logs
 from node.operator.config import SETTINGS, NodeConfig
 from node.operator.directory import Directory, unusable

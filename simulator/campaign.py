@@ -16,11 +16,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from simulator import workers
-from simulator.report import Report
+from simulator.reports.report import Report
 from simulator.run import Outcome, run_seed
-from simulator.scenario import load_scenario
-from simulator.scenario_runner import play
+from simulator.runtime import workers
+from simulator.scenarios.runner import play
+from simulator.scenarios.scenario import load_scenario
 
 SEED_S_MAX: Final = 300
 """Time limit for one run, in wall-clock seconds."""

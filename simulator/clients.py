@@ -10,9 +10,9 @@ from typing import Final, Literal
 from chain.errors import InvalidMessage, Rejected
 from node.backend import Busy
 from node.backend import Committed as Place
-from simulator.loop import VirtualLoop
-from simulator.machine import NodeProcess
-from simulator.violation import Violation
+from simulator.checks.violation import Violation
+from simulator.runtime.loop import VirtualLoop
+from simulator.runtime.machine import NodeProcess
 from storage.errors import StoreProblem
 
 ANSWER_S: Final = 30 * 86_400.0

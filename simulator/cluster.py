@@ -1,19 +1,19 @@
 """The machines of a consortium, the network between them and virtual time, with all that can be
-read from them. `simulator.world.World` adds what can be done to them."""
+read from them. `simulator.simulation.World` adds what can be done to them."""
 
 from hashlib import sha256
 
 from chain.genesis import Parameters
-from simulator.clocks import EPOCH_MS
+from simulator.checks.parameter_history import ParameterHistory
+from simulator.checks.validator_history import ValidatorHistory
+from simulator.checks.violation import Violation
 from simulator.consortium import Consortium
-from simulator.loop import VirtualLoop
-from simulator.machine import Machine, NodeProcess
-from simulator.network import Network
-from simulator.parameter_history import ParameterHistory
-from simulator.streams import Streams
-from simulator.trace import Event, EventKind, Trace
-from simulator.validator_history import ValidatorHistory
-from simulator.violation import Violation
+from simulator.reports.trace import Event, EventKind, Trace
+from simulator.runtime.clocks import EPOCH_MS
+from simulator.runtime.loop import VirtualLoop
+from simulator.runtime.machine import Machine, NodeProcess
+from simulator.runtime.network import Network
+from simulator.runtime.streams import Streams
 
 
 class Cluster:

@@ -13,7 +13,7 @@ from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.schema.identity import PrincipalEnrol
 from ledger.schema.record import CategoryOpen
-from simulator.clocks import EPOCH_MS
+from simulator.runtime.clocks import EPOCH_MS
 
 MEMBERS_MAX: Final = 13
 NAMES: Final = tuple("abcdefghijklm")

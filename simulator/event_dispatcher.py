@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 
 from consensus.messages import Message
 from consensus.votes import VoteRecord
+from simulator.checks.observers import Observer
 from simulator.cluster import Cluster
-from simulator.machine import Committed, Machine, MachineListener
-from simulator.observers import Observer
-from simulator.trace import Event
+from simulator.reports.trace import Event
+from simulator.runtime.machine import Committed, Machine, MachineListener
 
 
 class EventDispatcher(MachineListener):

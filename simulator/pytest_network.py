@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from consensus.explain import Stage
 from ledger.actions import Action
+from simulator.checks.violation import Violation
 from simulator.clients import Submission
-from simulator.disk import Loss
-from simulator.violation import Violation
-from simulator.world import WAIT_S, NotReached, World
+from simulator.runtime.disk import Loss
+from simulator.simulation import WAIT_S, NotReached, World
 
 POLL_S: Final = 0.01
 """How often `until` looks, in virtual seconds."""

@@ -16,17 +16,17 @@ from chain.validators import quorum
 from node.blocks.admission import EXPIRED
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
-from simulator.chaos import Chaos, mend
+from simulator.checks.coverage_goals import GoalWatch
+from simulator.checks.invariants import INVARIANTS
+from simulator.checks.observers import Observer
+from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.consortium import VALID_MS
-from simulator.goals import GoalWatch
-from simulator.invariants import INVARIANTS
-from simulator.machine import Committed
-from simulator.network import Weather
-from simulator.observers import Observer
-from simulator.swarm import Knobs, draw
-from simulator.violation import Violation
-from simulator.world import NotReached, World
+from simulator.faults.chaos import Chaos, mend
+from simulator.faults.swarm import Knobs, draw
+from simulator.runtime.machine import Committed
+from simulator.runtime.network import Weather
+from simulator.simulation import NotReached, World
 
 RECOVERY_S: Final = 300.0
 """How long a healed core may take for anything; view changes are what is counted exactly."""

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from client.crypto.sealing import Random
 from client.files import write_whole
 from client.genesis_file import save_card, save_genesis
-from client.sealing import Random
-from client.wallet import save_wallet
+from client.wallets.wallet import save_wallet
 from node.operator.config import load_file
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from client.wallet import WALLET, Wallet
+from client.wallets.wallet import WALLET, Wallet
 from client.wire import to_base64url
 
 

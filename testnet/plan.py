@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from chain.types import Role
-from client.sealing import Random
+from client.crypto.sealing import Random
 from node.operator.errors import OperatorError
 
 VALIDATORS_MAX: Final = 13

@@ -12,9 +12,9 @@ from typing import Any, Final
 import pytest
 
 from gateway.database import Database
-from tests.campaign import configure_hypothesis
-from tests.databases import ENGINES, new_database
-from tests.samples import EPCIS, FHIR
+from tests.support.campaign import configure_hypothesis
+from tests.support.databases import ENGINES, new_database
+from tests.support.samples import EPCIS, FHIR
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
 configure_hypothesis()
@@ -65,7 +65,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite-transcripts",
         action="store_true",
-        help="write into tests/scenarios/*.txt and tests/ledger/odd_values.txt what happens now",
+        help="write into tests/scenarios/*.txt and tests/ledger/edge_cases.txt what happens now",
     )
 
 

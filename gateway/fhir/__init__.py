@@ -1,1 +1,1 @@
-"""FHIR R4 as values: resources, bundles and refusals. No I/O, no store, no clock."""
+"""The FHIR R4 gateway: resource model, search index and HTTP interface."""

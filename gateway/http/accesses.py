@@ -8,19 +8,19 @@ from aiohttp import web
 from chain.codec import Record
 from gateway.http.app_key import gateway_of
 from gateway.records.access_flags import AccessFlags, Flag
-from ledger import duty_queries
+from ledger.access import task_queries
+from ledger.identity.persons import same_person
 from ledger.ids import owner_of
-from ledger.persons import same_person
 from ledger.schema.recovery import GivenKeysEntry
 from ledger.state import StateReader, decoded
-from node.api.access import Scope, scoped
-from node.api.calls import Call
-from node.api.documents import AccessDocument
-from node.api.duty_reads import access_page
-from node.api.duty_routes import GIVEN_KEYS_PARAMETERS, STAFF_ACCESS_PARAMETERS
-from node.api.paging import ask, page
-from node.api.problems import Problem
-from node.api.routing import Route, answers
+from node.api.auth.access import Scope, scoped
+from node.api.routes.documents import AccessDocument
+from node.api.routes.duty_reads import access_page
+from node.api.routes.duty_routes import GIVEN_KEYS_PARAMETERS, STAFF_ACCESS_PARAMETERS
+from node.api.server.calls import Call
+from node.api.server.paging import ask, page
+from node.api.server.problems import Problem
+from node.api.server.routing import Route, answers
 
 
 class FlaggedAccess(Record, frozen=True):
@@ -84,7 +84,7 @@ async def given_keys(call: Call) -> web.Response:
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
     found = await page(
         call,
-        lambda state, limit, after: duty_queries.given_keys(
+        lambda state, limit, after: task_queries.given_keys(
             state, member, limit, after, from_ms=from_ms, until_ms=until_ms
         ),
         lambda _, entry: GivenKeys(entry, names.get(entry.actor)),

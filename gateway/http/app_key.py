@@ -5,7 +5,7 @@ from typing import Final
 from aiohttp import web
 
 from gateway.gateway import Gateway
-from node.api.calls import Call
+from node.api.server.calls import Call
 
 GATEWAY: Final = web.AppKey("gateway", Gateway)
 

@@ -6,22 +6,22 @@ from dataclasses import replace
 
 from aiohttp import web
 
+from gateway.epcis.http import exchange as epcis_exchange
+from gateway.epcis.http import refusals as epcis_refusals
+from gateway.epcis.http.routes import EPCIS_ROUTES
+from gateway.fhir.http import context, errors
+from gateway.fhir.http.routes import FHIR_ROUTES
 from gateway.gateway import Gateway
 from gateway.http.accesses import ACCESS_ROUTES
 from gateway.http.app_key import GATEWAY
-from gateway.http.epcis import exchange as epcis_exchange
-from gateway.http.epcis import refusals as epcis_refusals
-from gateway.http.epcis.routes import EPCIS_ROUTES
-from gateway.http.fhir import exchange, refusals
-from gateway.http.fhir.routes import FHIR_ROUTES
 from gateway.http.keys import KEY_ROUTES
 from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
-from node.api.calls import Call
-from node.api.dispatch import API
-from node.api.routing import Extension, Route
+from node.api.server.calls import Call
+from node.api.server.dispatch import API
+from node.api.server.routing import Extension, Route
 
 
 def _when_whole(gateway: Gateway, route: Route) -> Route:
@@ -60,7 +60,7 @@ def extension_of(gateway: Gateway) -> Extension:
             *ACCESS_ROUTES,
         ),
         {
-            exchange.BASE: refusals.respond,
+            context.BASE: errors.respond,
             epcis_exchange.BASE: epcis_refusals.respond,
         },
         attach,

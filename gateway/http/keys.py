@@ -12,10 +12,10 @@ from chain.types import PrincipalId
 from client.errors import WalletError
 from gateway.http.app_key import gateway_of
 from gateway.keys.service_keys import KeysDocument, ServiceKeys
-from node.api.access import Scope, scoped
-from node.api.calls import Call
-from node.api.problems import Problem
-from node.api.routing import Route, answers
+from node.api.auth.access import Scope, scoped
+from node.api.server.calls import Call
+from node.api.server.problems import Problem
+from node.api.server.routing import Route, answers
 
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
 

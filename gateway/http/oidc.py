@@ -21,11 +21,11 @@ from gateway.oidc.provider import NotAccepted, ProviderError
 from gateway.oidc.sessions import SECRET_BYTES, NoRole, StaffSessions
 from gateway.submitter import NoQuorum
 from ledger.schema.identity import LeasedKind
-from node.api.access import PUBLIC
-from node.api.bodies import read_document
-from node.api.calls import JSON, Call
-from node.api.problems import Problem
-from node.api.routing import Answer, Media, Route, answers
+from node.api.auth.access import PUBLIC
+from node.api.server.bodies import read_document
+from node.api.server.calls import JSON, Call
+from node.api.server.problems import Problem
+from node.api.server.routing import Answer, Media, Route, answers
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")

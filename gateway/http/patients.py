@@ -11,20 +11,20 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
 from client.fhir_json import parse
-from gateway.fhir.demographics import demographics_of
+from gateway.errors import ReadRefused, Unavailable
+from gateway.fhir.http.negotiation import JSON_TYPES
+from gateway.fhir.model.demographics import demographics_of
 from gateway.http.app_key import gateway_of
-from gateway.http.fhir.negotiation import JSON_TYPES
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.patient_repairs import UnfinishedSeparation
-from gateway.refusals import ReadRefused, Unavailable
 from gateway.submitter import NoQuorum
-from node.api.access import fhir
-from node.api.bodies import read_bounded, read_document
-from node.api.calls import JSON, Call
-from node.api.limits import DOCUMENT_BODY_BYTES_MAX
-from node.api.parameters import cursor
-from node.api.problems import Problem
-from node.api.routing import Media, Route, answers
+from node.api.auth.access import fhir
+from node.api.server.bodies import read_bounded, read_document
+from node.api.server.calls import JSON, Call
+from node.api.server.limits import DOCUMENT_BODY_BYTES_MAX
+from node.api.server.parameters import cursor
+from node.api.server.problems import Problem
+from node.api.server.routing import Media, Route, answers
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -123,7 +123,7 @@ def _another_person(other: AnotherPerson) -> Problem:
 
 async def duplicates(call: Call) -> web.Response:
     """Patients who may be one person, for staff to merge. People ask about one of them, as in
-    `gateway.http.fhir.patient_searches`: the list of all is also a list of patients."""
+    `gateway.fhir.http.patient_searches`: the list of all is also a list of patients."""
     patient: bytes = call.arguments["patient"]
     if not patient and call.authenticated.kind != "service":
         raise Problem(

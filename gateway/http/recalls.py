@@ -9,24 +9,24 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.document import from_document
 from chain.errors import InvalidMessage
+from client.crypto.note import open_note
 from client.dispensing import patient_of, tag_keys
 from client.errors import NotForUs, Tampered
-from client.note import open_note
 from client.redacted import Redacted
 from gateway.http.app_key import gateway_of
 from gateway.http.records import NoteDocument
 from ledger.ids import organization_owner
 from ledger.state import StateReader
-from ledger.supply import quality_queries
-from node.api.access import Scope, fhir, scoped
-from node.api.bodies import parse_json, read_bounded
-from node.api.calls import JSON, Call
-from node.api.paging import ask, known
-from node.api.parameters import number
-from node.api.routing import Media, Route, answers
-from node.api.supply_documents import DispensingDocument
-from node.api.supply_reads import dispensings_of
-from node.api.supply_routes import AFTER_DISPENSING, RECALL_ID
+from ledger.supply.queries import quality
+from node.api.auth.access import Scope, fhir, scoped
+from node.api.routes.supply_documents import DispensingDocument
+from node.api.routes.supply_reads import dispensings_of
+from node.api.routes.supply_routes import AFTER_DISPENSING, RECALL_ID
+from node.api.server.bodies import parse_json, read_bounded
+from node.api.server.calls import JSON, Call
+from node.api.server.paging import ask, known
+from node.api.server.parameters import number
+from node.api.server.routing import Media, Route, answers
 from storage.errors import AttachmentErased, AttachmentMissing
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -96,7 +96,7 @@ async def note(call: Call) -> web.Response:
     submitter = gateway_of(call).submitter
 
     def opened(state: StateReader) -> str | None:
-        recall = quality_queries.recall(state, call.arguments["id"])
+        recall = quality.recall(state, call.arguments["id"])
         if recall is None or recall.note is None:
             return None
         author = organization_owner(recall.organization)

@@ -13,27 +13,27 @@ from aiohttp import web
 
 from chain.codec import Record
 from chain.errors import InvalidMessage
+from client.crypto.note import open_note
 from client.errors import NotForUs, Tampered
-from client.note import open_note
+from gateway.errors import ReadRefused
+from gateway.fhir.http import errors
+from gateway.fhir.http.resources import CARE_PLANS_MAX, reference_in
 from gateway.http.app_key import gateway_of
-from gateway.http.fhir import refusals
-from gateway.http.fhir.resources import CARE_PLANS_MAX, reference_in
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
-from gateway.refusals import ReadRefused
-from ledger.decision import Actor, is_suspended
-from ledger.patient_queries import care_plans_of
+from ledger.access.decision import Actor, is_suspended
+from ledger.access.patient_queries import care_plans_of
 from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import note_key
 from ledger.state import decoded
-from node.api.access import Access, Scope, fhir
-from node.api.calls import Call
-from node.api.fhir_scopes import ANY_TYPE, FhirNeed
-from node.api.paging import ask, known
-from node.api.parameters import choice, identifier, number
-from node.api.problems import Problem, not_found
-from node.api.routing import Answer, Media, Route, answers
-from node.api.visibility import may_see
+from node.api.auth.access import Access, Scope, fhir
+from node.api.auth.fhir_scopes import ANY_TYPE, FhirNeed
+from node.api.auth.visibility import may_see
+from node.api.server.calls import Call
+from node.api.server.paging import ask, known
+from node.api.server.parameters import choice, identifier, number
+from node.api.server.problems import Problem, not_found
+from node.api.server.routing import Answer, Media, Route, answers
 from storage.errors import AttachmentErased, AttachmentMissing
 
 
@@ -122,7 +122,7 @@ async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
 
 def _problem(refusal: ReadRefused) -> Problem:
     """What a FHIR client is told, as a problem document."""
-    found = refusals.of(refusal)
+    found = errors.of(refusal)
     # Clients repeat what failed with 503, and each time would log another access.
     waits = refusal.code == _NOT_RELEASED
     status = HTTPStatus.FAILED_DEPENDENCY if waits else HTTPStatus(found.status)

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from client.category import CategoryKey, CategoryName
+from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
+from gateway.errors import ReadRefused, Unavailable, Unreadable
 from gateway.keys.keyring import Keyring
-from gateway.refusals import ReadRefused, Unavailable, Unreadable
 from gateway.submitter import Submitter
 from ledger import queries
+from ledger.governance.succession import acting_for
 from ledger.state import decoded
-from ledger.succession import acting_for
 
 RELEASE_S: Final = 5.0
 """How long a reader waits until the author's node has released a key."""

@@ -7,14 +7,14 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from client.category import CategoryName
+from client.crypto.category import CategoryName
 from gateway.database import Database, Schema
 from gateway.follower import FollowedBlock
 from gateway.keys.rights import current_name, next_end_ms
 from gateway.submitter import NoQuorum, Submitter
 from ledger.actions import Action
 from ledger.ids import OWNER_BYTES
-from ledger.scopes import is_erased, scope_of
+from ledger.records.scopes import is_erased, scope_of
 from ledger.state import decoded
 from node.backend import Busy
 from node.containment import failing

@@ -9,19 +9,21 @@ from functools import partial
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
-from client.category import CategoryKey, CategoryName, open_category_key
+from client.crypto.category import CategoryKey, CategoryName, open_category_key
+from client.crypto.handover import open_handover
+from client.crypto.sealing import PrivateKey
 from client.errors import NotForUs, Tampered
-from client.handover import open_handover
-from client.sealing import PrivateKey
 from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
-from ledger import governance_queries, patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.actions import Action
+from ledger.governance import queries
+from ledger.governance.succession import former_member
 from ledger.ids import organization_owner
 from ledger.schema.consortium import OrganizationRelease
 from ledger.schema.succession import HANDOVER, HandoverAccept, HandoverOffer, handover_key
 from ledger.state import StateReader, decoded
-from ledger.succession import former_member
 from node.backend import Busy
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -90,7 +92,7 @@ class Inheritance:
     def _acceptable(self, offer: HandoverOffer) -> str | None:
         """The member that makes `offer`, if it is to us, waits for us and is good."""
         state = decoded(self._submitter.backend.store.state)
-        proposal = governance_queries.proposal(state, offer.proposal)
+        proposal = queries.proposal(state, offer.proposal)
         latest = state.read(handover_key(offer.proposal), HANDOVER)
         assert proposal is not None, "an offer names a proposal that exists"
         assert isinstance(proposal.subject, OrganizationRelease), "and that releases a member"

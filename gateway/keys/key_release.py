@@ -11,14 +11,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
-from client.category import CategoryKey, CategoryName, Recipient
+from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.follower import FollowedBlock
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import needed_epochs, reader_of
 from gateway.submitter import Submitter
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import access_id, owner_of
 from ledger.schema.consent import ACCESS, AccessLog, access_key

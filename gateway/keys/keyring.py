@@ -10,14 +10,14 @@ from contextlib import suppress
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.category import SEALS, CategoryKey, CategoryName, open_category_key
+from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.errors import NotForUs, Tampered
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from gateway.submitter import Submitter
-from ledger import patient_queries
+from ledger.access import patient_queries
+from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.record import RELEASE, release_key
-from ledger.scopes import is_erased, scope_of
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 

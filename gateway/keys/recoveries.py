@@ -9,7 +9,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.submitter import NoQuorum, Submitter
-from ledger import recoveries
+from ledger.identity import recoveries
 from ledger.schema.recovery import RecoveryComplete, WaitingEntry
 from node.backend import Busy
 

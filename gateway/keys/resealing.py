@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
-from client.category import CategoryKey, CategoryName, Recipient
+from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.follower import FollowedBlock
 from gateway.keys.inheritance import Inheritance
@@ -25,9 +25,10 @@ from gateway.keys.rights import (
 )
 from gateway.keys.rotation import KeyRotator
 from gateway.submitter import Submitter
-from ledger import key_changes, queries
+from ledger import queries
 from ledger.actions import Action
-from ledger.patients import FIRST_EPOCH
+from ledger.identity import key_changes
+from ledger.identity.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
 from ledger.schema.record import CategoryOpen, release_key

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, get_args
 
 from chain.errors import Rejected
-from client.category import CategoryName
+from client.crypto.category import CategoryName
 from ledger import queries
-from ledger.accesses import rests_on
-from ledger.decision import (
+from ledger.access.accesses import rests_on
+from ledger.access.decision import (
     Actor,
     Target,
     author_of,
@@ -21,9 +21,10 @@ from ledger.decision import (
     permits,
     target_of,
 )
+from ledger.identity.key_changes import changed_ms, is_released
+from ledger.identity.patients import FIRST_EPOCH
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
-from ledger.key_changes import changed_ms, is_released
-from ledger.patients import FIRST_EPOCH
+from ledger.records.scopes import check_fresh, is_erased, scope_of
 from ledger.schema.consent import (
     ACCESS,
     CONSENT,
@@ -45,7 +46,6 @@ from ledger.schema.record import (
     epoch_key,
     release_key,
 )
-from ledger.scopes import check_fresh, is_erased, scope_of
 from ledger.state import DecodedState, decoded
 
 PAGE: Final = 256

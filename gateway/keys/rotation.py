@@ -32,9 +32,9 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
-from client.category import CategoryKey, CategoryName, Recipient
+from client.crypto.category import CategoryKey, CategoryName, Recipient
+from client.crypto.sealing import seal
 from client.errors import Tampered
-from client.sealing import seal
 from gateway.follower import FollowedAction, FollowedBlock
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring

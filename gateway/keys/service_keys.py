@@ -1,7 +1,7 @@
 """Replaces the keys in the service wallet while the gateway runs.
 
 The gateway makes new keys and writes them to disk; an administrator has the ledger accept the
-public ones; the gateway sees that, and uses them (`client.key_replacement`). It signs nothing for
+public ones; the gateway sees that, and uses them (`client.wallets.key_replacement`). It signs nothing for
 this, so it works even if a thief has locked it out.
 """
 
@@ -13,20 +13,20 @@ from chain.codec import Record
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
 from chain.types import Milliseconds, PrincipalId
-from client.key_replacement import (
+from client.wallets.key_replacement import (
     organization_settled,
     pending_card,
     settled,
     with_pending_keys,
     with_pending_organization_key,
 )
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.actions import Action
 from ledger.authority import organization_of
-from ledger.rekeying import check_interval, rekeyings
+from ledger.identity.rekeying import check_interval, rekeyings
 from ledger.schema.identity import KeyRotate, OrganizationRekey
 from ledger.state import decoded
 from node.backend import Busy

@@ -11,13 +11,13 @@ from typing import Final
 
 from chain.codec import Codec
 from chain.types import CategoryId, RecordId
-from client.category import CategoryKey, CategoryName
+from client.crypto.category import CategoryKey, CategoryName
+from client.crypto.sealing import Random
 from client.redacted import Redacted
-from client.sealing import Random
 from gateway.database import Database, Rows, Schema
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
-from gateway.fhir.demographics import Demographics
+from gateway.fhir.model.demographics import Demographics
 from gateway.keys.vault_key import open_vault_key
 from ledger.ids import EVENT_CATEGORY, emergency_summary, owner_of
 from ledger.schema.fields import Version

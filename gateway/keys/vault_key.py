@@ -7,10 +7,10 @@ Must not know what is in the vault.
 from pathlib import Path
 from typing import Final
 
-from client.encrypted_file import limits_of, lock, unlock
+from client.crypto.sealing import Random
 from client.errors import WalletError
 from client.files import read_bounded, write_whole
-from client.sealing import Random
+from client.wallets.encrypted_file import limits_of, lock, unlock
 from node.operator.errors import OperatorError
 from node.operator.keys import SERVICE_WALLET
 

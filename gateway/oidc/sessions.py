@@ -18,7 +18,7 @@ from gateway.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.records.staff_names import StaffNames
 from gateway.submitter import Submitter
 from ledger import queries
-from ledger.leases import LEASE_MS_MAX, may_lease
+from ledger.identity.leases import LEASE_MS_MAX, may_lease
 from ledger.schema.identity import SIGNING_KEYS_MAX, KeyLease, LeasedKind
 from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable

@@ -8,9 +8,9 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Literal
 
-from gateway.fhir.search.entry import Entry
-from gateway.fhir.search.text import fold
-from gateway.records.catalogue import Catalogue
+from gateway.fhir.model.search.entry import Entry
+from gateway.fhir.model.search.text import fold
+from gateway.records.record_index import Catalogue
 from ledger.schema.policies import DAY_MS
 
 Flag = Literal["no_encounter", "colleague", "same_family_name"]

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from client.category import CategoryKey, CategoryName
-from client.content import ContentOpener, content_id_of
+from client.crypto.category import CategoryKey, CategoryName
+from client.crypto.content import ContentOpener, content_id_of
 from client.epcis_reading import open_document
 from client.errors import ClientError, Tampered
 from client.reading import category_name, open_record
-from gateway.refusals import Erased, TooLarge, Unavailable, Unreadable
+from gateway.errors import Erased, TooLarge, Unavailable, Unreadable
 from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordContent, RecordEntry
 from storage.attachments import AttachmentStore

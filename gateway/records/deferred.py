@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.submitter import NoQuorum, Submitter
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.actions import ACTION
 from ledger.rules import weight_of
 from ledger.schema.consent import AccessLog, LocalLogEntry

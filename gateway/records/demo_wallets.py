@@ -6,9 +6,9 @@ On any other network the hospital makes no keys for a patient (ADR 0040).
 from collections.abc import Sequence
 from pathlib import Path
 
+from client.crypto.sealing import Random
 from client.files import write_whole
-from client.sealing import Random
-from client.wallet import Wallet, encrypt_wallet
+from client.wallets.wallet import Wallet, encrypt_wallet
 from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 
 

@@ -14,10 +14,10 @@ from chain.errors import Rejected
 from gateway.database import Database
 from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.actions import Action
+from ledger.identity.persons import ciphertexts
 from ledger.ids import owner_of
-from ledger.persons import ciphertexts
 from ledger.schema.care import (
     ErasureApprove,
     ErasureAttest,

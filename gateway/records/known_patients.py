@@ -11,15 +11,15 @@ from contextlib import asynccontextmanager
 from itertools import combinations
 from typing import Final, NamedTuple
 
-from gateway.fhir.demographics import (
+from gateway.fhir.model.demographics import (
     Demographics,
     contradictions,
     identifying,
     other_person,
 )
 from gateway.keys.vault import Vault
+from ledger.identity.persons import are_separated, survivor
 from ledger.ids import owner_of
-from ledger.persons import are_separated, survivor
 from ledger.state import DecodedState, decoded
 from node.backend import Backend
 

@@ -2,7 +2,7 @@
 
     file = magic ‖ version ‖ entries before ‖ head before        line = size ‖ access ‖ head after
 
-Heads chain the lines as `ledger.local_log` says, so the chain takes them up in their order only. A
+Heads chain the lines as `ledger.access.local_log` says, so the chain takes them up in their order only. A
 mark beside the file says how many lines were durable, under a key that whoever edits files has not
 got: a line that was changed, left out, or cut off is found, at the start and before anything is
 committed. Then nothing is deferred any more, until a person has looked. What comes behind the
@@ -21,7 +21,7 @@ from threading import RLock
 from typing import Final, NamedTuple
 
 from chain.errors import InvalidMessage
-from ledger.local_log import EMPTY, LOCAL_ACCESS, local_access, next_head
+from ledger.access.local_log import EMPTY, LOCAL_ACCESS, local_access, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import Deferred
 from limits.budget import FairBudget

@@ -14,23 +14,23 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from chain.errors import InvalidMessage, Rejected
-from client.category import CategoryKey, CategoryName
+from client.crypto.category import CategoryKey, CategoryName
 from client.fhir_json import Value, parse
-from gateway.fhir.belonging import Held, divide, readdressed
+from gateway.errors import ReadRefused, Unavailable
+from gateway.fhir.model.belonging import Held, divide, readdressed
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
-from gateway.records.catalogue import Catalogue
 from gateway.records.contents import Contents, Sealed, name_of
+from gateway.records.record_index import Catalogue
 from gateway.records.writing import Destination, Draft, RecordWriter
-from gateway.refusals import ReadRefused, Unavailable
 from gateway.submitter import NoQuorum, Submitter
 from ledger import queries
-from ledger.holds import is_held
+from ledger.identity.persons import are_separated
 from ledger.ids import emergency_summary, new_record_id, owner_of
-from ledger.persons import are_separated
+from ledger.records.legal_holds import is_held
+from ledger.records.scopes import is_record_erased
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordEntry
-from ledger.scopes import is_record_erased
 from ledger.state import DecodedState
 from node.backend import Busy
 
@@ -112,7 +112,7 @@ class PatientRepairs:
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
     ) -> Separation:
         """Separates `patient` from `other`, who is registered if None, and moves to them the
-        records `chosen` and whatever belongs with these (`gateway.fhir.belonging`).
+        records `chosen` and whatever belongs with these (`gateway.fhir.model.belonging`).
 
         Asked the same again, it gives the same answer: to repeat it would register somebody else.
         Raises `Rejected`, `NoQuorum`, `Busy`, `ReadRefused`, and `UnfinishedSeparation` once the

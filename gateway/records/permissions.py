@@ -9,14 +9,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from chain.types import PrincipalKind
-from gateway.refusals import Denied, Erased, ReadRefused, Retracted, TooLarge, Unknown
-from ledger import patient_queries, queries
-from ledger.decision import Actor, Decision, Target, author_of, refused, target_of
+from gateway.errors import Denied, Erased, ReadRefused, Retracted, TooLarge, Unknown
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.access.decision import Actor, Decision, Target, author_of, refused, target_of
 from ledger.ids import organization_owner
+from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import CONSENT, CONSENTS, consent_key, consents_in_force_key
 from ledger.schema.fields import BasisKind, Cited, Purpose
 from ledger.schema.record import RecordEntry
-from ledger.scopes import is_record_erased
 from ledger.state import StateReader, decoded
 
 PAGE: Final = 256

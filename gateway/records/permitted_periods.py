@@ -10,9 +10,10 @@ from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from ledger import queries
-from ledger.decision import Actor, Target, decide_for_staff
+from ledger.access.decision import Actor, Target, decide_for_staff
+from ledger.identity.persons import same_person
 from ledger.ids import emergency_summary, organization_owner
-from ledger.persons import same_person
+from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.care import CASE, EMERGENCY, emergency_key, emergency_latest_key
 from ledger.schema.consent import (
     CONSENT,
@@ -22,7 +23,6 @@ from ledger.schema.consent import (
     consents_in_force_key,
 )
 from ledger.schema.fields import Purpose
-from ledger.scopes import is_erased, scope_of
 from ledger.state import DecodedState
 
 ANY_STAFF: Final = b""

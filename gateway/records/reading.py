@@ -12,18 +12,18 @@ from typing import Final, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
-from client.category import CategoryKey, CategoryName
+from client.crypto.category import CategoryKey, CategoryName
+from gateway.errors import NO_QUORUM, ReadRefused, TooLarge, Unavailable
 from gateway.keys.awaited_keys import RELEASE_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
 from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, name_of
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
 from gateway.records.permissions import Group, Permissions, ReadPlan, Requester
-from gateway.refusals import NO_QUORUM, ReadRefused, TooLarge, Unavailable
 from gateway.submitter import NoQuorum, Submitter
-from ledger import patient_queries
-from ledger.accesses import DEFERRABLE
-from ledger.decision import Decision
+from ledger.access import patient_queries
+from ledger.access.accesses import DEFERRABLE
+from ledger.access.decision import Decision
 from ledger.ids import owner_of
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import ACCESSED_RECORDS_MAX

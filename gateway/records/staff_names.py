@@ -15,19 +15,20 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
-from client.category import Recipient
+from client.crypto.category import Recipient
 from client.files import read_bounded
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.follower import FollowedBlock
 from gateway.keys.resealing import KEY_CHANGES, with_new_keys
 from gateway.submitter import Submitter
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.actions import Action
+from ledger.identity.key_changes import changed_ms
+from ledger.identity.proxies import in_force
 from ledger.ids import access_id, owner_of
-from ledger.key_changes import changed_ms
-from ledger.proxies import in_force
+from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.consent import ACCESS, ACCESS_PREFIX, AccessLog, ReaderIntroduce
-from ledger.scopes import is_erased, scope_of
 from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")

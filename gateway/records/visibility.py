@@ -31,17 +31,18 @@ from gateway.records.permitted_periods import (
     named_staff,
 )
 from gateway.submitter import Submitter
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.access.decision import Actor, refused_reader
 from ledger.actions import Action
-from ledger.decision import Actor, refused_reader
+from ledger.identity.persons import same_person
 from ledger.ids import owner_of
-from ledger.persons import same_person
+from ledger.records.scopes import is_record_erased
 from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.fields import Purpose
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
-from ledger.scopes import is_record_erased
 from ledger.state import DecodedState
 from node.backend import Busy
 from node.containment import in_short, is_local

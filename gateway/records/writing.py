@@ -13,8 +13,8 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from chain.errors import Rejected
 from client.builder import TransactionBuilder
-from client.category import CategoryKey, CategoryName, Recipient
-from client.wallet import Wallet, card, new_wallet, recipient
+from client.crypto.category import CategoryKey, CategoryName, Recipient
+from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import current_name, current_names, is_past
 from gateway.keys.rotation import KeyRotator
@@ -22,7 +22,7 @@ from gateway.keys.vault import Vault
 from gateway.records.demo_wallets import DemoWallets
 from gateway.submitter import COMMIT_S, NoQuorum, Submitter
 from ledger import queries
-from ledger.decision import target_of
+from ledger.access.decision import target_of
 from ledger.ids import EVENT_CATEGORY, OWNER_BYTES, emergency_summary, organization_owner, owner_of
 from ledger.state import DecodedState, decoded
 from node.backend import Committed

@@ -1,7 +1,7 @@
 """Proposals, votes, and the nodes that members announce.
 
 The subject of a proposal says what it would do, with one tagged shape for each kind of decision. To
-add one, add its shape here and to `Subject`, and its effect in `ledger.governance`.
+add one, add its shape here and to `Subject`, and its effect in `ledger.governance.proposals`.
 """
 
 from typing import Annotated, Final, TypeAlias

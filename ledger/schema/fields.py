@@ -27,7 +27,7 @@ KeyCommitment = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 
 Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """A keyed hash that names a record; only holders of the record's key can match it
-(`client.content`)."""
+(`client.crypto.content`)."""
 
 ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
 """The patient, the grantee (a clinician, or an organisation's owner id), 16 random bytes."""
@@ -91,7 +91,7 @@ class Deferred(Record, frozen=True):
     """Says that a node without a quorum wrote the access to its local log first.
 
     `head` is the log's hash after this access, `previous` the one before it
-    (`ledger.local_log.next_head`); `accessed_ms` is the time of the node's own clock.
+    (`ledger.access.local_log.next_head`); `accessed_ms` is the time of the node's own clock.
     """
 
     accessed_ms: Milliseconds

@@ -320,7 +320,7 @@ class ShipmentEntry(Record, frozen=True):
 class EventEntry(Record, frozen=True):
     """A captured event: its place on the chain, and what histories show of it.
 
-    `facts` is the hash of its content (`ledger.supply.facts`); `before` is the status that all
+    `facts` is the hash of its content (`ledger.supply.events.facts`); `before` is the status that all
     items had before a final event. `error` is the number of the event that took this one back or,
     if it `declares_error`, of the one that it takes back.
     """

@@ -68,7 +68,7 @@ class LeaseDelegate(Record, frozen=True, tag="lease.delegate"):
 
 class KeyLease(Record, frozen=True, tag="key.lease"):
     """A service has a signing key of one of the staff count until `valid_until_ms`, but for at
-    most `ledger.leases.LEASE_MS_MAX`. The first lease enrols the principal; one that ends in the
+    most `ledger.identity.leases.LEASE_MS_MAX`. The first lease enrols the principal; one that ends in the
     past withdraws the key."""
 
     principal: PrincipalId

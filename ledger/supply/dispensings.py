@@ -14,7 +14,7 @@ from ledger.schema.goods import (
     dispensing_key,
     dispensings_key,
 )
-from ledger.supply.event_context import EventContext
+from ledger.supply.events.event_context import EventContext
 from ledger.supply.tallies import Tally
 
 

@@ -1,6 +1,6 @@
 """What goods were made into: a link from each lot to every lot that a transformation made from it.
 
-A recall follows these links (`ledger.supply.recalls`). The links of one lot are a list, in which
+A recall follows these links (`ledger.supply.quality.recalls`). The links of one lot are a list, in which
 each entry names the next: a rule reads single entries, because a scan inside of a block goes
 through all changes of that block. Links from a whole product are kept beside those from its lots,
 so that a recall of the product does not have to look at every lot that there ever was.

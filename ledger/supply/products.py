@@ -2,6 +2,7 @@
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
+from ledger.governance.succession import check_not_former
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
@@ -15,7 +16,6 @@ from ledger.schema.goods import (
     product_share_key,
 )
 from ledger.schema.identity import ORGANIZATION, organization_key
-from ledger.succession import check_not_former
 from ledger.supply.parties import registrar
 
 

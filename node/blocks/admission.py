@@ -22,7 +22,7 @@ from ledger.prepare import Prepared, check_signed_within, prepare
 from ledger.queries import principal
 from ledger.request import BlockContext
 from ledger.state import DecodedState, decoded
-from ledger.supply.evidence import evidence_in
+from ledger.supply.queries.evidence import evidence_in
 from node.backend import Busy
 from node.blocks.mempool import COMMITTED_ALREADY
 from node.clock import next_block_ms
@@ -108,7 +108,7 @@ class Admission:
 
         `strict` is for a sender who listens: every attachment must be there, and what the ledger
         would reject at the tip is refused now, but for what has to stand on the chain as evidence
-        (`ledger.supply.evidence`). Gossip is lenient: order on the way is nobody's fault.
+        (`ledger.supply.queries.evidence`). Gossip is lenient: order on the way is nobody's fault.
         """
         context = self._context(block_ms)
         # One memory of decoded entries for the batch: most senders come more than once.

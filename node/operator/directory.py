@@ -19,7 +19,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from client.files import write_whole
 from client.genesis_file import MemberList, load_card, load_genesis, load_members
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import OperatorError
 from node.operator.keys import (

@@ -22,13 +22,13 @@ from chain.errors import InvalidMessage
 from chain.genesis import Member, NodeEntry
 from chain.keys import SigningKey, Suite
 from chain.types import MemberId, Role
-from client.encrypted_file import MODERATE, KdfLimits
+from client.crypto.sealing import Random, new_private_key
 from client.errors import WalletError
 from client.files import read_bounded, write_whole
-from client.passphrase import PASSPHRASE_BYTES_MAX
 from client.redacted import Redacted
-from client.sealing import Random, new_private_key
-from client.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
+from client.wallets.encrypted_file import MODERATE, KdfLimits
+from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
+from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from node.operator.errors import OperatorError
 from p2p.tls import Identity
 

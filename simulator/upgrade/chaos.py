@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.genesis import PARAMETER_RANGES, Parameters, check_parameters
 from ledger.schema.consortium import ParametersChange
-from simulator.chaos import Chaos, mend
-from simulator.swarm import Knobs
+from simulator.faults.chaos import Chaos, mend
+from simulator.faults.swarm import Knobs
+from simulator.simulation import NotReached, World
 from simulator.upgrade.releases import Samples
-from simulator.world import NotReached, World
 
 AFTER_BLOCKS: Final = (1, 1, 2, 3, 5, 8)
 CHANGE_BLOCKS: Final = 4

@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from simulator.machine import Committed, Machine
-from simulator.observers import Observer
+from simulator.checks.observers import Observer
+from simulator.runtime.machine import Committed, Machine
+from simulator.simulation import World
 from simulator.upgrade.invariants import is_converted
 from simulator.upgrade.releases import Samples
-from simulator.world import World
 
 UPGRADE_GOALS: Final[dict[str, str]] = {
     "mixed": "nodes of both releases sealed one block",

@@ -10,8 +10,8 @@ from itertools import combinations
 
 from chain.transaction import BODY, SIGNED
 from consensus.messages import Message, PrePrepare
-from simulator.invariants import Invariant, quorum_of
-from simulator.machine import Committed, Machine
+from simulator.checks.invariants import Invariant, quorum_of
+from simulator.runtime.machine import Committed, Machine
 from simulator.upgrade.releases import Samples
 from storage import keyspace
 

@@ -7,7 +7,7 @@ from ledger.actions import Action
 from ledger.schema.consortium import RulesActivate
 from p2p.versions import Release
 from simulator.clients import Submission
-from simulator.world import World
+from simulator.simulation import World
 
 
 class Releases(NamedTuple):

@@ -10,9 +10,11 @@ from operator import attrgetter
 from typing import Final
 
 from chain.transaction import BODY, SIGNED
-from simulator.chaos import mend
+from simulator.checks.invariants import INVARIANTS
+from simulator.checks.violation import Violation
 from simulator.clients import Submission, SubmissionState
-from simulator.invariants import INVARIANTS
+from simulator.faults.chaos import mend
+from simulator.faults.swarm import Knobs, draw
 from simulator.run import (
     DecisionViews,
     Outcome,
@@ -24,13 +26,11 @@ from simulator.run import (
     known_and_honest,
     run_seed,
 )
-from simulator.swarm import Knobs, draw
+from simulator.simulation import World
 from simulator.upgrade.chaos import UpgradeChaos
 from simulator.upgrade.goals import UpgradeGoalWatch
 from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
-from simulator.violation import Violation
-from simulator.world import World
 
 CHAOS_S_MIN: Final = 15.0
 """Time for all to upgrade and vote. Networks of more than `SMALL` machines cost too much for that,

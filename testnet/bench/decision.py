@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from chain.keys import EncryptionKey, Suite
-from ledger.decision import Actor, Target, decide
+from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import (
     CONSENT,

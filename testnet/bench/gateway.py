@@ -10,10 +10,10 @@ from typing import Any, Final
 from chain.keys import Suite
 from client.api import Api
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
-from client.category import Recipient
+from client.crypto.category import Recipient
 from client.genesis_file import load_genesis
 from client.transport import Call, Transport
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
 from testnet.bench.load import CONTENT, VALID_MS

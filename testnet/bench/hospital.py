@@ -19,8 +19,8 @@ from client.fhir_json import Number, Value
 from gateway.database.engines import open_database
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
-from gateway.records.catalogue import Catalogue, CatalogueItem
 from gateway.records.permissions import Requester
+from gateway.records.record_index import Catalogue, CatalogueItem
 from gateway.submitter import Submitter
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import (

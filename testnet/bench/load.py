@@ -8,10 +8,10 @@ from typing import Final
 
 from client.api import Api
 from client.builder import BuiltTransaction, Network, TransactionBuilder
-from client.category import CategoryKey, Recipient
+from client.crypto.category import CategoryKey, Recipient
 from client.genesis_file import load_genesis
 from client.transport import Call, Transport
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig

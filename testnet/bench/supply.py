@@ -16,7 +16,7 @@ from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.event_capture import EventToCapture, add_event, standalone
 from client.supply_api import SupplyApi
-from client.wallet import Wallet, load_wallet
+from client.wallets.wallet import Wallet, load_wallet
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.chain.chain_world import World
+from tests.chain.harness import World
 
 
 @pytest.fixture(scope="session")

@@ -9,7 +9,7 @@ from chain.document import from_document, schema, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS, Genesis, Member, check_genesis
 from chain.keys import EncryptionKey
-from tests.chain.chain_world import World
+from tests.chain.harness import World
 
 
 def test_document_and_bytes_are_the_same_genesis(world: World) -> None:

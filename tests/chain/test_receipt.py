@@ -7,7 +7,7 @@ from chain.errors import InvalidMessage
 from chain.lineage import LineageStep
 from chain.receipt import RECEIPT, verify_receipt
 from chain.validators import ValidatorSet
-from tests.chain.chain_world import NAMES, World
+from tests.chain.harness import NAMES, World
 
 
 def refused(call: object) -> str:

@@ -20,17 +20,17 @@ import pytest
 from chain.genesis import Genesis, Member, NodeEntry, Parameters
 from chain.keys import Suite
 from chain.transport import transport_certificate
-from cli import inviting
+from cli.keys import invitations
 from client.builder import TransactionBuilder
-from client.category import CategoryName, Recipient, open_category_key
-from client.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
-from client.encrypted_file import KdfLimits
-from client.sealing import new_private_key
-from client.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from ledger import patient_queries
+from client.crypto.category import CategoryName, Recipient, open_category_key
+from client.crypto.sealing import new_private_key
+from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
+from client.wallets.encrypted_file import KdfLimits
+from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
+from ledger.access import patient_queries
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import ACCESS, ACCESS_PREFIX
-from node.api.app import make_app, serve
+from node.api.server.app import make_app, serve
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 from tests.node.api.solo import ME, Clock, Consortium, Solo
@@ -283,7 +283,7 @@ class MemberCommands:
                 return await super().read()
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(inviting, "CosigningApi", Answered)
+            patch.setattr(invitations, "CosigningApi", Answered)
             yield "--fingerprint", fingerprint(card(wallet))
 
     def id_of(self, wallet: str) -> str:

@@ -12,17 +12,17 @@ import pytest
 from aiohttp import web
 
 from chain.block import Result
-from cli import bundle_submission
 from cli.connection import Address, Endpoint, UnlockedWallet
+from cli.records import bundle_submission
 from client.intent import Intent, IntentFile
-from client.wallet import Wallet, load_wallet, save_wallet
+from client.wallets.wallet import Wallet, load_wallet, save_wallet
 from client.wire import SUBMISSION
 from ledger import queries
 from ledger.prepare import prepare
 from ledger.schema.identity import principal_key
 from node.operator.errors import OperatorError
 from testnet import state
-from tests.client.client_world import (
+from tests.client.harness import (
     FAST,
     Consortium,
     Interruption,

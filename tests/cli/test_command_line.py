@@ -13,7 +13,7 @@ import click
 import pytest
 
 from cli.main import ALL_COMMANDS, cli
-from client.wallet import decrypt_wallet
+from client.wallets.wallet import decrypt_wallet
 from node.assembly import begin_chain
 from node.operator.directory import Directory, read_card, read_genesis
 from storage.attachments import AttachmentStore

@@ -21,13 +21,12 @@ from chain.genesis import NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
-from cli.bundle_submission import VALIDITY_MS, now_ms
+from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
 from client.builder import TransactionBuilder
 from client.genesis_file import save_card
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger.schema.consortium import NodeAnnounce
-from tests import next_release
 from tests.cli.member_commands import (
     MemberCommands,
     StaffedConsortium,
@@ -36,7 +35,8 @@ from tests.cli.member_commands import (
     settings,
 )
 from tests.cli.terminal import Terminal
-from tests.ledger.governance_world import card_of
+from tests.ledger.governance_harness import card_of
+from tests.support import next_release
 
 B_KEY = SigningKey(b"b" * 32)
 OTHER_KEY = SigningKey(b"o" * 32)

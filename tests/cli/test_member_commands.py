@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from chain.keys import EncryptionKey
-from cli import bundle_submission
+from cli.records import bundle_submission
 from client.builder import TransactionBuilder
 from client.genesis_file import save_genesis
-from client.wallet import load_wallet, recipient
+from client.wallets.wallet import load_wallet, recipient
 from ledger.codes import REJECTIONS
 from ledger.schema.consent import ReaderIntroduce
 from tests.cli.member_commands import (

@@ -18,7 +18,7 @@ from aiohttp.test_utils import TestServer
 
 from chain.document import to_document
 from cli.main import main
-from client.wallet import Wallet, card, load_wallet, save_wallet
+from client.wallets.wallet import Wallet, card, load_wallet, save_wallet
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE

@@ -11,11 +11,11 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from cli.cosign import take_part
-from client.cosigning import Draft
+from cli.keys.cosign import take_part
 from client.errors import WalletError
-from client.recovery_sheet import sheet_code, wallet_of_sheet
-from client.wallet import card, new_wallet, save_wallet
+from client.wallets.cosigning import Draft
+from client.wallets.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallets.wallet import card, new_wallet, save_wallet
 from ledger.schema.recovery import PatientActivate
 from node.operator.errors import OperatorError
 from tests.cli import test_member_commands

@@ -9,7 +9,7 @@ import pytest
 
 from client.files import read_bounded
 from client.intent import IntentFile
-from client.wallet import load_wallet
+from client.wallets.wallet import load_wallet
 from ledger.codes import REJECTIONS
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRES_MS, EXPIRY, LOT, PRODUCT, SupplyCommands

@@ -8,7 +8,7 @@ from hashlib import sha256
 
 import pytest
 
-from client.wallet import load_wallet
+from client.wallets.wallet import load_wallet
 from ledger.ids import event_category, organization_owner
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRES_MS, EXPIRY, LOT, PRODUCT, SupplyCommands

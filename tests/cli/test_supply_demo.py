@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.supply_demo import run_supply_demo
+from cli.supply.demo import run_supply_demo
 from testnet.state import load_testnet
 from tests.cli.member_commands import settings
 from tests.cli.supply_commands import serve_supply_node

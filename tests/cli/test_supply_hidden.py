@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from client.api import Api
-from client.wallet import load_wallet
+from client.wallets.wallet import load_wallet
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
 

@@ -12,7 +12,7 @@ import pytest
 from client.api import Api, connect
 from client.errors import ApiError
 from client.supply_api import SupplyApi
-from client.wallet import load_wallet
+from client.wallets.wallet import load_wallet
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
 from tests.cli.supply_commands import PRODUCT, SupplyCommands, serve_supply_node

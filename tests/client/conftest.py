@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from client.encrypted_file import KdfLimits
-from client.sealing import Random
-from tests.client.client_world import FAST, Consortium, Ledger, found_consortium
+from client.crypto.sealing import Random
+from client.wallets.encrypted_file import KdfLimits
+from tests.client.harness import FAST, Consortium, Ledger, found_consortium
 
 
 @pytest.fixture(scope="session")

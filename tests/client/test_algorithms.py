@@ -14,12 +14,12 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from nacl.pwhash import argon2id
 from nacl.secret import Aead
 
-from client.category import CategoryName, new_category_key
-from client.content import CONTENT_ID, HEADER_BYTES, content_id_of, seal_content
-from client.encrypted_file import KdfLimits
-from client.key_replacement import _one_more
-from client.sealing import Random, seal
-from client.wallet import new_wallet
+from client.crypto.category import CategoryName, new_category_key
+from client.crypto.content import CONTENT_ID, HEADER_BYTES, content_id_of, seal_content
+from client.crypto.sealing import Random, seal
+from client.wallets.encrypted_file import KdfLimits
+from client.wallets.key_replacement import _one_more
+from client.wallets.wallet import new_wallet
 from node.operator.keys import NODE_KEYS, SERVICE_WALLET, new_organization, save_organization
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3)

@@ -15,14 +15,14 @@ from aiohttp import web
 from chain.keys import SigningKey
 from client.api import AHEAD_MS_MAX, Api, connect
 from client.builder import BuiltTransaction, TransactionBuilder
-from client.category import Recipient
+from client.crypto.category import Recipient
+from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
-from client.sealing import Random
 from client.submission import organization_recipient
 from client.transport import RetryPolicy, Transport
-from client.wallet import new_wallet
+from client.wallets.wallet import new_wallet
 from ledger.ids import organization_owner
-from tests.client.client_world import (
+from tests.client.harness import (
     VALID_UNTIL_MS,
     Consortium,
     Interruption,

@@ -12,18 +12,18 @@ from chain.keys import Domain, SigningKey, Suite
 from chain.transaction import BODY, SIGNED
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
-from client.category import CategoryName, Recipient, open_category_key
+from client.crypto.category import CategoryName, Recipient, open_category_key
+from client.crypto.sealing import Random, new_private_key
 from client.errors import NotForUs
-from client.sealing import Random, new_private_key
 from client.submission import BundleSubmission, organization_recipient, prepare_bundle
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger import queries
 from ledger.actions import ACTION
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.identity import PatientRegister
 from ledger.schema.record import CategoryOpen, RecordPut
-from tests.client.client_world import VALID_UNTIL_MS, Consortium, Ledger
-from tests.samples import bundles
+from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger
+from tests.support.samples import bundles
 
 PATIENT = {"resourceType": "Patient", "id": "p-1", "name": [{"family": "CANARY-Kowalczyk"}]}
 LATER = {"resourceType": "Observation", "subject": {"reference": "Patient/p-1"}}

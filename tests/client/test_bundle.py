@@ -10,7 +10,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from client.bundle import Bundle, read_bundle
-from tests.samples import bundles
+from tests.support.samples import bundles
 
 PATIENT = {
     "resourceType": "Patient",

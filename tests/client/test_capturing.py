@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from client.api import Api, connect
 from client.builder import TransactionBuilder
-from client.category import SEALS, CategoryKey, CategoryName, new_category_key
+from client.crypto.category import SEALS, CategoryKey, CategoryName, new_category_key
+from client.crypto.sealing import Random
 from client.epcis.document import parse_document
 from client.epcis.events import Event
 from client.epcis.facts import capture_of
@@ -29,15 +30,14 @@ from client.event_capture import (
     standalone,
 )
 from client.reading import RecordReader
-from client.sealing import Random
 from client.transport import RetryPolicy
-from client.wallet import Wallet, new_wallet
+from client.wallets.wallet import Wallet, new_wallet
 from client.writing import CategoryTarget, event_target
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EVENT, EventContent, EventEntry, SupplyCapture
 from ledger.schema.goods import event_key as entry_key
 from ledger.schema.supply_fields import ItemGroup
-from tests.client.client_world import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 
 QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
 CONTEXT = "https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"

@@ -5,7 +5,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from chain.keys import Suite
-from client.category import (
+from client.crypto.category import (
     SEALS,
     CategoryKey,
     CategoryName,
@@ -15,8 +15,8 @@ from client.category import (
     open_category_key,
     seal_category_key,
 )
+from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import NotForUs, Tampered
-from client.sealing import PrivateKey, Random, new_private_key
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 0)
 PATIENT, HOSPITAL, STRANGER = b"p" * 16, b"h" * 16, b"s" * 16

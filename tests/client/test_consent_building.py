@@ -8,19 +8,20 @@ import pytest
 from chain.errors import InvalidMessage
 from chain.keys import Suite
 from client.builder import AccessClaim, BuiltTransaction, Provision, ProxyScope, TransactionBuilder
-from client.category import CategoryKey, CategoryName, Recipient, open_category_key
-from client.content import content_id_of, reference_of
+from client.crypto.category import CategoryKey, CategoryName, Recipient, open_category_key
+from client.crypto.content import content_id_of, reference_of
+from client.crypto.note import NOTE, NOTE_BYTES_MAX, open_note, seal_note
+from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import NotForUs, Tampered
-from client.note import NOTE, NOTE_BYTES_MAX, open_note, seal_note
 from client.reading import open_record
-from client.sealing import PrivateKey, Random, new_private_key
-from client.wallet import Wallet, card, new_wallet, recipient
-from ledger import patient_queries, queries
+from client.wallets.wallet import Wallet, card, new_wallet, recipient
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.ids import access_id, organization_owner
 from ledger.schema.care import CarePlanPropose, EmergencyOpen, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
-from tests.client.client_world import VALID_UNTIL_MS, Consortium, Ledger
+from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger
 
 HOSPITAL_B = organization_owner("hospital-b")
 TEXT = b"CANARY allergic to penicillin"

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from client.category import CategoryKey, CategoryName, new_category_key
-from client.content import (
+from client.crypto.category import CategoryKey, CategoryName, new_category_key
+from client.crypto.content import (
     CHUNK_BYTES,
     CONTENT_ID,
     HEADER_BYTES,
@@ -26,8 +26,8 @@ from client.content import (
     seal_content,
     seal_stream,
 )
+from client.crypto.sealing import Random
 from client.errors import Tampered
-from client.sealing import Random
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3)
 RECORD = b"o" * 16 + b"r" * 16

@@ -3,9 +3,9 @@
 import os
 
 from chain.keys import Suite
+from client.crypto.sealing import new_private_key
 from client.dispensing import TAG_BYTES, patient_of, tag_keys, tag_of
-from client.sealing import new_private_key
-from client.wallet import new_wallet
+from client.wallets.wallet import new_wallet
 
 PATIENTS = [f"patient {number}" for number in range(50)]
 

@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from client.category import CategoryKey, CategoryName
+from client.crypto.category import CategoryKey, CategoryName
 from client.epcis.facts import capture_of
 from client.epcis_reading import REST, OpenedEvent, compare
 from client.event_capture import event_key, standalone
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, EventEntry
-from ledger.supply.facts import facts_of
+from ledger.supply.events.facts import facts_of
 from tests.client.epcis.event_world import AGGREGATION, OBJECT, OTHER_PACK, PACK, bent, read
 
 GTIN = "09521141012345"

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
 from client.fhir_json import DEPTH_MAX, Number, canonical, parse
-from tests.cpu_time import cpu_s
+from tests.support.cpu_time import cpu_s
 
 CANARY = "Kowalczyk-77"
 

@@ -16,9 +16,9 @@ from client.genesis_file import (
     save_genesis,
     write_document,
 )
-from client.wallet import card
-from tests.client.client_world import Consortium
-from tests.ledger.governance_world import card_of
+from client.wallets.wallet import card
+from tests.client.harness import Consortium
+from tests.ledger.governance_harness import card_of
 
 
 def refused(path: Path) -> tuple[str, str]:

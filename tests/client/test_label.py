@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from client.label import LABEL_BYTES, NO_LABEL, label_of
+from client.crypto.label import LABEL_BYTES, NO_LABEL, label_of
 
 
 def fields(**resource: object) -> list[str]:

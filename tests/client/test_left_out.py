@@ -8,7 +8,7 @@ import pytest
 from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey, Suite
 from client.builder import Network, TransactionBuilder
-from client.category import (
+from client.crypto.category import (
     CategoryKey,
     CategoryName,
     Recipient,
@@ -16,10 +16,10 @@ from client.category import (
     open_category_key,
     seal_category_key,
 )
-from client.note import open_note, seal_note
-from client.product_key import open_product_key, seal_product_key
-from client.sealing import new_private_key
-from client.wallet import new_wallet
+from client.crypto.note import open_note, seal_note
+from client.crypto.product_key import open_product_key, seal_product_key
+from client.crypto.sealing import new_private_key
+from client.wallets.wallet import new_wallet
 
 UNUSABLE = {
     "zeros": EncryptionKey(1, bytes(32)),

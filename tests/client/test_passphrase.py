@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from client.errors import WalletError
-from client.passphrase import FILE_VARIABLE, read_passphrase
+from client.wallets.passphrase import FILE_VARIABLE, read_passphrase
 
 
 def refused(*, environment: dict[str, str] | None = None, **how: object) -> str:

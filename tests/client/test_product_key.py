@@ -8,10 +8,10 @@ import pytest
 
 from chain.errors import InvalidMessage
 from chain.keys import Suite
-from client.category import Recipient
+from client.crypto.category import Recipient
+from client.crypto.product_key import KEY_BYTES, open_product_key, seal_product_key, sealed_to
+from client.crypto.sealing import new_private_key
 from client.errors import NotForUs, Tampered
-from client.product_key import KEY_BYTES, open_product_key, seal_product_key, sealed_to
-from client.sealing import new_private_key
 from ledger.ids import organization_owner
 
 CHAIN = "net"

@@ -10,14 +10,14 @@ import pytest
 from client.api import Api, connect
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
+from client.crypto.sealing import Random
 from client.errors import ApiError, NotForUs, Tampered
 from client.reading import RecordReader, Retracted, open_record
-from client.sealing import Random
 from client.submission import BundleSubmission, prepare_bundle
 from client.transport import RetryPolicy
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from ledger.schema.record import RECORD, record_key
-from tests.client.client_world import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 
 QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
 PATIENT = {"resourceType": "Patient", "id": "p-1", "name": [{"family": "CANARY"}]}

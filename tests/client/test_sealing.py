@@ -4,8 +4,15 @@ import pytest
 
 from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey, Suite
+from client.crypto.sealing import (
+    PRIVATE_BYTES,
+    PrivateKey,
+    Random,
+    new_private_key,
+    open_sealed,
+    seal,
+)
 from client.errors import Tampered
-from client.sealing import PRIVATE_BYTES, PrivateKey, Random, new_private_key, open_sealed, seal
 
 SECRET = b"CANARY-secret-CANARY-secret-1234"
 SUITES = list(Suite)

@@ -17,8 +17,8 @@ from client.errors import ApiError
 from client.verifier import NotVerified
 from client.wire import to_base64url
 from storage.state import StateTree
-from tests.chain.chain_world import NAMES, World
-from tests.client.client_world import Node
+from tests.chain.harness import NAMES, World
+from tests.client.harness import Node
 from tests.storage.held_buckets import HeldBuckets
 
 KEY, VALUE = b"a key", b"its value"

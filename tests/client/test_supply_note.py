@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from client.category import Recipient
+from client.crypto.category import Recipient
+from client.crypto.note import open_note, seal_note
 from client.errors import NotForUs, Tampered
-from client.note import open_note, seal_note
-from client.wallet import Wallet, new_wallet
+from client.wallets.wallet import Wallet, new_wallet
 from ledger.ids import organization_owner
 
 CHAIN = "net"

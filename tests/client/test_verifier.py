@@ -5,7 +5,7 @@ import pytest
 from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT
 from client.verifier import NotVerified, parse_trusted, statement, verify
-from tests.chain.chain_world import World
+from tests.chain.harness import World
 
 
 @pytest.fixture(scope="module")

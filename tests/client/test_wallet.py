@@ -11,12 +11,12 @@ import msgspec
 import pytest
 
 from chain.keys import SigningKey, Suite
-from client.category import CategoryKey, CategoryName
-from client.encrypted_file import KdfLimits
+from client.crypto.category import CategoryKey, CategoryName
+from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import WalletError
 from client.files import write_whole
-from client.sealing import PrivateKey, Random, new_private_key
-from client.wallet import (
+from client.wallets.encrypted_file import KdfLimits
+from client.wallets.wallet import (
     Wallet,
     card,
     decrypt_wallet,
@@ -81,7 +81,9 @@ def test_files_that_are_no_wallet_are_refused(cut: bytes) -> None:
 def test_a_file_cannot_ask_for_all_of_the_memory(
     wallet: Wallet, rng: Random, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("client.encrypted_file._derive", lambda passphrase, header: bytes(32))
+    monkeypatch.setattr(
+        "client.wallets.encrypted_file._derive", lambda passphrase, header: bytes(32)
+    )
     greedy = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(1, 2 << 30), rng)
     assert refused(greedy).code == "wallet.malformed"
     slow = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(1_000, 8_192), rng)

@@ -11,17 +11,17 @@ import pytest
 from client.api import Api, connect
 from client.builder import AccessClaim, Provision, TransactionBuilder
 from client.bundle import read_bundle
+from client.crypto.sealing import Random
 from client.errors import ApiError, NotForUs
 from client.reading import RecordReader
-from client.sealing import Random
 from client.submission import organization_recipient, prepare_at
 from client.transport import RetryPolicy
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from client.writing import CategoryTarget, category_target
 from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
-from tests.client.client_world import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 
 QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
 PATIENT = {"resourceType": "Patient", "id": "p-1"}

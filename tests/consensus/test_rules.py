@@ -86,7 +86,7 @@ def test_every_cited_rule_is_on_the_page_and_the_page_is_named() -> None:
 
 
 def test_the_bugs_and_stories_that_show_a_rule_exist() -> None:
-    bank = (ROOT / "docs" / "reliability-bank.md").read_text()
+    bank = (ROOT / "docs" / "seeded-bugs.md").read_text()
     regressions = (ROOT / "tests/simulator/regressions").glob("test_*.py")
     stories = {
         int(number)

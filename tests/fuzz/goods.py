@@ -15,7 +15,7 @@ from ledger.schema.quality import RecallOpen
 from testnet.bench.supply import MAKER, Goods
 from testnet.goods import events, names
 from testnet.state import load_testnet
-from tests.network.world import WAIT_S, Testnet, in_half_an_hour_ms
+from tests.network.harness import WAIT_S, Testnet, in_half_an_hour_ms
 
 LOT, EXPIRY = "FUZZED", "2031-12-31"
 PLACE = names.link("414/9521141000038")

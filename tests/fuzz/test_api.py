@@ -32,16 +32,16 @@ from schemathesis.specs.openapi.checks import (
 from chain.keys import Suite
 from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
-from client.category import Recipient
-from client.wallet import Wallet, card, new_wallet
+from client.crypto.category import Recipient
+from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, SUBMISSION, TOKEN_PATH, Submission
 from ledger.ids import organization_owner
 from ledger.schema.identity import principal_key
-from node.api.calls import CHAIN_BYTES
+from node.api.server.calls import CHAIN_BYTES
 from testnet.goods import names
-from tests import campaign
 from tests.fuzz.goods import HOOK_HOST, container, subscription, with_events, with_goods
-from tests.network.world import Testnet, in_half_an_hour_ms
+from tests.network.harness import Testnet, in_half_an_hour_ms
+from tests.support import campaign
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT: Final = "hospital-a"

@@ -13,8 +13,8 @@ from chain.codec import Codec
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from p2p.hello import GREETING
-from tests import campaign
 from tests.fuzz.shapes import all_codecs, damaged, garbage, values
+from tests.support import campaign
 
 CODECS = all_codecs()
 BUDGET = campaign.budget(6)

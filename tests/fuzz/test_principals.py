@@ -9,8 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from ledger import queries
 from ledger.schema.identity import KeyRotate, PrincipalEnrol, StaffKind
-from tests import campaign
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
     World,
@@ -19,6 +18,7 @@ from tests.ledger.ledger_world import (
     person,
     registration,
 )
+from tests.support import campaign
 
 NEWCOMERS = ("carla", "dan", "eve")
 FOUNDERS = ("admin-a", "doctor-a", "sensor-a", "guardian-a", "admin-b", "admin-w", "gateway-w")

@@ -24,20 +24,21 @@ from client.epcis.identifiers import parse_identifier
 from client.errors import WalletError
 from client.genesis_file import load_genesis
 from client.verifier import NotVerified, parse_trusted, verify
-from client.wallet import KdfLimits, decrypt_wallet, encrypt_wallet, new_wallet
+from client.wallets.wallet import KdfLimits, decrypt_wallet, encrypt_wallet, new_wallet
 from client.wire import SUBMISSION, to_base64url
-from node.api import assertions, bodies
-from node.api.batch import Frames
-from node.api.problems import Problem
+from node.api.auth import assertions
+from node.api.routes.batch import Frames
+from node.api.server import bodies
+from node.api.server.problems import Problem
 from node.operator.config import SETTINGS, load_file
 from node.operator.errors import OperatorError
 from node.operator.tomlfile import node_toml
 from p2p import frames, wire
 from p2p.hello import GREETING, Refused, check_hello
-from tests import campaign
-from tests.chain.chain_world import World
+from tests.chain.harness import World
 from tests.client.epcis.event_world import EVENTS, document, written
 from tests.fuzz.shapes import GARBAGE, damaged, garbage, values
+from tests.support import campaign
 
 BUDGET = campaign.budget(40)
 CHEAP = KdfLimits(1, 8 << 10)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.gateway_world import Hospitals, World
+from tests.gateway.harness import Hospitals, World
 
 
 @pytest.fixture(scope="session")

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from client.builder import AccessClaim
-from client.category import CategoryKey, CategoryName, open_category_key
-from client.wallet import Wallet
+from client.crypto.category import CategoryKey, CategoryName, open_category_key
+from client.wallets.wallet import Wallet
 from gateway.failures import Failures
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.key_release import KeyReleaser
@@ -15,9 +15,9 @@ from gateway.keys.rotation import KeyRotator
 from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
 from gateway.records.writing import RecordWriter
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.ids import access_id
-from tests.gateway.gateway_world import SOON_S, Hospital, World
+from tests.gateway.harness import SOON_S, Hospital, World
 
 HELD_S = 0.2
 """How long to check that something does not happen."""

@@ -18,7 +18,7 @@ from ledger.rules import Lane
 from ledger.schema.identity import PRINCIPAL, principal_key
 from storage import keyspace
 from tests.fuzz.shapes import values
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 from tests.node.api.solo import Solo
 
 T = TypeVar("T")

@@ -9,9 +9,9 @@ from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from gateway.records.access_log import WAITING_MAX, AccessLogger, Logged
 from gateway.submitter import NoQuorum
-from ledger import patient_queries
+from ledger.access import patient_queries
 from node.backend import Busy
-from tests.gateway.gateway_world import SOON_S, World, until
+from tests.gateway.harness import SOON_S, World, until
 
 
 def own(world: World, record: bytes) -> AccessClaim:

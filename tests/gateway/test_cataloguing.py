@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from typing import cast
 
 from gateway.follower import FollowedAction, FollowedBlock
-from gateway.records.catalogue import Catalogue
-from gateway.records.catalogue_follower import CatalogueUpdater
+from gateway.records.record_index import Catalogue
+from gateway.records.record_index_follower import CatalogueUpdater
 from ledger.ids import new_record_id, organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
-from tests.gateway.gateway_world import Hospital, World
+from tests.gateway.harness import Hospital, World
 
 
 class RecordingCatalogue:

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.keys import EncryptionKey
-from client.wallet import card, new_wallet
+from client.wallets.wallet import card, new_wallet
 from gateway import failures
 from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.gateway import Gateway
@@ -18,9 +18,9 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consent import ConsentRevoke
 from node import containment
-from node.api.events import _events_of, _Heard
+from node.api.routes.events import _events_of, _Heard
 from tests.gateway.following import epochs, log, soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 from tests.gateway.odd_blocks import odd_values, set_encryption_key, slipped_in
 from tests.node.test_containment import Damaged
 

@@ -12,10 +12,10 @@ from gateway.records import deferred as module
 from gateway.records.deferred import DeferredAccesses, Refused
 from gateway.records.local_log import LOG_FILE, LocalLogBroken
 from gateway.submitter import NoQuorum
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from tests.gateway.following import soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 TEXT = b'{"resourceType":"Condition"}'
 

@@ -5,19 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from client.wallet import recipient
-from gateway.fhir.demographics import Demographics
+from client.wallets.wallet import recipient
+from gateway.fhir.model.demographics import Demographics
 from gateway.follower import Follower
 from gateway.gateway import ErasingOnly
 from gateway.records import erasure as module
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.consent import AccessRequest
 from node.backend import Busy
 from storage.errors import AttachmentErased
 from tests.gateway.following import Consumers, log, soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 TEXT = b'{"resourceType":"Condition"}'
 

@@ -12,7 +12,7 @@ from gateway.follower import FollowedBlock
 from ledger.schema.consent import ConsentGrant
 from node.backend import Busy
 from tests.gateway.following import failures_of, soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 from tests.gateway.test_follow import Listener, following
 
 

@@ -19,7 +19,7 @@ from ledger.schema.record import RecordPut, RecordRetract
 from node.backend import Busy
 from node.blocks.mempool import Entry
 from tests.gateway.following import failures_of, log, soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 TEXT = b'{"resourceType":"Condition"}'
 

@@ -3,13 +3,14 @@
 import pytest
 
 from client.builder import Provision
-from client.category import CategoryName, seal_category_key
+from client.crypto.category import CategoryName, seal_category_key
 from client.errors import Tampered
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.record import CategoryOpen
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 TEXT = b"text"
 

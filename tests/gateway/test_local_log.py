@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from gateway.records import local_log as module
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
-from ledger.local_log import EMPTY, next_head
+from ledger.access.local_log import EMPTY, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
-from simulator.disk import Loss, MachineDisk, Platter
-from simulator.power import Power, PowerCut
+from simulator.runtime.disk import Loss, MachineDisk, Platter
+from simulator.runtime.power_loss import Power, PowerCut
 from storage.protocols import Disk
 
 ANNA = b"anna............"

@@ -8,11 +8,12 @@ from typing import Any
 import pytest
 
 from chain.codec import Codec
-from client.wallet import card, new_wallet
+from client.wallets.wallet import card, new_wallet
 from gateway import failures
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from tests.gateway.following import log, soon
-from tests.gateway.gateway_world import Hospitals, World
+from tests.gateway.harness import Hospitals, World
 from tests.gateway.odd_blocks import odd_values, set_entry
 from tests.gateway.test_containment import running, settled
 from tests.ledger.test_documentation import ROOT, table

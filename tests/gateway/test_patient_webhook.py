@@ -10,12 +10,12 @@ from aiohttp import test_utils, web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from client.builder import AccessClaim
-from client.wallet import card, new_wallet
+from client.wallets.wallet import card, new_wallet
 from gateway.records import patient_webhook
 from gateway.records.patient_webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
 from ledger.schema.person import PatientMerge
 from tests.gateway.following import Consumers, log, soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 
 @dataclass

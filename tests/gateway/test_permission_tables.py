@@ -13,8 +13,8 @@ from gateway.follower import FollowedAction, FollowedBlock
 from gateway.records import permitted_periods, visibility
 from gateway.records.permissions import Requester
 from gateway.records.visibility import CONCERNED, ID_SHIFT, RETRY_MS, Visibility
+from ledger.access.decision import Target, decide_for_staff, target_of
 from ledger.actions import Action
-from ledger.decision import Target, decide_for_staff, target_of
 from ledger.execute import Execution
 from ledger.ids import emergency_summary, owner_of
 from ledger.prepare import Prepared
@@ -24,7 +24,7 @@ from ledger.schema.identity import ORGANIZATION
 from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.record import SCOPE
 from ledger.state import DecodedState
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     IMAGING,
@@ -35,7 +35,9 @@ from tests.ledger.consent_world import (
     grant,
     revoke,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.edge_cases.harness import HOUR_MS, OddWorld
+from tests.ledger.edge_cases.scenarios import STORIES, founding
+from tests.ledger.harness import (
     GENERAL,
     START_MS,
     DictState,
@@ -45,8 +47,6 @@ from tests.ledger.ledger_world import (
     put,
     record_of,
 )
-from tests.ledger.odd_stories import STORIES, founding
-from tests.ledger.odd_world import HOUR_MS, OddWorld
 
 PATIENTS = ("anna", "ben")
 PURPOSES: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HRESCH")

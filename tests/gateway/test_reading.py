@@ -5,14 +5,10 @@ import asyncio
 import pytest
 
 from client.builder import Provision
-from client.category import seal_category_key
-from client.content import content_id_of, seal_content
-from client.wallet import recipient
-from gateway.fhir.demographics import Demographics
-from gateway.http.fhir.resources import resource_of
-from gateway.records import reading
-from gateway.records.permissions import Requester
-from gateway.refusals import (
+from client.crypto.category import seal_category_key
+from client.crypto.content import content_id_of, seal_content
+from client.wallets.wallet import recipient
+from gateway.errors import (
     Denied,
     Erased,
     Retracted,
@@ -21,7 +17,11 @@ from gateway.refusals import (
     Unknown,
     Unreadable,
 )
-from ledger import patient_queries
+from gateway.fhir.http.resources import resource_of
+from gateway.fhir.model.demographics import Demographics
+from gateway.records import reading
+from gateway.records.permissions import Requester
+from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import EmergencyOpen, ErasureApprove, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
@@ -29,7 +29,7 @@ from ledger.schema.fields import Period
 from ledger.schema.record import RecordAmend
 from node.backend import Busy
 from storage.errors import AttachmentMissing
-from tests.gateway.gateway_world import DAY_MS, World, until
+from tests.gateway.harness import DAY_MS, World, until
 
 TEXT = b'{"resourceType":"Condition"}'
 

@@ -3,12 +3,12 @@ its local log."""
 
 import pytest
 
-from client.wallet import recipient
-from gateway.refusals import Unavailable
-from ledger import patient_queries
+from client.wallets.wallet import recipient
+from gateway.errors import Unavailable
+from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import EmergencyOpen
-from tests.gateway.gateway_world import DAY_MS, World
+from tests.gateway.harness import DAY_MS, World
 
 TEXT = b'{"resourceType":"Condition"}'
 

@@ -6,13 +6,13 @@ import asyncio
 import pytest
 
 from client.builder import ProxyScope
-from client.wallet import card, new_wallet, recipient
+from client.wallets.wallet import card, new_wallet, recipient
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.policies import Policies
 from node.backend import Busy
 from tests.gateway.following import Consumers, epochs, log, released, soon
-from tests.gateway.gateway_world import DAY_MS, World
+from tests.gateway.harness import DAY_MS, World
 
 TEXT = b'{"resourceType":"Condition"}'
 

@@ -8,17 +8,17 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from client.builder import ProxyScope
-from client.category import open_category_key
+from client.crypto.category import open_category_key
 from client.errors import NotForUs, Tampered
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from gateway.keys.recoveries import complete_due
 from gateway.keys.resealing import KeyResealer
 from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from tests.gateway.following import Consumers, log
-from tests.gateway.gateway_world import Hospital, World
+from tests.gateway.harness import Hospital, World
 from tests.gateway.test_staff_names import name_for, names_in
 
 

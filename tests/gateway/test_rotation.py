@@ -4,19 +4,20 @@ import asyncio
 
 import pytest
 
-from client.category import CategoryName
+from client.crypto.category import CategoryName
 from client.errors import NotForUs
-from client.wallet import recipient
+from client.wallets.wallet import recipient
 from gateway import follower
 from gateway.database import Database
 from gateway.follower import FollowedBlock
 from gateway.keys import expiry
-from ledger import patient_queries, queries
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.schema.care import EmergencyClose, EmergencyOpen, EmergencyReview
 from ledger.schema.consent import ConsentRevoke
 from node.backend import Busy
 from tests.gateway.following import Consumers, epochs, log, opens, soon
-from tests.gateway.gateway_world import DAY_MS, HOUR_MS, World
+from tests.gateway.harness import DAY_MS, HOUR_MS, World
 
 TEXT = b'{"resourceType":"Condition"}'
 

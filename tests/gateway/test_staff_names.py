@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 from client.builder import ProxyScope
+from client.crypto.note import open_note
 from client.errors import NotForUs
-from client.note import open_note
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
 from gateway.records.staff_names import ReaderIntroducer, StaffNames, read_names
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.schema.consent import ProxyRevoke
 from tests.gateway.following import Consumers, log, soon
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 NAME = "Dr Bo Lind, cardiology"
 

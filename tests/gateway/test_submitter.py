@@ -6,10 +6,10 @@ from hashlib import sha256
 import pytest
 
 from chain.errors import InvalidMessage, Rejected
-from client.wallet import card, new_wallet
+from client.wallets.wallet import card, new_wallet
 from gateway.submitter import VALIDITY_MS, NoQuorum
 from node.backend import Busy
-from tests.gateway.gateway_world import DAY_MS, World, until
+from tests.gateway.harness import DAY_MS, World, until
 
 
 async def test_what_is_committed_is_told_with_its_place(world: World) -> None:

@@ -4,9 +4,9 @@ import asyncio
 from contextlib import closing
 from threading import Event
 
-from gateway.turns import CALLER_THREADS_MAX, THREADS, Turns
+from gateway.fair_executor import CALLER_THREADS_MAX, THREADS, Turns
 from tests.gateway.following import soon
-from tests.gateway.gateway_world import SOON_S
+from tests.gateway.harness import SOON_S
 
 
 async def test_a_caller_gets_no_more_threads_by_asking_often_or_hanging_up() -> None:

@@ -9,15 +9,15 @@ from random import Random
 
 import pytest
 
-from client.category import CategoryKey, CategoryName, new_category_key
+from client.crypto.category import CategoryKey, CategoryName, new_category_key
 from gateway.database import Database
-from gateway.fhir.demographics import Demographics
+from gateway.fhir.model.demographics import Demographics
 from gateway.keys.vault import Vault, open_vault
 from gateway.keys.vault_key import VAULT_KEY, open_vault_key
 from ledger.ids import emergency_summary, owner_of
 from node.operator.errors import OperatorError
 from node.operator.keys import new_organization, save_organization
-from tests.databases import KEY, new_database
+from tests.support.databases import KEY, new_database
 
 OURS = b"our organisation"
 OTHERS = b"other organisati"

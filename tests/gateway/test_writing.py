@@ -8,14 +8,14 @@ import pytest
 from chain.errors import Rejected
 from client.errors import NotForUs
 from client.files import write_whole
-from client.wallet import load_wallet
+from client.wallets.wallet import load_wallet
 from gateway.records.writing import Destination
 from gateway.submitter import NoQuorum
 from ledger import queries
 from ledger.ids import new_case_id, organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.gateway.following import Consumers, opens
-from tests.gateway.gateway_world import World
+from tests.gateway.harness import World
 
 TEXT = b'{"resourceType":"Condition"}'
 

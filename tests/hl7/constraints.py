@@ -1,4 +1,4 @@
-"""Turns the constraints of StructureDefinitions into `gateway.fhir.r4.Invariant`, as JSON.
+"""Turns the constraints of StructureDefinitions into `gateway.fhir.model.r4.Invariant`, as JSON.
 
 fhirpathpy parses the expressions. Choices of types are resolved here, so that the gateway needs
 neither a parser nor a model to evaluate them.
@@ -12,8 +12,8 @@ from fhirpathpy.parser import parse
 from tests.hl7.package import Json, Package, last
 
 IN_CODE = {"ctm-1", "dom-2", "dom-3", "ele-1", "obs-7", "ref-1", "txt-1", "txt-2"}
-"""These look beyond their own element, or at XHTML: `gateway.fhir.validation` and
-`gateway.fhir.invariants` check them, in linear time."""
+"""These look beyond their own element, or at XHTML: `gateway.fhir.model.validation` and
+`gateway.fhir.model.invariants` check them, in linear time."""
 _CORRECTIONS = {
     "'no-show'": "'noshow'",  # app-4: the code as its value set spells it
     "'something'": "'http://terminology.hl7.org/CodeSystem/consentscope'",  # ppc-2 to ppc-5
@@ -42,7 +42,7 @@ def for_fhirpathpy(constraint: Json, path: str) -> Json:
 def invariants(package: Package, path: str) -> Iterator[Json]:
     """Those of a type or backbone element, and those that it puts on datatypes in it."""
     if path.startswith("Bundle"):
-        return  # never stored: `gateway.fhir.bundles` checks what it needs to carry one out
+        return  # never stored: `gateway.fhir.model.bundles` checks what it needs to carry one out
     for each in constraints(package.element(path)):
         yield _invariant(each, _compile(package, each, path), _AT_FAULT.get(each["key"], ""))
     for name, element in package.children(path).items():

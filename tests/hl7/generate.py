@@ -1,11 +1,11 @@
-"""Writes `gateway/fhir/r4/definitions.json`; `scripts/definitions` runs this."""
+"""Writes `gateway/fhir/model/r4/definitions.json`; `scripts/definitions` runs this."""
 
 import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.model.supported import SUPPORTED
 from tests.hl7.constraints import invariants
 from tests.hl7.package import INTEGRITY, NAME, Json, Package, fetch, last, type_name
 from tests.hl7.parameters import parameters
@@ -14,7 +14,7 @@ FILE = Path(__file__).parents[2] / "gateway" / "fhir" / "r4" / "definitions.json
 
 
 def generate(package: Package) -> str:
-    """The text of the file: a `gateway.fhir.r4.Definitions`."""
+    """The text of the file: a `gateway.fhir.model.r4.Definitions`."""
     resources = {name: _resource(package, name) for name in sorted(SUPPORTED)}
     paths = package.reachable()
     bindings = {type_name(each): found for each in paths if (found := _bindings(package, each))}

@@ -10,7 +10,7 @@ from hashlib import sha512
 from pathlib import Path
 from typing import Any
 
-from gateway.fhir.supported import KNOWN_TYPES
+from gateway.fhir.model.supported import KNOWN_TYPES
 from web.libraries import npm
 
 NAME = "hl7.fhir.r4.examples@4.0.1"

@@ -1,4 +1,4 @@
-"""Turns SearchParameter resources into `gateway.fhir.r4.Parameter`, as JSON."""
+"""Turns SearchParameter resources into `gateway.fhir.model.r4.Parameter`, as JSON."""
 
 import re
 from collections.abc import Iterator
@@ -22,7 +22,7 @@ _SEARCHED = {
     "quantity": "Quantity Age Duration Range",
     "uri": "uri url canonical",
 }
-"""The datatypes from which `gateway.fhir.search.extract` takes values of each kind."""
+"""The datatypes from which `gateway.fhir.model.search.extract` takes values of each kind."""
 _OWNING = ("patient", "subject", "beneficiary")
 """The patient compartment has more, such as `performer`; only these say whose record it is."""
 _CAST = re.compile(r"\(([\w.]+) as (\w+)\)|([\w.]+)\.as\((\w+)\)")

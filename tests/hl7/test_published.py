@@ -11,14 +11,14 @@ import fhirpathpy
 import pytest
 from fhirpathpy.models import models
 
-from gateway.fhir.definitions import type_definition
-from gateway.fhir.invariants import broken
-from gateway.fhir.supported import SUPPORTED
-from gateway.fhir.validation import parse_resource
+from gateway.fhir.model.definitions import type_definition
+from gateway.fhir.model.invariants import broken
+from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.model.validation import parse_resource
 from tests.gateway.fhir.minimal import faults
 from tests.gateway.fhir.search.archive import value
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import served
 from tests.hl7.constraints import constraints, for_fhirpathpy
 from tests.hl7.generate import FILE, generate
 from tests.hl7.package import Package, fetch, last, type_name

@@ -12,7 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from ledger.decision import Actor, Target, decide
+from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id
 from ledger.schema.consent import (
     CONSENT,
@@ -26,8 +26,8 @@ from ledger.schema.policies import Policies
 from ledger.state import DecodedState
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
-from tests.ledger.consent_world import ANNA, HOSPITAL_A, HOSPITAL_B
-from tests.ledger.ledger_world import GENERAL, START_MS, DictState, World, person
+from tests.ledger.consent_harness import ANNA, HOSPITAL_A, HOSPITAL_B
+from tests.ledger.harness import GENERAL, START_MS, DictState, World, person
 
 CONSENTS_ALL = 10_000
 ROUNDS = 300

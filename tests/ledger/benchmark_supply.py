@@ -20,8 +20,8 @@ from ledger.prepare import Prepared
 from ledger.schema.supply_fields import EventAction, EventKind
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
-from tests.ledger.ledger_world import DictState
-from tests.ledger.supply.supply_world import TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.harness import DictState
+from tests.ledger.supply.harness import TAG, SupplyWorld, lot, pack, quantities
 
 THINGS = 1_000
 ROUNDS = 7

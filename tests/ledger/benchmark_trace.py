@@ -14,7 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from ledger.schema.goods import ITEM, History, ItemEntry, item_key
-from ledger.supply.trace import trace
+from ledger.supply.queries.trace import trace
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
 from tests.ledger.test_trace import Tale

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.ledger.ledger_world import World
+from tests.ledger.harness import World
 
 
 @pytest.fixture

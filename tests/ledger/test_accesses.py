@@ -7,14 +7,14 @@ import msgspec
 import pytest
 
 from chain.block import OK, Result
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
+from ledger.access.local_log import EMPTY, next_head
 from ledger.ids import emergency_summary
-from ledger.local_log import EMPTY, next_head
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import AccessDispute, AccessLog, AccessResolve, ReaderIntroduce
 from ledger.schema.fields import Deferred
 from ledger.schema.record import RecordAmend
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     HOSPITAL_B,
@@ -33,7 +33,7 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     GENERAL,
     World,
     digest,

@@ -7,13 +7,14 @@ from itertools import combinations, product
 import pytest
 
 from chain.block import OK
-from ledger import acquaintance, queries
-from ledger.acquaintance import may_know_of
+from ledger import queries
+from ledger.access import care_relationships
+from ledger.access.care_relationships import may_know_of
+from ledger.access.decision import Target, decide
 from ledger.actions import Action
-from ledger.decision import Target, decide
 from ledger.schema.fields import Period
 from ledger.state import decoded
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     IMAGING,
@@ -23,7 +24,7 @@ from tests.ledger.consent_world import (
     emergency,
     grant,
 )
-from tests.ledger.ledger_world import GENERAL, START_MS, World, opening, person
+from tests.ledger.harness import GENERAL, START_MS, World, opening, person
 
 READERS = ("doctor-a", "doctor-b", "nurse-b", "gateway-b")
 PAST = Period(0, START_MS)
@@ -51,7 +52,7 @@ def could_read(world: World, reader: str) -> bool:
     groups = {(SUMMARY, HOSPITAL_A), *(each[:2] for each in queries.categories_of(state, ANNA, 99))}
     return any(
         decide(state, actor(world, reader), Target(ANNA, *group, None, ms), purpose, at_ms).permit
-        for group, ms, purpose in product(groups, (None, 0), acquaintance._PURPOSES)
+        for group, ms, purpose in product(groups, (None, 0), care_relationships._PURPOSES)
     )
 
 
@@ -77,7 +78,7 @@ def test_many_categories_take_no_more_decisions(monkeypatch: pytest.MonkeyPatch)
         return judge(*arguments)
 
     judge: Callable[..., object] = decide
-    monkeypatch.setattr(acquaintance, "decide", counted)
+    monkeypatch.setattr(care_relationships, "decide", counted)
     world, counts = anna(), []
     for number in range(2):
         for each in range(50 * number):

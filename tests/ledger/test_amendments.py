@@ -15,8 +15,7 @@ from ledger.prepare import prepare, prepare_again
 from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen
 from ledger.schema.identity import PrincipalEnrol
 from ledger.state import decoded
-from tests import next_release
-from tests.ledger.governance_world import (
+from tests.ledger.governance_harness import (
     activation,
     admission,
     announcement,
@@ -28,7 +27,7 @@ from tests.ledger.governance_world import (
     removal,
     vote,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     ENCRYPTION,
     World,
     digest,
@@ -39,7 +38,8 @@ from tests.ledger.ledger_world import (
     put,
     record_by,
 )
-from tests.next_release import NoticePost, notice_key
+from tests.support import next_release
+from tests.support.next_release import NoticePost, notice_key
 
 THREE = ("admin-a", "admin-b", "admin-w")
 VALIDATORS = ("hospital-a", "hospital-b", "wholesaler")

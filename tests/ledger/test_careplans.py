@@ -3,11 +3,11 @@
 import pytest
 
 from chain.block import OK, Result
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
 from ledger.schema.care import CarePlanRespond, CarePlanRevise, GoalReport
 from ledger.schema.fields import Answer
-from tests.ledger.consent_world import ANNA, appointment, case_of, plan
-from tests.ledger.ledger_world import World, digest, key, person
+from tests.ledger.consent_harness import ANNA, appointment, case_of, plan
+from tests.ledger.harness import World, digest, key, person
 
 KNEE = case_of("anna", "knee")
 

@@ -6,13 +6,13 @@ from itertools import pairwise
 import pytest
 
 from chain.block import OK, Result
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
 from ledger.ids import new_consent_id
 from ledger.schema.consent import AccessDecide
 from ledger.schema.fields import Effect, Period, StandingKey
 from ledger.schema.policies import Policies
 from ledger.schema.record import SCOPED_CATEGORIES_MAX, RecordAmend, RecordPut, RecordRetract
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     HOSPITAL_B,
@@ -29,7 +29,7 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     GENERAL,
     START_MS,
     World,

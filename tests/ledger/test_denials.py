@@ -4,12 +4,12 @@ not stop (invariant 3 of docs/ledger.md)."""
 import pytest
 
 from chain.block import OK
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.policies import Policies
 from ledger.schema.record import RecordPut
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     SUMMARY,
     access,
@@ -20,7 +20,7 @@ from tests.ledger.consent_world import (
     grant,
     rotation,
 )
-from tests.ledger.ledger_world import GENERAL, World, digest, opening, put, record_of
+from tests.ledger.harness import GENERAL, World, digest, opening, put, record_of
 
 RECORD = record_of("anna", "x-ray")
 IN_PERSON = consent_of("anna", "doctor-a")

@@ -6,8 +6,11 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey
-from ledger import duty_queries, governance_queries, patient_queries, queries, recoveries
-from ledger.acquaintance import may_know_of
+from ledger import queries
+from ledger.access import patient_queries, task_queries
+from ledger.access.care_relationships import may_know_of
+from ledger.governance import queries
+from ledger.identity import recoveries
 from ledger.ids import organization_owner
 from ledger.schema.care import (
     EmergencyClose,
@@ -24,10 +27,10 @@ from ledger.schema.person import PatientMerge
 from ledger.schema.record import CategoryRotate, RecordPut
 from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
-from ledger.supply.quality_queries import verifications_open
-from ledger.supply.recalled import progress_of
+from ledger.supply.queries.quality import verifications_open
+from ledger.supply.queries.recalled import progress_of
 from node.network.peers import peer_addresses
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     access,
     consent_of,
@@ -40,7 +43,7 @@ from tests.ledger.consent_world import (
     release,
     revoke,
 )
-from tests.ledger.governance_world import (
+from tests.ledger.governance_harness import (
     ADMINISTRATORS,
     admission,
     agree,
@@ -56,7 +59,7 @@ from tests.ledger.governance_world import (
     unseat,
     vote,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
     World,
@@ -66,7 +69,8 @@ from tests.ledger.ledger_world import (
     put,
     record_of,
 )
-from tests.ledger.supply.quality_world import (
+from tests.ledger.supply.harness import RIVALS, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
     answer,
     closing,
     quarantine,
@@ -75,7 +79,6 @@ from tests.ledger.supply.quality_world import (
     releasing,
     sold_to,
 )
-from tests.ledger.supply.supply_world import RIVALS, SupplyWorld, lot, pack, quantities
 
 STAYING = ("admin-b", "admin-r", "admin-w")
 OTHER_KEY = EncryptionKey(1, b"n" * 32)
@@ -90,7 +93,7 @@ def unseated() -> World:
 
 
 def status(world: World, name: str) -> str:
-    entry = governance_queries.proposal(world.state, person(name))
+    entry = queries.proposal(world.state, person(name))
     assert entry is not None
     return entry.status
 
@@ -116,7 +119,7 @@ def test_a_former_member_is_no_peer_and_no_member_but_history_can_name_it() -> N
         each.member for each in peer_addresses(queries.members(world.state), "wholesaler", {})
     ] == ["hospital-b"]
     assert "hospital-a" not in [each.id for each in queries.members(world.state)]
-    assert governance_queries.suspended_members(world.state) == ()
+    assert queries.suspended_members(world.state) == ()
     assert queries.organizations(world.state)[0].name == "Hospital-A"
 
 
@@ -342,14 +345,14 @@ def test_erasures_and_holds_pass_to_the_successor_or_to_all_who_treat(
     assert world.submit("admin-a", hold()) == OK
     leave(world, "hospital-a", successor)
     others = ("hospital-b", "clinic-c", "wholesaler")
-    for listing in (duty_queries.erasures_open, duty_queries.holds_open):
+    for listing in (task_queries.erasures_open, task_queries.holds_open):
         assert [each for each in others if listing(world.state, each, 9)] == stewards
     assert may_know_of(world.state, person("auditor-c"), ANNA, world.timestamp_ms)
     for action in (HoldRelease(hold().hold), ErasureApprove(asked.erasure)):
         assert not world.submit("admin-b" if successor else "admin-w", action).ok
         assert world.submit("auditor-c", action) == OK
-    assert duty_queries.erasures_open(world.state, "clinic-c", 9) == ()
-    assert duty_queries.holds_open(world.state, "clinic-c", 9) == ()
+    assert task_queries.erasures_open(world.state, "clinic-c", 9) == ()
+    assert task_queries.holds_open(world.state, "clinic-c", 9) == ()
 
 
 @pytest.mark.parametrize("successor", ["clinic-c", "hospital-b", None])
@@ -366,7 +369,7 @@ def test_open_cases_find_a_judge_who_is_not_the_accused(
     leave(world, "hospital-a", successor)
     others = ("hospital-b", "clinic-c", "regulator", "wholesaler")
     judges = ["clinic-c"] if successor == "clinic-c" else ["clinic-c", "regulator"]
-    for listing in (duty_queries.reviews_due, duty_queries.disputes_open):
+    for listing in (task_queries.reviews_due, task_queries.disputes_open):
         assert [each for each in others if listing(world.state, each, 9)] == judges
     assert may_know_of(world.state, person("auditor-c"), ANNA, world.timestamp_ms)
     for action in (
@@ -375,8 +378,8 @@ def test_open_cases_find_a_judge_who_is_not_the_accused(
     ):
         assert not world.submit("auditor-b", action).ok
         assert world.submit("auditor-c", action) == OK
-    assert duty_queries.reviews_due(world.state, "clinic-c", 9) == ()
-    assert duty_queries.disputes_open(world.state, "clinic-c", 9) == ()
+    assert task_queries.reviews_due(world.state, "clinic-c", 9) == ()
+    assert task_queries.disputes_open(world.state, "clinic-c", 9) == ()
 
 
 def test_the_successor_completes_and_opens_recoveries_and_merges_patients(cared_for: World) -> None:

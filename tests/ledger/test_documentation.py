@@ -11,23 +11,14 @@ from typing import Any, Final, get_args
 
 import pytest
 
+from ledger.access.patient_queries import local_log
 from ledger.actions import Action
-from ledger.patient_queries import local_log
 from ledger.rules import RULES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
-from tests.ledger.governance_world import agree, card_of, change, decide, joining, leave
-from tests.ledger.ledger_world import World, digest
-from tests.ledger.supply.quality_world import (
-    CASE,
-    acknowledgement,
-    answer,
-    doubt,
-    quarantine,
-    question,
-    recall,
-)
-from tests.ledger.supply.supply_world import (
+from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
+from tests.ledger.harness import World, digest
+from tests.ledger.supply.harness import (
     COLD,
     SupplyWorld,
     groups,
@@ -35,6 +26,15 @@ from tests.ledger.supply.supply_world import (
     pack,
     quantities,
     reading,
+)
+from tests.ledger.supply.quality_harness import (
+    CASE,
+    acknowledgement,
+    answer,
+    doubt,
+    quarantine,
+    question,
+    recall,
 )
 from tests.ledger.test_execute import a_year_of_care
 

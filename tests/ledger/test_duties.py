@@ -4,15 +4,15 @@ patient."""
 import pytest
 
 from chain.block import OK
-from ledger import duty_queries as duties
-from ledger.cases import cases_of
+from ledger.access import task_queries as duties
+from ledger.access.cases import cases_of
 from ledger.ids import logged_ms
 from ledger.schema.care import EmergencyClose, EmergencyReview, ErasureApprove, ErasureRequest
 from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.policies import DAY_MS, Policies
-from tests.ledger.consent_world import access, case_of, emergency, grant, logged
-from tests.ledger.consent_world import consent_of as consent
-from tests.ledger.ledger_world import BLOCK_MS, World, person, put, record_of
+from tests.ledger.consent_harness import access, case_of, emergency, grant, logged
+from tests.ledger.consent_harness import consent_of as consent
+from tests.ledger.harness import BLOCK_MS, World, person, put, record_of
 
 PATIENTS = ("anna", "ben", "carl")
 

@@ -4,11 +4,11 @@ of docs/ledger.md)."""
 import pytest
 
 from chain.block import OK, Result
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.identity import PrincipalEnrol
 from ledger.schema.policies import DAY_MS, HOUR_MS, Policies
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     IMAGING,
     SUMMARY,
@@ -22,7 +22,7 @@ from tests.ledger.consent_world import (
     logged,
     release,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
     World,

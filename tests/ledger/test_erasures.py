@@ -6,8 +6,9 @@ from unittest.mock import patch
 import pytest
 
 from chain.block import OK, Result
-from ledger import patient_queries as queries
-from ledger.erasures import STEP_HASHES_MAX
+from ledger.access import patient_queries as queries
+from ledger.records.erasures import STEP_HASHES_MAX
+from ledger.records.scopes import is_record_erased
 from ledger.schema.care import (
     CarePlanRespond,
     ErasureApprove,
@@ -30,10 +31,9 @@ from ledger.schema.record import (
     ScopeEntry,
     scope_key,
 )
-from ledger.scopes import is_record_erased
 from ledger.state import decoded
-from tests.ledger import ledger_world
-from tests.ledger.consent_world import (
+from tests.ledger import harness
+from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     IMAGING,
@@ -54,7 +54,7 @@ from tests.ledger.consent_world import (
     request,
     rotation,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
     World,
@@ -402,9 +402,7 @@ def test_erasing_a_record_whose_id_is_the_hash_of_an_attachment_spares_that(worl
     victim = digest("somebody else's")
     patient, case = victim[:16], victim[:16] + bytes(16)
     chosen = PatientRegister(patient, key("x").public, ENCRYPTION, GENERAL, digest("seals"))
-    with patch.object(
-        ledger_world, "person", lambda name: patient if name == "x" else person(name)
-    ):
+    with patch.object(harness, "person", lambda name: patient if name == "x" else person(name)):
         assert world.submit("doctor-b", chosen, put(victim), approvals=[("x", key("x"))]) == OK
         assert world.submit("x", ErasureRequest(case, None, victim)) == OK
     assert world.submit("admin-b", ErasureApprove(case)) == OK

@@ -58,7 +58,7 @@ from ledger.schema.recovery import (
 )
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
 from ledger.state import DecodedState
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     HOSPITAL_A,
     access,
     appointment,
@@ -74,7 +74,7 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.governance_world import (
+from tests.ledger.governance_harness import (
     admission,
     announcement,
     departure,
@@ -83,7 +83,7 @@ from tests.ledger.governance_world import (
     suspension,
     vote,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
     GENERAL,

@@ -7,11 +7,12 @@ import pytest
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage, Rejected
-from ledger import governance_queries as queries
+from ledger.access.patient_queries import attestations
 from ledger.actions import ACTION, Action, decode_action
 from ledger.execute import check
+from ledger.governance import queries as queries
+from ledger.governance.voting import VOTES_MIN, count
 from ledger.ids import organization_owner
-from ledger.patient_queries import attestations
 from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry
 from ledger.schema.fields import Side
@@ -25,8 +26,7 @@ from ledger.schema.identity import (
 )
 from ledger.schema.policies import DAY_MS, VOTING_RULES, VOTING_RULES_KEY, VotingRules
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract
-from ledger.voting import VOTES_MIN, count
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     access,
     appointment,
@@ -43,8 +43,8 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.governance_world import decide, reinstatement, suspension, vote
-from tests.ledger.ledger_world import (
+from tests.ledger.governance_harness import decide, reinstatement, suspension, vote
+from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
     DictState,

@@ -8,7 +8,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from ledger import queries
 from ledger.schema.record import RecordAmend, RecordRetract
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     GENERAL,
     World,
     digest,

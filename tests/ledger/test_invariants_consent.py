@@ -8,11 +8,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.schema.consent import ProxyRevoke
 from ledger.schema.fields import Effect, Period, Power, Purpose
 from ledger.schema.record import RecordPut
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     IMAGING,
     access,
     appointment,
@@ -24,8 +24,8 @@ from tests.ledger.consent_world import (
     revoke,
     rotation,
 )
-from tests.ledger.consent_world import logged as logged_id
-from tests.ledger.ledger_world import (
+from tests.ledger.consent_harness import logged as logged_id
+from tests.ledger.harness import (
     BLOCK_MS,
     GENERAL,
     World,

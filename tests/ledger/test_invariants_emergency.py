@@ -7,14 +7,14 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from ledger import duty_queries
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
+from ledger.access import task_queries
 from ledger.ids import emergency_summary, organization_owner
 from ledger.queries import principal
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.policies import Policies
-from tests.ledger.consent_world import access, case_of, decision, emergency, everything
-from tests.ledger.ledger_world import BLOCK_MS, GENERAL, World, opening, person
+from tests.ledger.consent_harness import access, case_of, decision, emergency, everything
+from tests.ledger.harness import BLOCK_MS, GENERAL, World, opening, person
 
 PATIENTS = {"anna": "hospital-a", "ben": "hospital-b"}
 """Who registered them."""
@@ -165,12 +165,12 @@ class Emergencies(RuleBasedStateMachine):
                 for each in waiting
                 if each.owed_by in {hospital, None} and each.hospital != hospital
             ]
-            listed = duty_queries.reviews_due(self.world.state, hospital, limit=99)
+            listed = task_queries.reviews_due(self.world.state, hospital, limit=99)
             assert [each.entry.review_by_ms for each in listed] == sorted(
                 each.review_by_ms for each in owed
             )
             assert {each.emergency for each in listed} == {each.id for each in owed}
-            opened = duty_queries.unreviewed_of(self.world.state, hospital, limit=99)
+            opened = task_queries.unreviewed_of(self.world.state, hospital, limit=99)
             assert [each.emergency for each in opened] == [
                 each.id for each in waiting if each.hospital == hospital
             ]

@@ -7,12 +7,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
 from ledger.execute import execute
 from ledger.schema.care import ErasureApprove, ErasureAttest, HoldRelease
 from ledger.schema.policies import Policies
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordPut
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     case_of,
     consent_of,
     decision,
@@ -21,7 +21,7 @@ from tests.ledger.consent_world import (
     grant,
     hold,
 )
-from tests.ledger.ledger_world import BLOCK_MS, World, digest, opening, person, record_of
+from tests.ledger.harness import BLOCK_MS, World, digest, opening, person, record_of
 
 PATIENTS = ("anna", "ben")
 CATEGORIES = tuple(bytes([number]) * 16 for number in range(3))

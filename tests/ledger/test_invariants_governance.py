@@ -7,13 +7,13 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from ledger import governance_queries as queries
+from ledger.governance import queries as queries
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend, ProposalOpen
 from ledger.schema.fields import Side
 from ledger.schema.policies import VotingRules
-from tests.ledger.consent_world import consent_of, grant
-from tests.ledger.governance_world import ADMINISTRATORS, vote
-from tests.ledger.ledger_world import World, person, put, record_by, record_of
+from tests.ledger.consent_harness import consent_of, grant
+from tests.ledger.governance_harness import ADMINISTRATORS, vote
+from tests.ledger.harness import World, person, put, record_by, record_of
 
 MEMBERS = tuple(ADMINISTRATORS)
 STAFF = {

@@ -25,7 +25,7 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.fields import Side
 from ledger.schema.policies import VotingRules
-from tests.ledger.ledger_world import ENCRYPTION, START_MS, DictState, World, key, person, principal
+from tests.ledger.harness import ENCRYPTION, START_MS, DictState, World, key, person, principal
 
 MEMBERS = tuple(f"m{number}" for number in range(7))
 FOUNDERS = MEMBERS[:3]

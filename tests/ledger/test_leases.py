@@ -5,7 +5,7 @@ import pytest
 from chain.block import OK
 from chain.errors import InvalidMessage
 from ledger import queries
-from ledger.leases import LEASE_MS_MAX
+from ledger.identity.leases import LEASE_MS_MAX
 from ledger.schema.identity import (
     SIGNING_KEYS_MAX,
     KeyLease,
@@ -14,7 +14,7 @@ from ledger.schema.identity import (
     LeasedKind,
     PrincipalEnrol,
 )
-from tests.ledger.ledger_world import BLOCK_MS, ENCRYPTION, World, key, person
+from tests.ledger.harness import BLOCK_MS, ENCRYPTION, World, key, person
 
 FOR_EVER = 2**47
 DELEGATION = LeaseDelegate(person("gateway-a"), ("administrator", "clinician"))

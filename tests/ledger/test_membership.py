@@ -9,12 +9,13 @@ from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
 from chain.readiness import SignedReadiness
 from chain.validators import VALIDATORS_MAX, Validator, ValidatorSet, quorum
-from ledger import governance_queries, queries
-from ledger.membership import READY_HEIGHTS_MAX, READY_MS_MAX
+from ledger import queries
+from ledger.governance import queries
+from ledger.governance.membership import READY_HEIGHTS_MAX, READY_MS_MAX
 from ledger.prepare import check_signed_within, prepare
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import ORGANIZATION, VALIDATORS_KEY, organization_key
-from tests.ledger.governance_world import (
+from tests.ledger.governance_harness import (
     ADMINISTRATORS,
     admission,
     announcement,
@@ -27,7 +28,7 @@ from tests.ledger.governance_world import (
     vote,
     votes_of,
 )
-from tests.ledger.ledger_world import World, encoded, genesis, key, person
+from tests.ledger.harness import World, encoded, genesis, key, person
 
 FIRST = ("hospital-a", "hospital-b", "wholesaler")
 """The validators of genesis. The regulator is a member without a node."""
@@ -52,7 +53,7 @@ def node(world: World, member: str) -> NodeEntry | None:
 
 
 def status(world: World, name: str) -> str:
-    found = governance_queries.proposal(world.state, person(name))
+    found = queries.proposal(world.state, person(name))
     assert found is not None
     return found.status
 
@@ -232,7 +233,7 @@ def test_the_vote_that_admits_shows_that_the_candidate_is_ready(world: World) ->
     ):
         assert world.submit("admin-w", vote("in", "for", *shown)) == NOT_READY
     assert (status(world, "in"), voting(world)) == ("open", FIRST)
-    assert len(governance_queries.votes_on(world.state, person("in"))) == 2
+    assert len(queries.votes_on(world.state, person("in"))) == 2
     # The vote was none, so it may come again.
     assert world.submit("admin-w", vote("in", "for", ready(world, "regulator"))) == OK
     assert "regulator" in voting(world)

@@ -9,14 +9,16 @@ from chain.block import OK, Result
 from chain.card import Card, card_fingerprint, sign_card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Member, Parameters
-from ledger import organizations, queries
+from ledger import queries
 from ledger.genesis import genesis_writes
+from ledger.governance import organizations
 from ledger.ids import organization_owner
 from ledger.prepare import check_signed_within
 from ledger.schema.consortium import PROPOSAL_PREFIX, VOTE_PREFIX
 from ledger.schema.identity import VALIDATORS_KEY, PrincipalEnrol
 from ledger.schema.succession import ADMISSION_PREFIX
-from tests.ledger.governance_world import (
+from tests.ledger.edge_cases.values import fields_of, odd_values, replaced, spots_of
+from tests.ledger.governance_harness import (
     admission,
     card_of,
     decide,
@@ -27,7 +29,7 @@ from tests.ledger.governance_world import (
     suspension,
     vote,
 )
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     ENCRYPTION,
     START_MS,
     DictState,
@@ -38,7 +40,6 @@ from tests.ledger.ledger_world import (
     person,
     principal,
 )
-from tests.ledger.odd_values import fields_of, odd_values, replaced, spots_of
 
 LABORATORY = card_of("laboratory")
 THREE = ("admin-a", "admin-b", "admin-w")

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from chain.codec import Codec, Record
 from ledger.state import DecodedState, Overlay
-from tests.ledger.ledger_world import DictState
+from tests.ledger.harness import DictState
 
 
 class Number(Record, frozen=True):

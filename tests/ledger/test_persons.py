@@ -3,15 +3,15 @@ docs/ledger.md)."""
 
 import pytest
 
-from ledger import persons
-from ledger.decision import Actor, Target, decide
+from ledger.access.decision import Actor, Target, decide
+from ledger.identity import persons
 from ledger.ids import organization_owner
+from ledger.records.scopes import is_record_erased
 from ledger.schema.person import LINKS_MAX, PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
-from ledger.scopes import is_record_erased
 from ledger.state import DecodedState
-from tests.ledger.consent_world import consent_of, grant, hold, rotation
-from tests.ledger.ledger_world import (
+from tests.ledger.consent_harness import consent_of, grant, hold, rotation
+from tests.ledger.harness import (
     GENERAL,
     World,
     digest,

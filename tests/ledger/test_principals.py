@@ -10,7 +10,7 @@ from ledger import queries
 from ledger.execute import admissible
 from ledger.ids import organization_owner
 from ledger.schema.identity import KeyRotate, PrincipalEnrol, StaffKind
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
     GENERAL,

@@ -4,11 +4,11 @@ docs/ledger.md)."""
 import pytest
 
 from chain.block import OK, Result
-from ledger import patient_queries as queries
+from ledger.access import patient_queries as queries
 from ledger.queries import principal
 from ledger.schema.consent import ProxyRevoke
 from ledger.schema.identity import KeyRotate
-from tests.ledger.consent_world import (
+from tests.ledger.consent_harness import (
     ANNA,
     IMAGING,
     access,
@@ -19,7 +19,7 @@ from tests.ledger.consent_world import (
     grant,
     revoke,
 )
-from tests.ledger.ledger_world import GENERAL, World, key, opening, person, put, record_of
+from tests.ledger.harness import GENERAL, World, key, opening, person, put, record_of
 
 RECORD = record_of("anna", "x-ray")
 FOR_B = consent_of("anna", "hospital-b")

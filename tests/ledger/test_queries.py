@@ -10,7 +10,7 @@ from ledger.genesis import genesis_writes
 from ledger.ids import new_record_id, organization_owner, owner_of
 from ledger.schema.record import RecordAmend, record_key, record_version_key
 from ledger.state import DECODED_ENTRIES_MAX, DecodedState
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
     START_MS,

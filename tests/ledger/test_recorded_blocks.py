@@ -3,7 +3,7 @@
 `recorded/rules-N` has the stories of `odd_stories`, with transactions that are rejected among them.
 If this test fails, the change would make a node part from an existing chain: it belongs to a new
 version of the rules. Only a version that is not released yet is recorded anew, with
-`--rewrite-transcripts`. Version 2 is that of `tests.next_release`.
+`--rewrite-transcripts`. Version 2 is that of `tests.support.next_release`.
 """
 
 import lzma
@@ -23,7 +23,7 @@ from ledger import queries
 from ledger.actions import kind_of
 from ledger.codes import REJECTIONS
 from ledger.execute import Execution
-from ledger.governance_queries import proposal as proposal_of
+from ledger.governance.queries import proposal as proposal_of
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
 from ledger.versions import RULE_SETS
@@ -31,13 +31,13 @@ from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from storage.memory import memory_store
-from tests import next_release
-from tests.ledger.governance_world import activation, card_of, change, joining
-from tests.ledger.ledger_world import START_MS, digest, key
-from tests.ledger.odd_stories import STORIES, Telling, founding, rekey
-from tests.ledger.odd_trials import Case
-from tests.ledger.odd_values import odd_values, spots_of
-from tests.ledger.odd_world import OddWorld, Step, by, members
+from tests.ledger.edge_cases.harness import OddWorld, Step, by, members
+from tests.ledger.edge_cases.scenarios import STORIES, Telling, founding, rekey
+from tests.ledger.edge_cases.trials import Case
+from tests.ledger.edge_cases.values import odd_values, spots_of
+from tests.ledger.governance_harness import activation, card_of, change, joining
+from tests.ledger.harness import START_MS, digest, key
+from tests.support import next_release
 
 RECORDED = Path(__file__).with_name("recorded")
 

@@ -7,7 +7,7 @@ from chain.block import OK, Result
 from ledger import queries
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryRotate, RecordAmend, RecordRetract
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     GENERAL,
     World,
     digest,
@@ -18,7 +18,7 @@ from tests.ledger.ledger_world import (
     record_of,
     registration,
 )
-from tests.ledger.ledger_world import key as signing_key
+from tests.ledger.harness import key as signing_key
 
 RECORD = record_of("anna", "x-ray")
 

@@ -4,7 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from chain.keys import EncryptionKey
-from ledger import patient_queries, queries, recoveries
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.identity import recoveries
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
 from ledger.schema.identity import KeyRotate
@@ -18,8 +20,8 @@ from ledger.schema.recovery import (
     RecoveryOpen,
     RecoveryOverrule,
 )
-from tests.ledger.consent_world import ANNA, access, appointment, erasure, logged, release
-from tests.ledger.ledger_world import (
+from tests.ledger.consent_harness import ANNA, access, appointment, erasure, logged, release
+from tests.ledger.harness import (
     BLOCK_MS,
     GENERAL,
     World,

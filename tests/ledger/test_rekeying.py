@@ -6,11 +6,11 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from chain.keys import EncryptionKey
 from ledger import queries
+from ledger.identity.rekeying import INTERVAL_MS_MIN
 from ledger.ids import organization_owner, owner_of
-from ledger.rekeying import INTERVAL_MS_MIN
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.record import CategoryRotate
-from tests.ledger.ledger_world import (
+from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
     GENERAL,
@@ -22,7 +22,7 @@ from tests.ledger.ledger_world import (
     record_by,
     record_of,
 )
-from tests.ledger.supply.supply_world import SupplyWorld, pack
+from tests.ledger.supply.harness import SupplyWorld, pack
 
 NEW, NEWER = EncryptionKey(1, b"f" * 32), EncryptionKey(1, b"g" * 32)
 ENDED = Result("category.epoch_not_current", "actions[0].epoch")

@@ -27,7 +27,7 @@ from ledger.schema.goods import (
     lot_key,
 )
 from ledger.schema.supply_fields import ItemGroup
-from ledger.supply.trace import LEGS_MAX, STEPS_MAX, Trace, trace
+from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
 
 CONTENT = EventContent(bytes(16), 0, bytes(32), bytes(32))
 

@@ -14,10 +14,10 @@ PLACES = (
     "gateway/*.py",
     "gateway/oidc",
     "gateway/records",
-    "gateway/supply",
+    "gateway/epcis/service",
 )
 """The rest of the gateway keeps what the chain has, or what lives as long as one request."""
-METRICS = {"node/metrics.py", "node/api/metrics.py"}
+METRICS = {"node/metrics.py", "node/api/server/metrics.py"}
 """Their counters are no containers."""
 CONTAINERS = frozenset(
     {
@@ -124,13 +124,13 @@ GROWING = {
     },
     "storage/recent.py": {"RecentIds._present": CHAIN, "RecentIds._before": CHAIN},
     "storage/votes.py": {"VoteStore._stored": OWN, "VoteStore._small": OWN},
-    "node/api/assertions.py": {
+    "node/api/auth/assertions.py": {
         "OnceOnly._expires_s": "used assertions",
         "OnceOnly.budget": "used assertions",
     },
-    "node/api/body_memory.py": {"BodyMemory.budget": "request bodies"},
-    "node/api/calls.py": {"Api.origins": SETTINGS, "Slots.budget": "HTTP requests"},
-    "node/api/connection_limits.py": {
+    "node/api/server/body_memory.py": {"BodyMemory.budget": "request bodies"},
+    "node/api/server/calls.py": {"Api.origins": SETTINGS, "Slots.budget": "HTTP requests"},
+    "node/api/server/connection_limits.py": {
         "Recent._now": "ANONYMOUS_PARTIES_MAX",
         "Recent._before": "ANONYMOUS_PARTIES_MAX",
         "ConnectionLimiter._anonymous": "connections without a token",
@@ -140,13 +140,13 @@ GROWING = {
         "ConnectionLimiter._handshakes": "connections without a token",
         "ConnectionLimiter._unstarted": "connections without a token",
     },
-    "node/api/problems.py": {"Problem.headers": CALL, "Problem.extra": CALL},
-    "node/api/registered_keys.py": {"RegisteredKeys._last": SETTINGS},
-    "node/api/cosignings.py": {
+    "node/api/server/problems.py": {"Problem.headers": CALL, "Problem.extra": CALL},
+    "node/api/auth/registered_keys.py": {"RegisteredKeys._last": SETTINGS},
+    "node/api/routes/cosignings.py": {
         "Cosignings._parties": "co-signings",
         "Cosignings._shares": "co-signings",
     },
-    "node/api/tokens.py": {"Tokens._grants": "tokens", "Tokens._shares": "tokens"},
+    "node/api/auth/tokens.py": {"Tokens._grants": "tokens", "Tokens._shares": "tokens"},
     "node/blocks/engine.py": {
         "Engine._inputs": "results",
         "Engine._packets": "packets",
@@ -212,7 +212,7 @@ GROWING = {
         "Observations._verdicts": "candidate blocks",
         "Observations._young": "YOUNG_ATTACHMENTS_MAX",
     },
-    "node/witness.py": {
+    "node/evidence_pool.py": {
         "Witness._early": "early evidence",
         "Witness._known": "kept evidence",
     },
@@ -232,9 +232,9 @@ GROWING = {
         "AccessLogger._waiting": "accesses to log",
         "AccessLogger._places": "accesses to log",
     },
-    "gateway/records/catalogue.py": {"Catalogue._being_written": CHAIN},
-    "gateway/records/catalogue_view.py": {"View._known": CALL},
-    "gateway/records/catalogue_follower.py": {"CatalogueUpdater._organizations": CHAIN},
+    "gateway/records/record_index.py": {"Catalogue._being_written": CHAIN},
+    "gateway/records/record_index_view.py": {"View._known": CALL},
+    "gateway/records/record_index_follower.py": {"CatalogueUpdater._organizations": CHAIN},
     "gateway/records/erasure.py": {"Eraser._forget": OWN},
     "gateway/records/local_log.py": {
         "LocalLog._lines": "local log",
@@ -250,14 +250,14 @@ GROWING = {
         "Draft.fresh": CALL,
         "RecordWriter._renewed": CHAIN,
     },
-    "gateway/supply/captures.py": {
+    "gateway/epcis/service/captures.py": {
         "Captures._caller_locks": "capture jobs",
         "Captures._begun": "capture jobs",
         "Captures._room": "capture jobs",
     },
-    "gateway/supply/product_keys.py": {"ProductKeys._known": CHAIN},
-    "gateway/supply/queries.py": {"Queries._queries": "named queries"},
-    "gateway/supply/subscriptions.py": {
+    "gateway/epcis/service/product_keys.py": {"ProductKeys._known": CHAIN},
+    "gateway/epcis/service/queries.py": {"Queries._queries": "named queries"},
+    "gateway/epcis/service/subscriptions.py": {
         "Subscriptions._kept": "subscriptions",
         "Subscriptions._delivery_errors": "subscriptions",
         "Subscriptions._tasks": "subscriptions",

@@ -7,7 +7,7 @@ from pathlib import Path
 from limits.budget import FairBudget
 from limits.queue import FairQueue
 from limits.table import FairTable
-from tests.cpu_time import cpu_s
+from tests.support.cpu_time import cpu_s
 
 ROOT = Path(__file__).parents[2]
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.network.world import Testnet
+from tests.network.harness import Testnet
 
 
 @pytest.fixture(scope="session")

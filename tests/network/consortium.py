@@ -16,15 +16,15 @@ from chain.transaction import SIGNED, Transaction, sign_transaction
 from client.api import Api, connect
 from client.errors import ApiError
 from client.transport import RetryPolicy
-from client.wallet import Wallet, load_wallet
+from client.wallets.wallet import Wallet, load_wallet
 from ledger.actions import ACTION
 from ledger.schema.consortium import ProposalVote
 from ledger.schema.identity import PrincipalEnrol
 from node.operator.keys import ADMINISTRATOR_WALLET, find_passphrase
 from testnet import creation
 from testnet.plan import plan_members
-from tests.ledger.ledger_world import ENCRYPTION, key
-from tests.network.world import (
+from tests.ledger.harness import ENCRYPTION, key
+from tests.network.harness import (
     ASK_S,
     NODES,
     WAIT_S,
@@ -38,7 +38,7 @@ from tests.network.world import (
 A, B, MAKER, SELLER = NODES
 NEW = "clinic"
 ROOT = Path(__file__).parents[2]
-OLD_RELEASE, NEXT_RELEASE = "cli", "tests.next_release"
+OLD_RELEASE, NEXT_RELEASE = "cli", "tests.support.next_release"
 PAUSE_S = 0.4
 """Between the transactions of a client, so that the commands get a processor too."""
 

@@ -17,15 +17,15 @@ from chain.transaction import APPROVALS_MAX
 from client.assertion import make_assertion
 from client.builder import CATEGORY_BYTES
 from client.wire import ASSERTION_TYPE, CONTENT_TYPE, DISCOVERY_PATH, SUBMISSION, Submission
+from gateway.epcis.service.captures import JOB_BYTES_MIN
 from gateway.records.access_log import WAITING_MAX
-from gateway.supply.captures import JOB_BYTES_MIN
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from tests.gateway.epcis.epcis_client import document, event
-from tests.gateway.http.http_world import patient, transaction
+from tests.gateway.http.harness import patient, transaction
 from tests.network.gateways import B, Gateways
+from tests.network.harness import in_half_an_hour_ms
 from tests.network.test_crowd import health
-from tests.network.world import in_half_an_hour_ms
 
 AT: Final = B
 GREEDY: Final = "doctor-b"

@@ -22,17 +22,17 @@ from chain.transaction import BODY, SIGNED
 from client.accesses import ListedAccess
 from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
-from client.category import CategoryKey, CategoryName, open_category_key
+from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.errors import ApiError, NotForUs, Tampered
 from client.genesis_file import load_genesis
 from client.reading import category_name, open_record
 from client.submission import organization_recipient
-from client.wallet import Wallet, card, new_wallet, save_wallet
+from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.http.fhir.exchange import BASE
+from gateway.fhir.http.context import BASE
 from gateway.keys.vault import open_vault
+from ledger.access.patient_queries import Release
 from ledger.ids import emergency_summary, organization_owner
-from ledger.patient_queries import Release
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.record import RecordEntry
@@ -40,8 +40,8 @@ from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE, find_passphrase, load_service_wallet
 from storage.attachments import AttachmentStore
 from storage.integrity import open_store
-from tests.gateway.http.http_world import Reply
-from tests.network.world import WAIT_S, Testnet, in_half_an_hour_ms, until
+from tests.gateway.http.harness import Reply
+from tests.network.harness import WAIT_S, Testnet, in_half_an_hour_ms, until
 
 A, B = "hospital-a", "hospital-b"
 STAFF = (("doctor-a", "clinician", A), ("doctor-b", "clinician", B), ("auditor-a", "auditor", A))

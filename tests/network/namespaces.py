@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.network.world import NODES, Testnet
+from tests.network.harness import NODES, Testnet
 
 ROOT = Path(__file__).parents[2]
 P2P_PORT = 7_071

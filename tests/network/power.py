@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.network.world import POLL_S, WAIT_S
+from tests.network.harness import POLL_S, WAIT_S
 
 IMAGE_BYTES = 96 << 20
 COMMIT_S = 3_600

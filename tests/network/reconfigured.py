@@ -9,7 +9,7 @@ from typing import Final
 from node.operator.directory import Directory
 from node.operator.tomlfile import node_toml
 from testnet.processes import wait_until
-from tests.network.world import WAIT_S, Testnet, medlock, run
+from tests.network.harness import WAIT_S, Testnet, medlock, run
 
 AT: Final = "hospital-b"
 

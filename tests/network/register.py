@@ -12,11 +12,11 @@ from chain.keys import EncryptionKey, Suite
 from client.api import Api
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
-from client.wallet import card, new_wallet
+from client.wallets.wallet import card, new_wallet
 from client.wire import from_base64url
 from ledger.schema.identity import PRINCIPAL, principal_key
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
 from tests.network.history import History, OnChain, Read, Write
-from tests.network.world import NODES, Testnet, in_half_an_hour_ms
 
 ADMINISTRATOR = "hospital-a-administrator"
 PATIENCE_S = 3.0

@@ -16,16 +16,16 @@ from chain.transaction import SIGNED, AttachmentRef, SignedTransaction, Transact
 from chain.transaction import sign_transaction as sign
 from client.api import Api
 from client.builder import BuiltTransaction, TransactionBuilder
-from client.category import Recipient
+from client.crypto.category import Recipient
 from client.errors import ApiError
 from client.transport import Call, Transport
-from client.wallet import card, new_wallet
+from client.wallets.wallet import card, new_wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission, to_base64url
 from ledger.actions import ACTION
 from ledger.ids import organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
 from node.operator.founding import NEW_NETWORK
-from tests.network.world import Testnet, in_half_an_hour_ms
+from tests.network.harness import Testnet, in_half_an_hour_ms
 
 pytestmark = pytest.mark.network
 AT = "hospital-a"

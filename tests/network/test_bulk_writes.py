@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.bundles import ENTRIES_MAX
+from gateway.fhir.model.bundles import ENTRIES_MAX
 from node.operator.founding import NEW_NETWORK
 from testnet.bench.machine import processor_s
 from testnet.creation import PATIENT_SYSTEMS
 from tests.gateway.epcis.epcis_client import document, event, event_id, receiving
-from tests.gateway.http.http_world import observation, patient, synthea, transaction
+from tests.gateway.http.harness import observation, patient, synthea, transaction
 from tests.network.gateways import A, Gateways
-from tests.network.world import Testnet, until
+from tests.network.harness import Testnet, until
 
 pytestmark = [
     pytest.mark.network,

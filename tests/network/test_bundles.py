@@ -13,7 +13,7 @@ from client.errors import NotForUs
 from client.reading import RecordReader
 from ledger.ids import organization_owner
 from testnet.creation import PATIENT_SYSTEMS
-from tests.network.world import NODES, ORGANIZATIONS, Testnet
+from tests.network.harness import NODES, ORGANIZATIONS, Testnet
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 OF_A_PATIENT = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")

@@ -2,7 +2,7 @@
 member: over real processes, by the command line, and under load.
 
 One story, told by one network: each test goes on where the one before ended. The next release is
-`tests.next_release`.
+`tests.support.next_release`.
 """
 
 import shutil
@@ -30,11 +30,11 @@ from tests.network.consortium import (
     Consortium,
     enrolment,
 )
-from tests.network.world import (
+from tests.network.harness import (
     NODES,
     until,
 )
-from tests.next_release import NoticePost
+from tests.support.next_release import NoticePost
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AFTER_BLOCKS = 20

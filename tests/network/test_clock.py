@@ -14,7 +14,7 @@ from client.errors import ApiError
 from client.transport import RetryPolicy
 from node.operator.directory import Directory
 from testnet import processes
-from tests.network.world import Testnet, until
+from tests.network.harness import Testnet, until
 from tests.node.api.test_listener import certificate_for
 
 pytestmark = pytest.mark.long

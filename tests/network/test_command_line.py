@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.network.world import NODES, Testnet, medlock
+from tests.network.harness import NODES, Testnet, medlock
 
 pytestmark = pytest.mark.network
 ROOT = Path(__file__).parents[2]

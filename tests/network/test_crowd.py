@@ -16,8 +16,8 @@ import pytest
 from client.api import Api, connect
 from client.transport import Call
 from tests.network.crowd import FORWARDED, STATES, get, start_tls
+from tests.network.harness import Testnet
 from tests.network.reconfigured import reconfigured
-from tests.network.world import Testnet
 from tests.node.api.test_listener import certificate_for
 
 pytestmark = [pytest.mark.network, pytest.mark.long, pytest.mark.timed]

@@ -11,17 +11,17 @@ import pytest
 from chain.codec import Codec
 from chain.keys import Suite
 from client.builder import AccessClaim, Provision, TransactionBuilder
-from client.category import CategoryKey, CategoryName, open_category_key
-from client.content import content_id_of, reference_of
+from client.crypto.category import CategoryKey, CategoryName, open_category_key
+from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotForUs, Tampered
 from client.genesis_file import load_genesis
 from client.submission import organization_recipient
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import access_id, organization_owner
 from ledger.schema.care import ATTESTATION, ErasureApprove, ErasureRequest, attestation_key
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.record import EPOCH, RELEASE, epoch_key, release_key
-from tests.network.world import NODES, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
 
 T = TypeVar("T")
 pytestmark = pytest.mark.network

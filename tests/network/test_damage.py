@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.network.world import Testnet, medlock, until
+from tests.network.harness import Testnet, medlock, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 DAMAGED = "wholesaler"

@@ -15,9 +15,9 @@ from node.disk_space import disk_room
 from node.operator.directory import Directory
 from testnet.processes import wait_until
 from tests.network.gateways import Gateways
+from tests.network.harness import NODES, WAIT_S, Testnet, medlock
 from tests.network.reconfigured import log, restart
 from tests.network.test_suspension import VOTERS, decide
-from tests.network.world import NODES, WAIT_S, Testnet, medlock
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 QUOTA_BYTES = 1 << 30

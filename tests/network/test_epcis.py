@@ -13,11 +13,11 @@ import pytest
 from node.operator.directory import Directory
 from testnet.goods import events as made
 from testnet.goods import names
-from tests.gateway.http.http_world import Reply
+from tests.gateway.http.harness import Reply
 from tests.network.gateways import A, B, Gateways
+from tests.network.harness import NODES, Testnet, until
 from tests.network.test_bundles import bytes_below, found_in
-from tests.network.world import NODES, Testnet, until
-from tests.samples import EPCIS
+from tests.support.samples import EPCIS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 OURS = frozenset({"recordTime", "eventID", "@context"})

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.network.world import NODES, Testnet, load, until
+from tests.network.harness import NODES, Testnet, load, until
 
 pytestmark = pytest.mark.network
 SLACK_S = 0.5

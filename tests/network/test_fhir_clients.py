@@ -17,8 +17,8 @@ from fhirpy.base.exceptions import ResourceNotFound
 
 from client.assertion import make_assertion
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.http.fhir.exchange import BASE
-from tests.network.world import WAIT_S, Testnet
+from gateway.fhir.http.context import BASE
+from tests.network.harness import WAIT_S, Testnet
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT = "hospital-a"

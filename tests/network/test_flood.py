@@ -10,8 +10,8 @@ from statistics import median
 import pytest
 
 from client.api import Api
+from tests.network.harness import Testnet, until
 from tests.network.talker import WORDS
-from tests.network.world import Testnet, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 TALKER = "wholesaler"

@@ -13,13 +13,13 @@ import aiohttp
 import pytest
 
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
-from client.category import CategoryName
-from client.wallet import card, new_wallet
+from client.crypto.category import CategoryName
+from client.wallets.wallet import card, new_wallet
 from ledger.ids import organization_owner
-from tests.databases import server
-from tests.gateway.http.http_world import Reply, observation, patient, transaction
+from tests.gateway.http.harness import Reply, observation, patient, transaction
 from tests.network.gateways import DAY_MS, A, B, Gateways, Stolen
-from tests.network.world import Testnet, medlock, until
+from tests.network.harness import Testnet, medlock, until
+from tests.support.databases import server
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 SOON_MS = 5_000

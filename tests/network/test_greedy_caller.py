@@ -13,7 +13,7 @@ import pytest
 from client.api import Api
 from tests.network.fillers import FILLERS, PATIENTS, Callers, Table, asks_for_health
 from tests.network.gateways import Gateways
-from tests.network.world import Testnet, until
+from tests.network.harness import Testnet, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT, GREEDY, HONEST = "hospital-b", "hospital-b-administrator", "hospital-b"

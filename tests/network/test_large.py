@@ -9,7 +9,7 @@ from chain.transaction import BODY, AttachmentRef
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.submission import organization_recipient
 from ledger.ids import organization_owner
-from tests.network.world import NODES, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
 
 pytestmark = pytest.mark.network
 AT = "hospital-a"

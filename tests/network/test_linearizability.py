@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from tests import campaign
+from tests.network.harness import NODES, Testnet, until
 from tests.network.register import Register, register
-from tests.network.world import NODES, Testnet, until
+from tests.support import campaign
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 PROGRESS = 6

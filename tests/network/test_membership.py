@@ -20,7 +20,7 @@ from client.api import Api, connect
 from client.builder import TransactionBuilder
 from client.transport import RetryPolicy
 from testnet.plan import free_ports
-from tests.network.world import ASK_S, WAIT_S, Testnet, in_half_an_hour_ms, load, medlock, until
+from tests.network.harness import ASK_S, WAIT_S, Testnet, in_half_an_hour_ms, load, medlock, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 A, B, MAKER, SELLER, NEW = "hospital-a", "hospital-b", "manufacturer", "wholesaler", "pharmacy"

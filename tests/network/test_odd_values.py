@@ -1,7 +1,7 @@
 """Odd values for every field of every action, on four real nodes with gateways: whoever submits
 them, all nodes answer, and answer after a restart.
 
-`tests/ledger/test_odd_values.py` pins which values are accepted, and the codes of the others.
+`tests/ledger/test_edge_cases.py` pins which values are accepted, and the codes of the others.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from chain.receipt import RECEIPT
 from chain.transaction import BODY, SIGNED
 from client.api import Api
 from client.builder import TransactionBuilder
-from client.category import CategoryName, Recipient, new_category_key, seal_category_key
+from client.crypto.category import CategoryName, Recipient, new_category_key, seal_category_key
 from client.errors import ApiError
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
@@ -32,13 +32,18 @@ from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnrol
 from ledger.schema.record import CategoryOpen, CategoryRotate
 from ledger.schema.succession import HandoverAccept, HandoverOffer
-from tests.ledger.ledger_world import ENCRYPTION, key, person
-from tests.ledger.odd_stories import change_of_mind, founding, log_access_to_a_category, rekey
-from tests.ledger.odd_trials import Case, Tried, try_all
-from tests.ledger.odd_values import replaced, spots_of
-from tests.ledger.odd_world import A_LITTLE_MS, KINDS, ROLES, OddWorld, Step, Story
+from tests.ledger.edge_cases.harness import A_LITTLE_MS, KINDS, ROLES, OddWorld, Step, Story
+from tests.ledger.edge_cases.scenarios import (
+    change_of_mind,
+    founding,
+    log_access_to_a_category,
+    rekey,
+)
+from tests.ledger.edge_cases.trials import Case, Tried, try_all
+from tests.ledger.edge_cases.values import replaced, spots_of
+from tests.ledger.harness import ENCRYPTION, key, person
 from tests.network.gateways import Gateways
-from tests.network.world import NODES, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 UNDER_WAY_MAX = 200

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from chain.text import fingerprint
 from client.genesis_file import load_genesis, save_genesis
 from tests.network.consortium import A, B, Consortium
-from tests.network.world import until
+from tests.network.harness import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.operator.config import SETTINGS, variable
-from tests.network.world import medlock
+from tests.network.harness import medlock
 
 pytestmark = pytest.mark.network
 VALUES = {

@@ -18,7 +18,7 @@ from testnet.bench.supply import MAKER, Goods
 from testnet.goods import events, names
 from testnet.network import await_agreement, operating
 from testnet.state import load_testnet
-from tests.network.world import NODES, Testnet
+from tests.network.harness import NODES, Testnet
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 PALLETS, PACKS_CASE = 5, 1_000

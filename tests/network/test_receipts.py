@@ -12,7 +12,7 @@ from chain.genesis import Genesis
 from chain.receipt import RECEIPT
 from client.genesis_file import load_genesis
 from client.verifier import NotVerified, verify
-from tests.network.world import NODES, Testnet, medlock, run
+from tests.network.harness import NODES, Testnet, medlock, run
 
 pytestmark = pytest.mark.network
 WITHOUT_NETWORK = """

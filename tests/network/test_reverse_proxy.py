@@ -12,8 +12,8 @@ from aiohttp import web
 
 from testnet.plan import free_ports
 from tests.network.gateways import Gateways
+from tests.network.harness import Testnet, medlock
 from tests.network.reconfigured import AT, reconfigured
-from tests.network.world import Testnet, medlock
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 HOP = frozenset(("connection", "host", "keep-alive", "transfer-encoding", "content-length"))

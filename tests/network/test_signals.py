@@ -20,8 +20,8 @@ import pytest
 from client.transport import Answer, Call, RetryPolicy, Transport
 from node.operator.directory import Directory
 from testnet.processes import wait_until
+from tests.network.harness import NODES, WAIT_S, Testnet, load, medlock, until
 from tests.network.reconfigured import AT, log, reconfigured, restart, write
-from tests.network.world import NODES, WAIT_S, Testnet, load, medlock, until
 from tests.node.api.test_listener import certificate_for
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from client.category import SEALS, CategoryName
+from client.crypto.category import SEALS, CategoryName
 from client.transport import Call
 from ledger.ids import OWNER_BYTES, TIME_BYTES, emergency_summary, organization_owner
 from ledger.schema.care import (
@@ -25,12 +25,12 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import AccessedContent
 from ledger.schema.record import EPOCH, epoch_key
-from tests.gateway.http.http_world import Reply, observation
+from tests.gateway.http.harness import Reply, observation
 from tests.gateway.http.test_ledger_types import proposed
 from tests.gateway.http.test_transactions import bare
 from tests.network.gateways import A, B, Gateways, Stolen
+from tests.network.harness import NODES, Testnet, medlock, until
 from tests.network.test_bundles import found_in, personal_words
-from tests.network.world import NODES, Testnet, medlock, until
 
 pytestmark = pytest.mark.network
 OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")

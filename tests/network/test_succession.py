@@ -11,9 +11,9 @@ from client.builder import Provision
 from client.errors import ApiError
 from ledger.schema.consortium import ProposalVote, ValidatorRemove
 from ledger.schema.succession import HANDOVER, handover_key
-from tests.gateway.http.http_world import observation, patient, transaction
+from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
-from tests.network.world import Said, Testnet, until
+from tests.network.harness import Said, Testnet, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 VOTERS = (B, "manufacturer", "regulator", "wholesaler")

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.network.harness import medlock
 from tests.network.transcript import ROOT, Shell, blocks_of, reading
-from tests.network.world import medlock
 
 pytestmark = pytest.mark.network
 BLOCKS = blocks_of((ROOT / "docs" / "supply.md").read_text("utf-8"))

@@ -15,10 +15,10 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from tests.gateway.http.http_world import observation, patient, transaction
+from tests.gateway.http.harness import observation, patient, transaction
 from tests.gateway.http.test_ledger_types import proposed
 from tests.network.gateways import A, B, Gateways
-from tests.network.world import Testnet
+from tests.network.harness import Testnet
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 VOTERS = (A, "manufacturer", "wholesaler", "pharmacy")

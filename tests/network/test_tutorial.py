@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.network.harness import NODES, medlock
 from tests.network.transcript import ROOT, Shell, Typed, blocks_of, pattern_of, reading
-from tests.network.world import NODES, medlock
 
 pytestmark = pytest.mark.network
 BLOCKS = blocks_of((ROOT / "docs" / "tutorial.md").read_text("utf-8"))

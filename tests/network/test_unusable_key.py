@@ -8,9 +8,9 @@ import pytest
 
 from chain.keys import EncryptionKey
 from client.builder import Provision
-from tests.gateway.http.http_world import observation, patient, transaction
+from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, Gateways
-from tests.network.world import Testnet, until
+from tests.network.harness import Testnet, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 UNCHECKED = """

@@ -20,7 +20,7 @@ from playwright.sync_api import sync_playwright
 
 from tests.cli.help_cost import check_help
 from tests.web.every_page import every_page
-from tests.web.world import CHROMIUM, Consortium, Devices, launch
+from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 from web.libraries import NODE_JS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

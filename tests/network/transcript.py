@@ -16,7 +16,7 @@ from pathlib import Path
 
 from testnet.network import await_agreement
 from testnet.state import Testnet, load_testnet
-from tests.network import zygote
+from tests.support import zygote
 
 ROOT = Path(__file__).parents[2]
 PATIENCE_S = 120.0

@@ -20,10 +20,10 @@ from node.blocks.mempool import Entry
 from node.clock import next_block_ms
 from p2p.mesh import Channel
 from p2p.wire import BlockRange, CertifiedBlock, TransactionBatch, TransactionItem, encode
+from simulator.checks.observers import Observer
 from simulator.consortium import VALID_MS
-from simulator.machine import Machine
-from simulator.observers import Observer
-from simulator.world import World
+from simulator.runtime.machine import Machine
+from simulator.simulation import World
 
 OTHERS: Final = ("a", "b", "c")
 """A quorum; the first is the primary of the first view."""

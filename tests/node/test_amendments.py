@@ -18,8 +18,8 @@ from ledger.schema.consortium import (
     Subject,
 )
 from ledger.schema.identity import PrincipalEnrol
+from node.active_parameters import InForce
 from node.backend import Busy
-from node.in_force import InForce
 from node.node_backend import NodeBackend
 from node.operator.errors import OperatorError
 from node.release import warnings_of
@@ -27,11 +27,11 @@ from p2p.mesh import Channel, PeerView
 from p2p.versions import Release
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, _enrolment
-from simulator.world import World
-from tests import next_release
-from tests.ledger.ledger_world import ENCRYPTION, digest, key, person
-from tests.next_release import NEW, OLD, NoticePost
+from simulator.simulation import World
+from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
+from tests.support import next_release
+from tests.support.next_release import NEW, OLD, NoticePost
 
 HOUR_MS = 3_600_000
 FAR_AHEAD = Release("0.3.0", 3, 2, 3)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from node.blocks.execution import InvalidBlock
 from node.member import MemberNode
-from simulator.world import World
+from simulator.simulation import World
 
 LIMIT_MS = 10_000
 HOUR_MS = 3_600_000

@@ -22,7 +22,7 @@ from ledger.actions import ACTION, Action
 from ledger.prepare import prepare
 from ledger.request import BlockContext
 from ledger.schema.consortium import NodeAnnounce
-from node.api.chain_reads import _block
+from node.api.routes.chain_reads import _block
 from node.assembly import begin_chain
 from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.execution import Executed, Executor, InvalidBlock
@@ -32,7 +32,7 @@ from node.operator.chain_file import ChainEntry, ChainWriter, verify_chain
 from node.operator.errors import OperatorError
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
-from tests.ledger.governance_world import (
+from tests.ledger.governance_harness import (
     admission,
     announcement,
     node_of,
@@ -41,7 +41,7 @@ from tests.ledger.governance_world import (
     vote,
     votes_of,
 )
-from tests.ledger.ledger_world import BLOCK_MS, START_MS, genesis, key, person
+from tests.ledger.harness import BLOCK_MS, START_MS, genesis, key, person
 
 GENESIS = genesis()
 FIRST = GENESIS.validators.members

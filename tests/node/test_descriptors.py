@@ -3,7 +3,7 @@ needs."""
 
 import pytest
 
-from node.api.limits import CONNECTIONS_MAX
+from node.api.server.limits import CONNECTIONS_MAX
 from node.operator.descriptors import NEW_PEERS_MAX, OWN_MAX, PEER_MAX, Shares, share_out
 from node.operator.errors import OperatorError
 from p2p.limits import Limits

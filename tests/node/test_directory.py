@@ -10,8 +10,8 @@ import pytest
 
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from client.encrypted_file import KdfLimits
 from client.genesis_file import save_card, save_genesis
+from client.wallets.encrypted_file import KdfLimits
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, read_card, read_genesis
 from node.operator.errors import OperatorError

@@ -14,7 +14,7 @@ from ledger.queries import validators
 from ledger.schema.consortium import NodeAnnounce
 from node.backend import NotReady
 from node.blocks.engine import PacketReceived
-from node.operator.seat import look
+from node.operator.validator_status import look
 from p2p.wire import AttachmentHave
 from tests.node.cluster import NAMES, Cluster, cluster
 

@@ -49,7 +49,7 @@ from p2p import wire
 from p2p.mesh import Channel
 from simulator.consortium import node_entry
 from tests.fuzz.shapes import all_codecs
-from tests.ledger.ledger_world import ENCRYPTION
+from tests.ledger.harness import ENCRYPTION
 from tests.node.lone_validator import OTHERS, LoneValidator
 
 STRANGER: Final = "e"

@@ -7,8 +7,8 @@ from p2p.hello import GREETING, Hello
 from p2p.mesh import Channel
 from p2p.versions import Release
 from p2p.wire import Kind, TransactionBatch, TransactionItem, encode
-from tests import next_release
-from tests.next_release import NEW, OLD
+from tests.support import next_release
+from tests.support.next_release import NEW, OLD
 
 _, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
 

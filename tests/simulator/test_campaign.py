@@ -11,15 +11,15 @@ import pytest
 
 from node.blocks.engine import Engine
 from simulator import campaign
-from simulator.adversaries import LATER
 from simulator.campaign import Run, run_campaign, run_checked, run_guarded
-from simulator.goals import GOALS, SEEDS_FOR_GOALS
-from simulator.report import Ending, Report
+from simulator.checks.coverage_goals import GOALS, SEEDS_FOR_GOALS
+from simulator.checks.violation import Violation
+from simulator.faults.adversaries import LATER
+from simulator.faults.swarm import SIZES, TWINS, draw
+from simulator.reports.report import Ending, Report
+from simulator.reports.trace import Event, Trace
 from simulator.run import Outcome, run_seed
-from simulator.scenario import swarm_rates
-from simulator.swarm import SIZES, TWINS, draw
-from simulator.trace import Event, Trace
-from simulator.violation import Violation
+from simulator.scenarios.scenario import swarm_rates
 
 SIMULATE = [sys.executable, "-m", "cli", "simulate"]
 

@@ -3,8 +3,8 @@ they are due and never else."""
 
 from consensus.messages import NewView, Packet, PrePrepare
 from node.condition import STALLED_TIMEOUTS
-from simulator.network import Frame
-from simulator.world import World
+from simulator.runtime.network import Frame
+from simulator.simulation import World
 
 LARGE_BYTES = 60_000
 

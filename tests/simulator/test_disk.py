@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from simulator.disk import Faults, MachineDisk, Platter
-from simulator.keyvalues import MachineKeyValues, Tables
-from simulator.power import Power, PowerCut
+from simulator.runtime.disk import Faults, MachineDisk, Platter
+from simulator.runtime.keyvalues import MachineKeyValues, Tables
+from simulator.runtime.power_loss import Power, PowerCut
 from storage.errors import StoreDamaged
 
 HERE = Path("/node")

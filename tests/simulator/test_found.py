@@ -4,14 +4,14 @@ import asyncio
 
 from chain.certificate import Commit
 from consensus.messages import PrePrepare
-from simulator.byzantine import Adversary
-from simulator.filters import Filter
-from simulator.goals import GoalWatch
+from simulator.checks.coverage_goals import GoalWatch
+from simulator.faults.byzantine import Adversary
+from simulator.faults.filters import Filter
 from simulator.run import VALID_MS, DecisionViews, demand_clean_end, demand_liveness
-from simulator.world import World
+from simulator.simulation import World
 from storage import keyspace
 from storage.keyspace import at_height
-from tests.simulator.bank.scripts import HOUR_MS, begun, have_sent, lose
+from tests.simulator.seeded_bugs.scripts import HOUR_MS, begun, have_sent, lose
 
 
 def test_a_wrong_clock_does_not_condemn_a_block_for_ever() -> None:

@@ -20,12 +20,12 @@ from consensus.messages import (
 )
 from consensus.votes import Accepted, VoteRecord
 from node.member import MemberNode
-from simulator import invariants
-from simulator.invariants import quorum_of
-from simulator.machine import Committed
-from simulator.observers import Observer
-from simulator.violation import Violation
-from simulator.world import World
+from simulator.checks import invariants
+from simulator.checks.invariants import quorum_of
+from simulator.checks.observers import Observer
+from simulator.checks.violation import Violation
+from simulator.runtime.machine import Committed
+from simulator.simulation import World
 
 A, B = b"\xaa" * 32, b"\xbb" * 32
 
@@ -424,7 +424,7 @@ def test_a_transaction_that_nobody_signed(world: World) -> None:
 
 
 def test_s9_a_table_that_outgrows_its_limit(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.occupancy.HEIGHTS_AHEAD_MAX", -1)
+    monkeypatch.setattr("consensus.usage.HEIGHTS_AHEAD_MAX", -1)
     with pytest.raises(Violation, match="future votes holds 0") as caught:
         world.advance(2)
     assert caught.value.invariant == "S9"

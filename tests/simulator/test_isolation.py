@@ -19,7 +19,7 @@ import pytest
 from node.blocks.engine import BlockValidated, Certified, Engine, Input
 from node.blocks.execution import InvalidBlock
 from simulator.run import run_seed
-from simulator.world import World
+from simulator.simulation import World
 
 _BOOKKEEPING = ("prometheus_client", "logging")
 """They stamp what nobody in a simulation reads."""

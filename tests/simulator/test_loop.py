@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from simulator.loop import OWNER, Owner, Stuck, VirtualLoop
+from simulator.runtime.loop import OWNER, Owner, Stuck, VirtualLoop
 
 
 @pytest.fixture

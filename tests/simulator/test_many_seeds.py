@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from simulator.campaign import run_campaign
-from simulator.report import Ending
+from simulator.reports.report import Ending
 
 pytestmark = pytest.mark.long
 ROOT = Path(__file__).parents[2]
@@ -22,7 +22,7 @@ def test_a_swarm_breaks_no_promise_and_reaches_every_goal() -> None:
 
 def test_every_bug_of_the_bank_is_caught_by_a_search_from_seed_0() -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "tests.simulator.bank"],
+        [sys.executable, "-m", "tests.simulator.seeded_bugs"],
         cwd=ROOT,
         capture_output=True,
         text=True,

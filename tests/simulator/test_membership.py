@@ -8,21 +8,21 @@ import pytest
 from chain.certificate import Commit
 from chain.validators import faults_max
 from consensus.messages import Packet
-from simulator.adversaries import ADVERSARIES
-from simulator.chaos import Chaos
+from simulator.checks.coverage_goals import GOALS, GoalWatch
+from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.consortium import MEMBERS_MAX
-from simulator.goals import GOALS, GoalWatch
-from simulator.network import Frame
+from simulator.faults.adversaries import ADVERSARIES
+from simulator.faults.chaos import Chaos
+from simulator.faults.swarm import Knobs, draw
 from simulator.run import (
     DecisionViews,
     demand_receipts,
     demand_what_was_acknowledged,
     heal_core,
 )
-from simulator.swarm import Knobs, draw
-from simulator.violation import Violation
-from simulator.world import NotReached, World
+from simulator.runtime.network import Frame
+from simulator.simulation import NotReached, World
 
 SHARE_SEEDS = 600
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from node.blocks.admission import Admission
 from node.blocks.execution import Executor
 from node.blocks.mempool import MempoolLimits
-from simulator import machine
 from simulator.consortium import PARAMETERS
-from simulator.network import Network
-from simulator.world import World
+from simulator.runtime import machine
+from simulator.runtime.network import Network
+from simulator.simulation import World
 
 pytestmark = pytest.mark.long
 

@@ -3,7 +3,7 @@ lets it vote again only when that is safe."""
 
 import pytest
 
-from simulator.world import World
+from simulator.simulation import World
 
 
 @pytest.mark.parametrize("seed", range(5))

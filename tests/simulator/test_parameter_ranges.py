@@ -4,8 +4,8 @@ import pytest
 
 from chain.genesis import PARAMETER_RANGES
 from simulator.consortium import PARAMETERS
-from simulator.network import Weather
-from simulator.world import World
+from simulator.runtime.network import Weather
+from simulator.simulation import World
 from tests.simulator.upgrades import AMENDED_S, amended
 
 LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}

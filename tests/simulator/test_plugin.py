@@ -7,7 +7,7 @@ import pytest
 
 # `pytester` runs its projects in this process and takes out of it what they import. What is here
 # already stays, so that a second project does not meet half of the modules twice.
-import simulator.world  # noqa: F401
+import simulator.simulation  # noqa: F401
 
 pytest_plugins = ["pytester"]
 PAGE = Path(__file__).parents[2] / "docs" / "testing-on-medlock.md"

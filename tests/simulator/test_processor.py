@@ -6,10 +6,10 @@ from chain.errors import InvalidMessage
 from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, Kind, encode
-from simulator.byzantine import Adversary
-from simulator.network import Frame, costly
-from simulator.processor import handle_bytes
-from simulator.world import World
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame, costly
+from simulator.runtime.processor import handle_bytes
+from simulator.simulation import World
 
 MEGABYTE = 1_000_000
 

@@ -18,10 +18,10 @@ from node.network import gossip
 from p2p.gossip import GossipLimits
 from p2p.mesh import Channel
 from p2p.wire import BlockRange, BlockRequest, Kind, decode, encode
-from simulator.byzantine import Adversary
 from simulator.clients import Submission
-from simulator.network import Frame
-from simulator.world import World
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame
+from simulator.simulation import World
 
 pytestmark = pytest.mark.long
 

@@ -15,15 +15,15 @@ from xml.etree import ElementTree as ET
 import pytest
 from click.testing import CliRunner
 
-from cli import simulate as command_line
-from cli.simulate import simulate
-from simulator import workers
+from cli.dev import simulate as command_line
+from cli.dev.simulate import simulate
+from simulator.checks.coverage_goals import GOALS, SEEDS_FOR_GOALS
 from simulator.command import runs_of, seeds_in
-from simulator.goals import GOALS, SEEDS_FOR_GOALS
-from simulator.report import Ending, Report, merged, ranges_of
+from simulator.reports.report import Ending, Report, merged, ranges_of
 from simulator.run import Outcome
-from simulator.scenario import InvalidInput
-from simulator.workers import WorkerFailure
+from simulator.runtime import workers
+from simulator.runtime.workers import WorkerFailure
+from simulator.scenarios.scenario import InvalidInput
 
 SCENARIOS = Path(__file__).parents[2] / "configs" / "scenarios"
 STORY = SCENARIOS / "primary-crash.toml"

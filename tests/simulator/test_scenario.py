@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from simulator.scenario import InvalidInput, load_scenario
-from simulator.scenario_runner import play
+from simulator.scenarios.runner import play
+from simulator.scenarios.scenario import InvalidInput, load_scenario
 
 SHIPPED = sorted((Path(__file__).parents[2] / "configs" / "scenarios").glob("*.toml"))
 GOOD = """\

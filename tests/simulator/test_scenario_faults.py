@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cli.simulate import simulate
-from simulator.scenario import InvalidInput, load_scenario
-from simulator.scenario_runner import play
+from cli.dev.simulate import simulate
+from simulator.scenarios.runner import play
+from simulator.scenarios.scenario import InvalidInput, load_scenario
 
 GOOD = """\
 title = "a story"

@@ -44,10 +44,10 @@ from p2p.wire import (
     encode,
 )
 from simulator import consortium as parameters
-from simulator.byzantine import Adversary
 from simulator.consortium import _enrolment
-from simulator.network import Frame, costly
-from simulator.world import World
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame, costly
+from simulator.simulation import World
 
 pytestmark = pytest.mark.long
 
@@ -354,7 +354,7 @@ def test_what_a_member_has_left_in_a_table_expires(
         monkeypatch.setattr(name, value)
     monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
     monkeypatch.setattr("node.network.source.HOLDING_S", 20)
-    monkeypatch.setattr("node.witness.EARLY_S_MAX", 20)
+    monkeypatch.setattr("node.evidence_pool.EARLY_S_MAX", 20)
     monkeypatch.setattr(Crowd, "valid_ms", 10_000)
     monkeypatch.setattr("node.network.replication.OFFERS_MEMBER_MAX", 64)
     faulty = FILLERS[table]()

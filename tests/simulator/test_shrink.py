@@ -14,18 +14,18 @@ from msgspec.structs import replace as with_fields
 from chain.block import Block
 from chain.certificate import Commit
 from chain.validators import faults_max
-from cli.simulate import simulate
+from cli.dev.simulate import simulate
 from consensus.height_state import HeightState
 from consensus.messages import Prepare
 from consensus.votes import VoteRecord
-from simulator.network import Weather
+from simulator.faults.swarm import Knobs, draw
 from simulator.run import run_seed
-from simulator.scenario import Scenario, ScenarioEvent, When, load_scenario
-from simulator.scenario_recorder import ScenarioRecorder
-from simulator.scenario_runner import ScenarioActions, play
-from simulator.scenario_text import text_of
-from simulator.shrink import NothingToShrink, Shrunk, of_seed, shrink
-from simulator.swarm import Knobs, draw
+from simulator.runtime.network import Weather
+from simulator.scenarios.recorder import ScenarioRecorder
+from simulator.scenarios.runner import ScenarioActions, play
+from simulator.scenarios.scenario import Scenario, ScenarioEvent, When, load_scenario
+from simulator.scenarios.shrink import NothingToShrink, Shrunk, of_seed, shrink
+from simulator.scenarios.text import text_of
 
 pytestmark = pytest.mark.long
 
@@ -168,7 +168,7 @@ def test_time_up_hands_out_what_was_found(
 ) -> None:
     """By a clock on which every try takes three seconds."""
     clock = SimpleNamespace(monotonic=count(0, 3).__next__)
-    monkeypatch.setattr("simulator.shrink.time", clock)
+    monkeypatch.setattr("simulator.scenarios.shrink.time", clock)
     found = smaller(9, within_s=60)
     assert not found.is_finished
     assert found.tries == 19

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from simulator import page
-from simulator.page import ARRIVED, COPY, DROPPED, LATE, NEVER, PageInfo, write_page
+from simulator.reports import page
+from simulator.reports.page import ARRIVED, COPY, DROPPED, LATE, NEVER, PageInfo, write_page
+from simulator.reports.trace import Event, EventKind
+from simulator.reports.trace_writer import TraceWriter
 from simulator.run import Outcome
-from simulator.trace import Event, EventKind
-from simulator.trace_writer import TraceWriter
-from simulator.world import World
+from simulator.simulation import World
 
 CAST = PageInfo("a run", {"a": True, "b": True, "c": False})
 

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from simulator.twins import (
+from simulator.faults.twins import (
     LEADERS,
     PARTITIONS,
     SCENARIOS,

@@ -7,16 +7,16 @@ import pytest
 
 from p2p.versions import WIRE_VERSIONS, Release, Translation
 from p2p.wire import Kind
-from simulator.filters import Filter
-from simulator.invariants import INVARIANTS
-from simulator.swarm import Knobs
+from simulator.checks.invariants import INVARIANTS
+from simulator.faults.filters import Filter
+from simulator.faults.swarm import Knobs
+from simulator.simulation import World
 from simulator.upgrade.goals import UPGRADE_GOALS, UpgradeGoalWatch
 from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Samples
-from simulator.world import World
-from tests.next_release import NEW, OLD, STRICTER, installed
-from tests.simulator.bank.members import joins
+from tests.simulator.seeded_bugs.members import joins
 from tests.simulator.upgrades import RELEASES, amended, main, upgrade
+from tests.support.next_release import NEW, OLD, STRICTER, installed
 
 RARE = {"new seats", "limits refuse", "old node refuses"}
 """Goals that a few dozen seeds may miss: each has a story below."""
@@ -76,7 +76,7 @@ def test_upgrades_under_all_faults_break_no_promise_and_reach_the_goals() -> Non
 def test_the_campaign_names_a_seed_that_fails(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("simulator.network.common_version", lambda ours, _: ours.wire_max)
+    monkeypatch.setattr("simulator.runtime.network.common_version", lambda ours, _: ours.wire_max)
     assert main(["2..2"]) == 1
     assert "seed 2: blame" in capsys.readouterr().out
 

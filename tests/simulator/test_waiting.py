@@ -4,7 +4,7 @@ import pytest
 
 from consensus.timing import Timing
 from node.network.gossip import FLUSH_AGAIN_S
-from simulator.world import World
+from simulator.simulation import World
 
 
 def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,14 +16,14 @@ from chain.keys import EncryptionKey, SigningKey, Suite
 from ledger.actions import Action
 from ledger.schema.identity import PrincipalEnrol
 from simulator.campaign import Run, guarded, prepare_worker
-from simulator.goals import SEEDS_FOR_GOALS
+from simulator.checks.coverage_goals import SEEDS_FOR_GOALS
+from simulator.faults.swarm import Knobs
 from simulator.run import Outcome, known_and_honest
-from simulator.swarm import Knobs
+from simulator.simulation import World
 from simulator.upgrade.goals import UPGRADE_GOALS
 from simulator.upgrade.releases import Releases
 from simulator.upgrade.run import run_upgrade
-from simulator.world import World
-from tests.next_release import NEW, OLD, NoticePost, installed
+from tests.support.next_release import NEW, OLD, NoticePost, installed
 
 
 def _notice(fresh: bytes) -> Action:

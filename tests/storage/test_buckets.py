@@ -13,9 +13,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chain.state_proof import PAIR_BYTES
-from simulator.disk import Loss, MachineDisk, Platter
-from simulator.keyvalues import MachineKeyValues, Tables
-from simulator.power import Power, PowerCut
+from simulator.runtime.disk import Loss, MachineDisk, Platter
+from simulator.runtime.keyvalues import MachineKeyValues, Tables
+from simulator.runtime.power_loss import Power, PowerCut
 from storage import keyspace
 from storage.bucket_files import BucketFolder
 from storage.buckets import Buckets

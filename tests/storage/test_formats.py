@@ -6,7 +6,7 @@ from storage import formats, keyspace
 from storage.errors import StoreTooNew
 from storage.memory import MemoryKeyValues
 from storage.store import LedgerStore
-from tests import next_release
+from tests.support import next_release
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from simulator.disk import MachineDisk, Platter
-from simulator.power import Power, PowerCut
+from simulator.runtime.disk import MachineDisk, Platter
+from simulator.runtime.power_loss import Power, PowerCut
 from storage.disk import RealDisk
 from storage.errors import StoreExists
 from storage.votes import StoredVotes, VoteStore

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from chain.genesis import Genesis
-from cli.testnet import _program_name
-from client.wallet import load_wallet
+from cli.dev.testnet import _program_name
+from client.wallets.wallet import load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, read_card, read_genesis
 from node.operator.errors import OperatorError

@@ -2,7 +2,7 @@
 
 from playwright.sync_api import Page, expect
 
-from tests.web.world import ROOT
+from tests.web.harness import ROOT
 
 expect.set_options(timeout=30_000)
 

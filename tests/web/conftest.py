@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Playwright, sync_playwright
 
-from tests.network.zygote import serving
-from tests.web.world import CHROMIUM, Consortium, Devices, launch
+from tests.support.zygote import serving
+from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from playwright.sync_api import Page, expect
 
 from tests.web.checks import loaded
-from tests.web.world import Devices
+from tests.web.harness import Devices
 
 SECTIONS = {"patient", "network", "goods", "privacy", "clinician"}
 ALL = """async () => Object.entries((await import("/app/sections.js")).SECTIONS)

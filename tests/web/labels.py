@@ -6,8 +6,8 @@ from pathlib import Path
 
 from playwright.sync_api import Browser
 
-from cli.sample_goods import PRODUCT, SamplePack
-from tests.web.world import ROOT
+from cli.dev.sample_goods import PRODUCT, SamplePack
+from tests.web.harness import ROOT
 
 ZXING = ROOT / "node_modules" / "zxing-wasm" / "dist"
 DRAW = """async (wasm) => {

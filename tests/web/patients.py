@@ -7,11 +7,11 @@ from typing import Any
 from playwright.sync_api import Locator, Page, expect
 
 from client.builder import ProxyScope, TransactionBuilder
-from client.category import CategoryKey
-from client.wallet import card, new_wallet, recipient, save_wallet
+from client.crypto.category import CategoryKey
+from client.wallets.wallet import card, new_wallet, recipient, save_wallet
 from node.operator.keys import RANDOM_PASSPHRASE
-from tests.network.world import in_half_an_hour_ms
-from tests.web.world import Consortium, Devices, wait
+from tests.network.harness import in_half_an_hour_ms
+from tests.web.harness import Consortium, Devices, wait
 
 REQUEST = "Seen in our outpatient clinic; we need the last INR."
 PLAINTEXTS = ("Vantongeren", "amoxicillin", "warfarin", "Coagulation", "Anticoagulation", REQUEST)

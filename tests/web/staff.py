@@ -2,8 +2,8 @@
 
 from playwright.sync_api import Locator, Page, expect
 
+from tests.web.harness import Consortium
 from tests.web.patients import go, press, shows
-from tests.web.world import Consortium
 
 
 def named_clinician(consortium: Consortium, member: str, name: str) -> str:

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from client.card_code import card_code
+from client.wallets.card_code import card_code
 from tests.web.checks import check
+from tests.web.harness import STORY, Consortium, Devices
 from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import open_emergency, propose_plan, scan
-from tests.web.world import STORY, Consortium, Devices
 
 
 @pytest.fixture(scope="module")

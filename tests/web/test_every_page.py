@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from cli.sample_goods import PACKS
+from cli.dev.sample_goods import PACKS
 from tests.web.checks import check, loaded
 from tests.web.every_page import every_page
+from tests.web.harness import ROOT, Consortium, Devices
 from tests.web.patients import REQUEST, Patient, shows
-from tests.web.world import ROOT, Consortium, Devices
 
 
 @pytest.fixture(scope="module")

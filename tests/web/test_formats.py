@@ -8,11 +8,11 @@ from playwright.sync_api import Page
 
 from chain.document import to_document
 from chain.keys import Suite
-from client.content import padded_size
-from client.note import open_note
-from client.sealing import new_private_key, open_sealed, seal
+from client.crypto.content import padded_size
+from client.crypto.note import open_note
+from client.crypto.sealing import new_private_key, open_sealed, seal
 from tests.web.checks import loaded
-from tests.web.world import Consortium, Devices
+from tests.web.harness import Consortium, Devices
 
 MODULES = ["actions", "bytes", "demo", "hpke", "node", "notes"]
 

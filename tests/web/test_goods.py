@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Playwright, expect
 
-from cli.sample_goods import PACKS, PATIENT, PRODUCT
+from cli.dev.sample_goods import PACKS, PATIENT, PRODUCT
 from gateway.http.recalls import CANDIDATES_MAX
 from tests.web.checks import check, loaded
+from tests.web.harness import ROOT, Consortium, Devices, launch, wait
 from tests.web.labels import photograph
-from tests.web.world import ROOT, Consortium, Devices, launch, wait
 
 YES, NO = "Yes, you may dispense it.", "No, do not dispense it."
 VERDICTS = {

@@ -11,9 +11,9 @@ from chain.card import card_fingerprint
 from client.genesis_file import save_card
 from testnet.network import partition
 from testnet.state import load_testnet
-from tests.ledger.governance_world import card_of
+from tests.ledger.governance_harness import card_of
 from tests.web.checks import check
-from tests.web.world import ROOT, Consortium, Devices, wait
+from tests.web.harness import ROOT, Consortium, Devices, wait
 
 ADMINISTRATOR = "hospital-a-administrator"
 WORKS = "Yes, the network is working."

@@ -8,15 +8,15 @@ import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
 from chain.document import to_document
-from client.cosigning import fingerprint
 from client.errors import Tampered
 from client.reading import RecordReader
-from client.recovery_sheet import sheet_code, wallet_of_sheet
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.cosigning import fingerprint
+from client.wallets.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.schema.person import PatientMerge
 from tests.web.checks import check, loaded
+from tests.web.harness import STORY, Consortium, Devices, wait
 from tests.web.patients import Patient, go, press, shows
-from tests.web.world import STORY, Consortium, Devices, wait
 
 PASSPHRASE = "marmalade otter lantern"
 EARLIER = "Blood clotting test"

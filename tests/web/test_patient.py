@@ -6,8 +6,8 @@ from playwright.sync_api import expect
 from client.builder import AccessClaim, ProxyScope
 from ledger.ids import emergency_summary, organization_owner
 from tests.web.checks import check, loaded
+from tests.web.harness import STORY, Consortium, Devices
 from tests.web.patients import REQUEST, Patient, go, press, shows
-from tests.web.world import STORY, Consortium, Devices
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ import pytest
 from playwright.sync_api import Page
 
 from tests.web.checks import loaded
+from tests.web.harness import Consortium, Devices
 from tests.web.patients import REQUEST, Patient, shows
-from tests.web.world import Consortium, Devices
 
 WATCH = """window.view = {};
 new MutationObserver(() => {

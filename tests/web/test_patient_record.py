@@ -10,17 +10,17 @@ from msgspec.structs import replace
 from playwright.sync_api import Page, Route, expect
 
 from chain.keys import Suite
-from client.card_code import card_code
-from client.category import CategoryName, new_category_key
-from client.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
-from client.sealing import new_private_key
-from client.wallet import card, recipient
+from client.crypto.category import CategoryName, new_category_key
+from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
+from client.crypto.sealing import new_private_key
+from client.wallets.card_code import card_code
+from client.wallets.wallet import card, recipient
 from testnet.links import link
 from tests.client.test_content import AuthorsOwnPlaintext, chunks
 from tests.web.checks import check, loaded, pages_kept
+from tests.web.harness import Consortium, Devices
 from tests.web.patients import Patient, go, press, shows
 from tests.web.test_sign_in import open_file
-from tests.web.world import Consortium, Devices
 
 KEY = new_category_key(CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3), os.urandom)
 ID = content_id_of(KEY, "test", b"o" * 32, 2)

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from ledger.erasures import STEP_HASHES_MAX
+from ledger.records.erasures import STEP_HASHES_MAX
 from tests.web.checks import check, loaded
+from tests.web.harness import STORY, Consortium, Devices
 from tests.web.patients import go, press, shows
 from tests.web.staff import approve_erasure, case, judge, named_clinician
-from tests.web.world import STORY, Consortium, Devices
 
 REASON = "Unconscious <img src=x> " + "x" * 200
 

@@ -28,7 +28,7 @@ from tests.node.test_change_of_validators import (
     votes_of,
 )
 from tests.web.checks import check, loaded
-from tests.web.world import Consortium, Devices
+from tests.web.harness import Consortium, Devices
 
 GENESIS_FILE = json.dumps(to_document(GENESIS))
 JUDGE = """async ([text, files]) => {

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from client.wallet import load_wallet, new_wallet, save_wallet
+from client.wallets.wallet import load_wallet, new_wallet, save_wallet
 from node.operator.keys import RANDOM_PASSPHRASE
 from tests.web.checks import check, loaded, pages_kept
-from tests.web.world import Consortium, Devices
+from tests.web.harness import Consortium, Devices
 
 PAGE = "account/device"
 PASSKEYS = {

@@ -11,14 +11,19 @@ from playwright.sync_api import Page, Route, expect
 
 from client.builder import TransactionBuilder
 from client.files import write_whole
-from client.wallet import load_wallet
+from client.wallets.wallet import load_wallet
 from ledger.schema.identity import KeyLease
 from node.operator.directory import Directory
-from tests.identity_provider import CLIENT_ID, CLIENT_SECRET, IdentityProvider, identity_provider
+from tests.network.harness import in_half_an_hour_ms
 from tests.network.reconfigured import restart
-from tests.network.world import in_half_an_hour_ms
+from tests.support.identity_provider import (
+    CLIENT_ID,
+    CLIENT_SECRET,
+    IdentityProvider,
+    identity_provider,
+)
 from tests.web.checks import check
-from tests.web.world import Consortium, Devices, wait
+from tests.web.harness import Consortium, Devices, wait
 
 ADMINISTRATOR = "hospital-b-administrator"
 

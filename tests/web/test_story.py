@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.web.checks import PHONE
+from tests.web.harness import Consortium, Devices
 from tests.web.patients import PLAINTEXTS, REQUEST, Patient, go, press, shows
 from tests.web.staff import (
     approve_erasure,
@@ -17,7 +18,6 @@ from tests.web.staff import (
     open_emergency,
     propose_plan,
 )
-from tests.web.world import Consortium, Devices
 
 DOUBT = "I only came for a blood test."
 ANSWER = "You had allowed the main record."

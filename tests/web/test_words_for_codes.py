@@ -8,9 +8,9 @@ import pytest
 from chain.types import Role
 from ledger.schema.consortium import Subject
 from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
-from ledger.supply.alerts import SupplyAlertKind
-from ledger.supply.evidence import EVIDENCE
-from node.api.verdict import STEPS, FindingCode, ScannerFault, Step
+from ledger.supply.queries.alerts import SupplyAlertKind
+from ledger.supply.queries.evidence import EVIDENCE
+from node.api.routes.verdict import STEPS, FindingCode, ScannerFault, Step
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, Unaccepted, reasons
 from node.release import WARNING_CODES

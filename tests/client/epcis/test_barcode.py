@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
 from client.epcis.barcode import joined, read_barcode, read_date
-from tests import campaign
+from tests.support import campaign
 
 BUDGET = campaign.budget(80)
 SET_82 = "!\"%&'()*+,-./0123456789:;<=>?ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz"

@@ -18,7 +18,6 @@ from client.epcis.events import Action, Event, EventType
 from client.epcis.facts import capture_of
 from client.epcis.faults import FAULTS_MAX, InvalidDocument
 from ledger.schema.goods import EventContent
-from tests import campaign
 from tests.client.epcis.event_world import (
     AGGREGATION,
     ASSOCIATION,
@@ -40,6 +39,7 @@ from tests.client.epcis.event_world import (
     read,
     written,
 )
+from tests.support import campaign
 
 BUDGET = campaign.budget(60)
 NO_CONTENT = EventContent(bytes(16), 0, bytes(32), bytes(32))

@@ -15,7 +15,6 @@ from client import fhir_json
 from client.epcis.document import parse_document
 from client.epcis.event_hash import event_hash_id, pre_hash_string
 from client.epcis.identifiers import as_digital_link, parse_identifier
-from tests import campaign
 from tests.client.epcis.event_world import (
     AGGREGATION,
     CONTEXT,
@@ -26,6 +25,7 @@ from tests.client.epcis.event_world import (
     bent,
     read,
 )
+from tests.support import campaign
 
 BUDGET = campaign.budget(40)
 INSPECTED = {

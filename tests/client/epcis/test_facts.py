@@ -21,8 +21,7 @@ from client.epcis.facts import (
 from ledger.ids import device_of
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import Amount, ClassQuantity, ItemGroup, LotFacts
-from ledger.supply.wellformed import check_capture
-from tests import campaign
+from ledger.supply.events.wellformed import check_capture
 from tests.client.epcis.event_world import (
     AGGREGATION,
     ASSOCIATION,
@@ -36,6 +35,7 @@ from tests.client.epcis.event_world import (
     bent,
     read,
 )
+from tests.support import campaign
 
 BUDGET = campaign.budget(40)
 NAMED = b"\1" * 32

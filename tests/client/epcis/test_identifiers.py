@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from chain.errors import InvalidMessage
 from client.epcis.identifiers import Kind, as_digital_link, as_urn, parse_identifier
 from client.epcis.keys import check_digit, from_elements
-from tests import campaign
+from tests.support import campaign
 
 BUDGET = campaign.budget(80)
 SET_82 = "!\"%&'()*+,-./0123456789:;<=>?ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz"

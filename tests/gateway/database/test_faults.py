@@ -19,7 +19,7 @@ from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
 from gateway.database.keys import Keys
 from gateway.database.overwriting import PAGE_BYTES
-from tests.databases import KEY, PATIENCE_S, new_database, server, url_of
+from tests.support.databases import KEY, PATIENCE_S, new_database, server, url_of
 
 KEPT = [(b"kept", bytes(20_000))]
 

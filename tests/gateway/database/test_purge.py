@@ -9,7 +9,7 @@ import pytest
 
 from gateway.database import DatabaseProblem, Keys, Schema, overwriting, sqlite
 from gateway.database.sqlite import SqliteDatabase
-from tests.databases import KEY, leave_unencrypted
+from tests.support.databases import KEY, leave_unencrypted
 
 NAMES = Schema(
     "names",

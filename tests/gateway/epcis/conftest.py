@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from gateway.supply.supply import EpcisSettings
+from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import World, served
-from tests.gateway.gateway_world import Hospitals
+from tests.gateway.harness import Hospitals
 from tests.gateway.http.conftest import nothing_unforeseen
 
 __all__ = ["nothing_unforeseen"]

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from client.epcis.keys import check_digit
-from tests.gateway.http.http_world import Hospital, Reply, World, served
+from tests.gateway.http.harness import Hospital, Reply, World, served
 
 __all__ = ["Hospital", "Reply", "World", "served"]
 

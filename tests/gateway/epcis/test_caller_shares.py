@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from gateway.supply import captures, job_store, queries, subscriptions
-from gateway.supply.supply import EpcisSettings
+from gateway.epcis.service import captures, job_store, queries, subscriptions
+from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Reply,
@@ -20,7 +20,7 @@ from tests.gateway.epcis.epcis_client import (
     receiving,
     served,
 )
-from tests.gateway.gateway_world import Hospitals, until
+from tests.gateway.harness import Hospitals, until
 
 LIMIT = 4
 SHARE = LIMIT // 2

@@ -12,9 +12,9 @@ from client.epcis.document import parse_document
 from client.epcis.event_hash import event_hash_id
 from client.epcis.identifiers import parse_identifier
 from client.event_capture import EVENTS_MAX
-from gateway.supply.supply import EpcisSettings
+from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.supply_fields import NAMES_MAX
-from ledger.supply import queries
+from ledger.supply.queries import items
 from tests.gateway.epcis.epcis_client import (
     AS_SENT,
     PALLET,
@@ -32,8 +32,8 @@ from tests.gateway.epcis.epcis_client import (
     problem,
     unpacking,
 )
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import hospital, served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import hospital, served
 
 URN = "urn:epc:id:sgtin:9521141.001234.7"
 EXISTS = "epcisException:ResourceAlreadyExistsException"
@@ -212,11 +212,11 @@ async def test_who_records_an_event_first_does_not_keep_it_from_taking_effect(
             await EpcisClient(b).captured(commissioned(1))
             for _ in range(2):
                 await EpcisClient(world.a).captured(commissioned(1))
-            pallet = queries.item(solo.store.state, parse_identifier(PALLET).text, 0)
+            pallet = items.item(solo.store.state, parse_identifier(PALLET).text, 0)
             assert pallet is not None
             assert pallet.custody.custodian == "hospital-a"
-            assert queries.event(solo.store.state, 2) is not None
-            assert queries.event(solo.store.state, 3) is None
+            assert items.event(solo.store.state, 2) is not None
+            assert items.event(solo.store.state, 3) is None
             await b.stop()
 
 

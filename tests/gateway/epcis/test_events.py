@@ -14,9 +14,9 @@ from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.epcis.vocabulary import BIZ_STEPS
 from client.event_capture import EventToCapture, add_event
-from gateway.epcis.query import Query
+from gateway.epcis.model.query import Query
+from gateway.epcis.service import events
 from gateway.records.writing import Destination
-from gateway.supply import events
 from ledger.ids import event_category
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from tests.gateway.epcis.epcis_client import (

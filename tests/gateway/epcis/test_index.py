@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from client.fhir_json import canonical, parse
 from gateway.database import Database
-from gateway.epcis.facets import DEPTH_MAX, facets_of, number, time_ms
-from gateway.epcis.query import QueryContext, from_url
-from gateway.supply import event_index
-from gateway.supply.event_index import EventIndex, Listing, Progress
+from gateway.epcis.model.facets import DEPTH_MAX, facets_of, number, time_ms
+from gateway.epcis.model.query import QueryContext, from_url
+from gateway.epcis.service import event_index
+from gateway.epcis.service.event_index import EventIndex, Listing, Progress
 from tests.gateway.epcis.epcis_client import NAMESPACE, event
 
 ASKER = QueryContext(2026, {"own": NAMESPACE})

@@ -13,10 +13,10 @@ from aiohttp import web
 
 from client.epcis_reading import document_name
 from gateway.database import DatabaseProblem
-from gateway.supply import event_index, events, indexing, supply
-from gateway.supply.jobs import JOB
-from gateway.supply.supply import EpcisSettings
-from ledger import patient_queries
+from gateway.epcis.service import event_index, events, indexing, supply
+from gateway.epcis.service.jobs import JOB
+from gateway.epcis.service.supply import EpcisSettings
+from ledger.access import patient_queries
 from ledger.schema.goods import EVENT, EventEntry, event_key
 from ledger.state import decoded
 from storage.errors import AttachmentMissing
@@ -30,8 +30,8 @@ from tests.gateway.epcis.epcis_client import (
     problem,
 )
 from tests.gateway.epcis.test_subscriptions import receiver, short_pauses, stored, subscribed
-from tests.gateway.gateway_world import Hospitals, until
-from tests.gateway.http.http_world import Hospital, hospital, served
+from tests.gateway.harness import Hospitals, until
+from tests.gateway.http.harness import Hospital, hospital, served
 
 __all__ = ["receiver", "short_pauses"]
 SETTINGS = EpcisSettings(binding=False, hosts=("127.0.0.1",))

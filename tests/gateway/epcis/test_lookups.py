@@ -8,7 +8,7 @@ import pytest_asyncio
 
 from client.epcis.events import EventType
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
-from gateway.supply.supply import EpcisSettings
+from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     AS_SENT,
     NAMESPACE,
@@ -22,8 +22,8 @@ from tests.gateway.epcis.epcis_client import (
     problem,
     some,
 )
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import served
 
 SECRET = "blood-of-anna"
 pytestmark = pytest.mark.asyncio(loop_scope="module")

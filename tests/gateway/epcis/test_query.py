@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from client.fhir_json import parse
-from gateway.epcis.criteria import Compared, Exists, Matching, OneOf, Within
-from gateway.epcis.names import STANDARD_PREFIXES
-from gateway.epcis.problem import EpcisProblem
-from gateway.epcis.query import (
+from gateway.epcis.model.criteria import Compared, Exists, Matching, OneOf, Within
+from gateway.epcis.model.names import STANDARD_PREFIXES
+from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.model.query import (
     PARAMETERS,
     PER_PAGE_DEFAULT,
     PER_PAGE_MAX,

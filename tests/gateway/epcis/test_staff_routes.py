@@ -20,7 +20,7 @@ from tests.gateway.epcis.test_visibility import (
     market,
     traders,
 )
-from tests.gateway.http.http_world import Reply
+from tests.gateway.http.harness import Reply
 
 __all__ = ["market", "traders"]
 RECALL = bytes(16)

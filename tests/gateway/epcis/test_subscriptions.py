@@ -14,9 +14,9 @@ import pytest
 from aiohttp import web
 
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.supply import subscriptions as sending
-from gateway.supply.stored_queries import SUBSCRIPTION
-from gateway.supply.supply import SUBSCRIPTIONS_SHELF, EpcisSettings
+from gateway.epcis.service import subscriptions as sending
+from gateway.epcis.service.stored_queries import SUBSCRIPTION
+from gateway.epcis.service.supply import SUBSCRIPTIONS_SHELF, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Receiver,
@@ -28,8 +28,8 @@ from tests.gateway.epcis.epcis_client import (
     problem,
     receiving,
 )
-from tests.gateway.gateway_world import Hospitals, until
-from tests.gateway.http.http_world import Hospital, hospital, served
+from tests.gateway.harness import Hospitals, until
+from tests.gateway.http.harness import Hospital, hospital, served
 
 STORED = {"name": "stored", "query": {"EQ_bizStep": ["storing"]}}
 TOKEN = "a secret of the receiver's"

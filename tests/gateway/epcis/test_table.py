@@ -1,8 +1,8 @@
 """The EPCIS routes: who may call them, and that the OpenAPI document has them."""
 
-from gateway.http.epcis.routes import EPCIS_ROUTES
-from node.api.access import Scope
-from node.api.limits import URL_BYTES_MAX
+from gateway.epcis.http.routes import EPCIS_ROUTES
+from node.api.auth.access import Scope
+from node.api.server.limits import URL_BYTES_MAX
 from tests.gateway.epcis.epcis_client import EpcisClient, World, members_in, problem
 from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
 

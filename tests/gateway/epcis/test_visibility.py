@@ -12,8 +12,8 @@ import pytest
 
 from client.epcis.facts import hidden_serial
 from client.submission import organization_recipient
-from gateway.supply import product_keys
-from gateway.supply.supply import EpcisSettings
+from gateway.epcis.service import product_keys
+from gateway.epcis.service.supply import EpcisSettings
 from ledger import queries
 from ledger.schema.goods import EVENT, ITEM, PartyRegister, ProductRegister, event_key, item_key
 from ledger.schema.identity import OrganizationRekey
@@ -31,8 +31,8 @@ from tests.gateway.epcis.epcis_client import (
     problem,
     served,
 )
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import hospital
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import hospital
 
 AT_MS = 1_700_000_000_000
 A, B, THIRD = "hospital-a", "hospital-b", "wholesaler"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from client.fhir_json import Value, parse
-from tests.samples import bundles
+from tests.support.samples import bundles
 
 
 @pytest.fixture(scope="session")

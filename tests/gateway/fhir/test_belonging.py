@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from gateway.fhir.belonging import Held, divide, readdressed
+from gateway.fhir.model.belonging import Held, divide, readdressed
 
 P, Q = b"p" * 16, b"q" * 16
 

@@ -4,15 +4,14 @@ unchanged."""
 import pytest
 
 from client.fhir_json import Value, canonical
-from gateway.fhir.bundles import read_bundle
-from gateway.fhir.meta import without_server_elements
-from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization
-from gateway.fhir.planning import (
+from gateway.fhir.model.bundles import read_bundle
+from gateway.fhir.model.meta import without_server_elements
+from gateway.fhir.model.ownership import KnownPatient, NewPatient, OwnOrganization
+from gateway.fhir.model.planning import (
     lookups,
 )
-from gateway.fhir.references import references
-from tests.cpu_time import cpu_s
-from tests.gateway.fhir.bundle_world import (
+from gateway.fhir.model.references import references
+from tests.gateway.fhir.bundle_harness import (
     BASE,
     KNOWN,
     OBSERVATION,
@@ -26,6 +25,7 @@ from tests.gateway.fhir.bundle_world import (
     refusal,
     weight,
 )
+from tests.support.cpu_time import cpu_s
 
 # The real bundles.
 

@@ -9,21 +9,21 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from client.fhir_json import Value, parse
-from gateway.fhir.bundles import (
+from gateway.fhir.model.bundles import (
     ENTRIES_MAX,
     EntryResponse,
     location,
     read_bundle,
     response_bundle,
 )
-from gateway.fhir.outcome import FhirProblem, problem
-from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization
-from gateway.fhir.planning import (
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.ownership import KnownPatient, NewPatient, OwnOrganization
+from gateway.fhir.model.planning import (
     Lookup,
     lookups,
     plan,
 )
-from tests.gateway.fhir.bundle_world import (
+from tests.gateway.fhir.bundle_harness import (
     BASE,
     KNOWN,
     OBSERVATION,

@@ -5,13 +5,13 @@ import subprocess
 import sys
 
 from client.fhir_json import Value
-from gateway.fhir.bindings import CODES, CODINGS, SYSTEMS
-from gateway.fhir.definitions import (
+from gateway.fhir.model.bindings import CODES, CODINGS, SYSTEMS
+from gateway.fhir.model.definitions import (
     Definition,
     resource_definition,
     type_definition,
 )
-from gateway.fhir.supported import KNOWN_TYPES
+from gateway.fhir.model.supported import KNOWN_TYPES
 from tests.gateway.fhir.minimal import model_of
 
 
@@ -61,8 +61,8 @@ def test_memory_with_the_types_of_the_samples_stays_small(
     kinds = sorted({str(each["resourceType"]) for each in sample_resources})
     program = (
         "import resource, sys\n"
-        "from gateway.fhir.definitions import resource_definition, type_definition\n"
-        "from gateway.fhir.validation import validate\n"
+        "from gateway.fhir.model.definitions import resource_definition, type_definition\n"
+        "from gateway.fhir.model.validation import validate\n"
         "before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss\n"
         "def load(definition, seen):\n"
         "    for each in definition.elements.values():\n"

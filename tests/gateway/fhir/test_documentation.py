@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 
 from client import fhir_json
-from gateway.fhir import bundles, narrative, outcome, planning, primitives
-from gateway.fhir.supported import SUPPORTED
-from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX
+from gateway.fhir.model import bundles, narrative, outcome, planning, primitives
+from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.model.validation import DEPTH_MAX, ELEMENTS_MAX
 from ledger.schema.fields import CATEGORIES_MAX
 
 ROOT = Path(__file__).parents[3]
@@ -20,7 +20,10 @@ def test_every_type_is_named() -> None:
 
 
 def test_every_code_is_named() -> None:
-    sources = [*(ROOT / "gateway" / "fhir").glob("*.py"), ROOT / "client" / "fhir_json.py"]
+    sources = [
+        *(ROOT / "gateway" / "fhir" / "model").glob("*.py"),
+        ROOT / "client" / "fhir_json.py",
+    ]
     for source in sources:
         for code in CODE.findall(source.read_text()):
             assert f"`{code}`" in PAGE, code
@@ -43,6 +46,6 @@ def test_every_limit_is_true() -> None:
 
 
 def test_every_name_of_ours_is_listed() -> None:
-    named = (ROOT / "gateway" / "fhir" / "names.py").read_text()
+    named = (ROOT / "gateway" / "fhir" / "model" / "names.py").read_text()
     for urn in re.findall(r'"(urn:medlock:[a-z:]+)"', named):
         assert urn in PAGE, urn

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.invariants import broken
-from gateway.fhir.r4 import R4
+from gateway.fhir.model.invariants import broken
+from gateway.fhir.model.r4 import R4
 from tests.gateway.fhir.minimal import faults, resource
 from tests.gateway.fhir.search.archive import value
 

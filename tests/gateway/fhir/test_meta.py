@@ -4,7 +4,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from client.fhir_json import Value, canonical, parse
-from gateway.fhir.meta import (
+from gateway.fhir.model.meta import (
     read_form,
     seal_form,
     with_server_elements,

@@ -4,7 +4,7 @@ import pytest
 
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import canonical, parse
-from gateway.fhir.outcome import (
+from gateway.fhir.model.outcome import (
     ISSUES_MAX,
     FhirProblem,
     Issue,
@@ -15,9 +15,9 @@ from gateway.fhir.outcome import (
     outcome,
     problem,
 )
-from gateway.fhir.validation import validate
+from gateway.fhir.model.validation import validate
+from ledger.access.decision import WHY, Decision
 from ledger.codes import REJECTIONS
-from ledger.decision import WHY, Decision
 
 
 def test_a_problem_is_an_operation_outcome_with_an_expression() -> None:

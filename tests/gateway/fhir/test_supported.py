@@ -1,11 +1,11 @@
-"""A resource type is one row of `gateway/fhir/supported.py`; everything else is generated."""
+"""A resource type is one row of `gateway/fhir/model/supported.py`; everything else is generated."""
 
 import re
 from pathlib import Path
 
-from gateway.fhir.r4 import R4
-from gateway.fhir.search.parameters import TYPES, code_first, parameters_of
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.model.r4 import R4
+from gateway.fhir.model.search.parameters import TYPES, code_first, parameters_of
+from gateway.fhir.model.supported import SUPPORTED
 
 ROOT = Path(__file__).parents[3]
 
@@ -25,7 +25,7 @@ def test_no_other_code_lists_the_types() -> None:
         for file in (ROOT / package).rglob("*")
         if file.suffix in {".py", ".js"} and ordinary.search(file.read_text("utf-8"))
     ]
-    assert naming == ["gateway/fhir/supported.py"]
+    assert naming == ["gateway/fhir/model/supported.py"]
 
 
 def test_the_index_can_hold_every_parameter() -> None:

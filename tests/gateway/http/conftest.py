@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import World, served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import World, served
 
 
 @pytest.fixture(scope="session")

@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 
 from client.builder import Provision
-from client.wallet import Wallet
-from ledger import patient_queries
-from ledger.decision import Actor, Decision
+from client.wallets.wallet import Wallet
+from ledger.access import patient_queries
+from ledger.access.decision import Actor, Decision
 from ledger.schema.consent import AccessedContent, AccessEntry
 from ledger.schema.fields import Purpose
 from tests.gateway.http.about_liz import resources
-from tests.gateway.http.http_world import Hospital, World, transaction
+from tests.gateway.http.harness import Hospital, World, transaction
 
 MARK = "CANARYxx"
 """In each record. Also valid base64, for a Binary."""

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from client.wallet import card, new_wallet
-from gateway.fhir.identity import instant
+from client.wallets.wallet import card, new_wallet
+from gateway.fhir.model.identity import instant
 from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
-from tests.gateway.http.http_world import Hospital, World, patient, transaction
+from tests.gateway.http.harness import Hospital, World, patient, transaction
 
 PATH = "/v1/gateway/accesses"
 GIVEN_KEYS = "/v1/gateway/given-keys"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.http.http_world import JSON, World, patient
+from tests.gateway.http.harness import JSON, World, patient
 
 CANARY = "Zzyzx"
 

@@ -5,8 +5,8 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator
 from typing import Any
 
-from gateway.http.fhir.binary_parts import BinaryParts
-from tests.gateway.http.http_world import World
+from gateway.fhir.http.binary_parts import BinaryParts
+from tests.gateway.http.harness import World
 
 
 def raw(pseudonym: bytes, media_type: str = "application/pdf") -> dict[str, str]:

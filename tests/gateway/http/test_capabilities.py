@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.patches import JSON_PATCH
-from node.api.bodies import FORM
+from gateway.fhir.model.patches import JSON_PATCH
+from node.api.server.bodies import FORM
 from tests.gateway.fhir.test_patches import fhirpath
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.http_world import Hospital, World, patient
+from tests.gateway.http.harness import Hospital, World, patient
 from tests.gateway.http.test_ledger_types import proposed
 
 pytestmark = pytest.mark.long

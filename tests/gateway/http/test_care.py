@@ -3,11 +3,11 @@
 import json
 from typing import Any
 
-from gateway.http.fhir.resources import reference_in
+from gateway.fhir.http.resources import reference_in
 from gateway.records.permissions import Requester
 from ledger.ids import new_case_id
 from ledger.schema.care import CarePlanPropose, CarePlanRespond, ErasureApprove, ErasureRequest
-from tests.gateway.http.http_world import World, observation
+from tests.gateway.http.harness import World, observation
 
 
 def plan(pseudonym: bytes) -> dict[str, Any]:

@@ -10,18 +10,19 @@ from unittest.mock import Mock
 
 import pytest
 
-from client.wallet import recipient
+from client.wallets.wallet import recipient
 from gateway.database import DatabaseProblem, cursors
-from gateway.index.matches import Matches
-from gateway.records import catalogue
-from gateway.records.catalogue_follower import CatalogueUpdater
+from gateway.fair_executor import THREADS
+from gateway.fhir.index.matches import Matches
+from gateway.records import record_index
 from gateway.records.contents import name_of
-from gateway.turns import THREADS
-from ledger import patient_queries, queries
+from gateway.records.record_index_follower import CatalogueUpdater
+from ledger import queries
+from ledger.access import patient_queries
 from node.backend import Busy
 from tests.gateway.epcis.test_interruptions import hide
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import World, observation, patient, served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import World, observation, patient, served
 
 
 @pytest.fixture
@@ -44,7 +45,7 @@ async def test_an_endless_search_is_stopped(world: World, monkeypatch: pytest.Mo
     endless = "WITH RECURSIVE n (id) AS (SELECT 1 UNION ALL SELECT id FROM n) SELECT id FROM n"
     with monkeypatch.context() as patch:
         patch.setattr(Matches, "select", endless)
-        patch.setattr(catalogue, "SEARCH_S_MAX", 0.1)
+        patch.setattr(record_index, "SEARCH_S_MAX", 0.1)
         reply = await world.a.get("/Observation?_summary=count", who="service")
     assert (reply.status, reply.reason) == (400, "search.too_costly")
     assert reply.issue["code"] == "too-costly"
@@ -112,7 +113,7 @@ async def test_rows_and_cursor_change_together(
     records, ours = await put_directly(world, pseudonym, content), world.a.gateway.catalogue
 
     def stored() -> tuple[list[bytes], bool]:
-        return list(ours.known(records)), ours.cursor(catalogue.CURSOR) == 1_000
+        return list(ours.known(records)), ours.cursor(record_index.CURSOR) == 1_000
 
     def full(*_: object) -> None:
         raise DatabaseProblem("database.full")
@@ -153,7 +154,7 @@ async def test_large_records_are_not_all_in_memory_at_once(
     await world.settled()
     add = Mock(wraps=world.a.gateway.catalogue.add)
     monkeypatch.setattr(world.a.gateway.catalogue, "add", add)
-    monkeypatch.setattr(catalogue, "BATCH_BYTES", 2_000)
+    monkeypatch.setattr(record_index, "BATCH_BYTES", 2_000)
     await put_directly(world, pseudonym, *[bytes(1_000)] * 5)
     await world.settled()
     assert [len(each.args[0]) for each in add.call_args_list] == [2, 2, 1]

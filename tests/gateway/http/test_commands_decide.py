@@ -15,14 +15,14 @@ import click
 import pytest
 
 from cli.main import MEMBER, cli
-from client.wallet import save_wallet
-from ledger.acquaintance import may_know_of
-from ledger.decision import READER_KINDS
+from client.wallets.wallet import save_wallet
+from ledger.access.care_relationships import may_know_of
+from ledger.access.decision import READER_KINDS
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
-from tests.gateway.http.http_world import SECRET, World
+from tests.gateway.http.harness import SECRET, World
 
 PLAN = Path(__file__).parents[3] / "configs" / "samples" / "story" / "care-plan.json"
 

@@ -11,7 +11,7 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from tests.gateway.http.http_world import World, observation, patient, transaction
+from tests.gateway.http.harness import World, observation, patient, transaction
 from tests.gateway.http.test_records import read, record_of
 
 

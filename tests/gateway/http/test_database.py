@@ -13,19 +13,18 @@ import pytest
 
 from gateway import follower
 from gateway.database import Database, DatabaseProblem, retry
+from gateway.epcis.service.indexing import EventIndexer
+from gateway.epcis.service.supply import EpcisSettings
 from gateway.keys import standby
-from gateway.records import readiness
-from gateway.records.catalogue_follower import CatalogueUpdater
-from gateway.supply.indexing import EventIndexer
-from gateway.supply.supply import EpcisSettings
-from ledger import patient_queries
+from gateway.records import index_status
+from gateway.records.record_index_follower import CatalogueUpdater
+from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
-from tests.databases import leave_unencrypted
 from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
 from tests.gateway.following import soon
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import (
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import (
     Hospital,
     World,
     hospital,
@@ -35,6 +34,7 @@ from tests.gateway.http.http_world import (
     transaction,
 )
 from tests.gateway.test_erasing import attested, on_disk
+from tests.support.databases import leave_unencrypted
 
 WAIT_S = 60
 RECORDING = EpcisSettings(binding=False)
@@ -179,7 +179,7 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
         await consume(updater, block)
 
     monkeypatch.setattr(CatalogueUpdater, "consume", held)
-    monkeypatch.setattr(readiness, "WAIT_S", 0.1)
+    monkeypatch.setattr(index_status, "WAIT_S", 0.1)
     async with again(world, tmp_path) as world.a:
         assert (await world.a.get("/Patient?given=Anna")).reason == "gateway.behind"
         assert (await world.a.post("/Patient", patient("Liz"))).reason == "gateway.behind"
@@ -203,10 +203,10 @@ async def test_a_node_that_lost_its_chain_too_answers_from_no_partial_index(
     async with AsyncExitStack() as running:
         with monkeypatch.context() as fetching:
             fetching.setattr(type(world.solo), "can_commit", lambda _: False)
-            fetching.setattr(readiness.Readiness, "_tip_height", lambda _: 0)
+            fetching.setattr(index_status.Readiness, "_tip_height", lambda _: 0)
             world.a = await running.enter_async_context(again(world, tmp_path))
             await world.a.gateway.readiness.current()
-        monkeypatch.setattr(readiness, "WAIT_S", 0.1)
+        monkeypatch.setattr(index_status, "WAIT_S", 0.1)
         for reply in (
             await world.a.get("/Patient?given=Anna"),
             await world.a.post("/Patient", patient("Liz")),

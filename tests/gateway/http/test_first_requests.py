@@ -8,11 +8,11 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from client.wallet import save_wallet
-from gateway.supply.supply import DEFAULTS
+from client.wallets.wallet import save_wallet
+from gateway.epcis.service.supply import DEFAULTS
 from tests.cli.member_commands import FAST, WallClock
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import hospital
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import hospital
 from tests.network.transcript import ROOT, Shell, blocks_of
 from tests.node.api.solo import Solo
 

@@ -12,17 +12,17 @@ from typing import Any
 
 import pytest
 
-from cli import bundle_submission
-from cli.bundle_submission import BundleSubmitter, Destination
 from cli.connection import Address, Endpoint, UnlockedWallet
+from cli.records import bundle_submission
+from cli.records.bundle_submission import BundleSubmitter, Destination
 from client.api import Api
 from client.bundle import read_bundle
 from client.errors import ApiError
 from client.fhir_json import canonical, parse
 from client.transport import Answer, Call
-from client.wallet import save_wallet
-from tests.client.client_world import FAST
-from tests.gateway.http.http_world import Hospital, World, observation, patient, transaction
+from client.wallets.wallet import save_wallet
+from tests.client.harness import FAST
+from tests.gateway.http.harness import Hospital, World, observation, patient, transaction
 from tests.gateway.http.test_repairs import ask, duplicates
 
 PASSPHRASE = b"correct horse"

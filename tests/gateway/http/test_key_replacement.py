@@ -12,10 +12,11 @@ import pytest
 
 from cli.session import Session
 from client.builder import ProxyScope, TransactionBuilder
-from client.category import CategoryName, open_category_key
+from client.crypto.category import CategoryName, open_category_key
 from client.errors import NotForUs, Tampered
-from client.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from ledger import patient_queries, queries
+from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.ids import owner_of
 from ledger.schema.identity import KeyRotate
 from ledger.schema.record import RELEASE, release_key
@@ -23,7 +24,7 @@ from ledger.state import decoded
 from node.operator.errors import OperatorError
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
-from tests.gateway.http.http_world import SECRET, World, observation
+from tests.gateway.http.harness import SECRET, World, observation
 from tests.gateway.http.test_commands_decide import keep_wallets
 
 

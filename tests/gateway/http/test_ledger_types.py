@@ -4,8 +4,8 @@ from base64 import b64decode
 from typing import Any
 
 from chain.receipt import RECEIPT
-from ledger import patient_queries
-from tests.gateway.http.http_world import World
+from ledger.access import patient_queries
+from tests.gateway.http.harness import World
 
 
 def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:

@@ -5,10 +5,10 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from client.wallet import recipient
+from client.wallets.wallet import recipient
 from gateway.records import reading
-from gateway.records.catalogue_follower import CatalogueUpdater
-from tests.gateway.http.http_world import Reply, World, observation
+from gateway.records.record_index_follower import CatalogueUpdater
+from tests.gateway.http.harness import Reply, World, observation
 
 LISTS = (
     "/Patient/{}/$everything",

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from gateway.http.fhir import patient_searches
+from gateway.fhir.http import patient_searches
 from gateway.records import reading, visibility
 from gateway.records.visibility import RowFilter
 from tests.gateway.http.about_liz import ABOUT_LIZ
-from tests.gateway.http.http_world import World, observation, patient, transaction
+from tests.gateway.http.harness import World, observation, patient, transaction
 
 
 async def entries(world: World, url: str | None, **request: Any) -> list[Any]:

@@ -6,11 +6,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from gateway.epcis.service.supply import DEFAULTS
 from gateway.gateway import GatewaySettings
-from gateway.supply.supply import DEFAULTS
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http import http_world
-from tests.gateway.http.http_world import World, hospital, observation, served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http import harness
+from tests.gateway.http.harness import World, hospital, observation, served
 from tests.gateway.http.test_ledger_types import proposed
 
 EVENING, NEXT_DAY = "2019-03-08T18:00:00-08:00", "2019-03-09"
@@ -35,7 +35,7 @@ async def test_an_evening_in_los_angeles_belongs_to_its_day(
         await world.a.stop()
 
         local = partial(GatewaySettings, time_zone=ZoneInfo("America/Los_Angeles"))
-        monkeypatch.setattr(http_world, "GatewaySettings", local)
+        monkeypatch.setattr(harness, "GatewaySettings", local)
         async with hospital(
             hospitals, tmp_path, world.solo, "hospital-a", world.a.session, DEFAULTS, engine=engine
         ) as world.a:

@@ -12,16 +12,16 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from client.note import open_note
-from client.wallet import card, new_wallet
+from client.crypto.note import open_note
+from client.wallets.wallet import card, new_wallet
 from gateway.oidc.provider import ANSWER_BYTES_MAX, CACHE_S, OidcSettings
 from gateway.oidc.sessions import SESSION_MS, TICKET_MS
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
 from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import Hospital, Reply, World, served
-from tests.identity_provider import (
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import Hospital, Reply, World, served
+from tests.support.identity_provider import (
     CLIENT_ID,
     CLIENT_SECRET,
     IdentityProvider,

@@ -11,19 +11,19 @@ import pytest
 
 from client.builder import Provision
 from client.bundle import ADMINISTRATIVE_TYPES
-from gateway.fhir.identity import to_consent
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.http.ledger_resources import LEDGER_TYPES
+from gateway.fhir.http.routes import FHIR_ROUTES
+from gateway.fhir.model.identity import to_consent
+from gateway.fhir.model.supported import SUPPORTED
 from gateway.http.extension import PATIENT_ROUTES, RECORD_ROUTES
-from gateway.http.fhir.ledger_resources import LEDGER_TYPES
-from gateway.http.fhir.routes import FHIR_ROUTES
-from ledger import patient_queries
-from ledger.acquaintance import is_grantee, may_know_of
-from ledger.decision import READER_KINDS
+from ledger.access import patient_queries
+from ledger.access.care_relationships import is_grantee, may_know_of
+from ledger.access.decision import READER_KINDS
 from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
 from tests.gateway.http.about_liz import ABOUT_LIZ
 from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
-from tests.gateway.http.http_world import Reply, World, patient
+from tests.gateway.http.harness import Reply, World, patient
 
 ROUTE_OF = {
     "read": "readResource",

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from tests.gateway.http.http_world import World, observation, patient, transaction
+from tests.gateway.http.harness import World, observation, patient, transaction
 
 
 async def test_an_own_id_names_one_resource_in_urls_references_and_searches(world: World) -> None:

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.patches import JSON_PATCH
+from gateway.fhir.model.patches import JSON_PATCH
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
-from tests.gateway.http.http_world import Reply, World, observation, patient
+from tests.gateway.http.harness import Reply, World, observation, patient
 
 
 async def created(world: World, resource: Any) -> tuple[str, Any]:

@@ -7,7 +7,7 @@ import pytest
 
 from ledger import queries
 from ledger.ids import owner_of
-from tests.gateway.http.http_world import Reply, World, observation, patient, transaction
+from tests.gateway.http.harness import Reply, World, observation, patient, transaction
 
 POLICY = {"system": "http://insurer.example/policy", "value": "P1"}
 

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from client.fhir_json import Number, canonical, parse
-from gateway.fhir.definitions import type_definition
-from gateway.fhir.search.parameters import parameters_of
-from gateway.fhir.supported import SUPPORTED
-from gateway.fhir.validation import validate
+from gateway.fhir.model.definitions import type_definition
+from gateway.fhir.model.search.parameters import parameters_of
+from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.model.validation import validate
 from tests.gateway.fhir.search.archive import value
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.http_world import JSON, World
+from tests.gateway.http.harness import JSON, World
 
 EDGES: dict[str, list[Any]] = {
     "base64Binary": ["aGVs bG8=", "\r\naGVs\tbG8=\n", "aGVsbG9="],

@@ -1,6 +1,6 @@
 """Versions, histories, and conditional reads."""
 
-from tests.gateway.http.http_world import World, patient
+from tests.gateway.http.harness import World, patient
 
 
 async def test_versions_and_history(world: World) -> None:

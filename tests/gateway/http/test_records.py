@@ -4,12 +4,12 @@ organisation's gateway."""
 from dataclasses import replace
 
 from client.builder import Provision
-from client.wallet import recipient
-from gateway.fhir.names import CATEGORY
+from client.wallets.wallet import recipient
+from gateway.fhir.model.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
 from ledger import queries
 from ledger.schema.care import CarePlanRespond
-from tests.gateway.http.http_world import Hospital, Reply, World, observation
+from tests.gateway.http.harness import Hospital, Reply, World, observation
 from tests.gateway.http.test_care import plan
 
 

@@ -5,15 +5,15 @@ from typing import Any
 
 import pytest
 
-from client.category import CategoryName
+from client.crypto.category import CategoryName
 from client.fhir_json import canonical
 from gateway.records import patient_repairs
 from gateway.submitter import NoQuorum
 from ledger import queries
-from ledger.persons import are_separated
+from ledger.identity.persons import are_separated
 from ledger.state import decoded
 from storage.errors import AttachmentErased
-from tests.gateway.http.http_world import Hospital, Reply, World, observation, transaction
+from tests.gateway.http.harness import Hospital, Reply, World, observation, transaction
 from tests.gateway.http.test_patients import person, pseudonym
 
 ROUTES = "/v1/gateway/patients"

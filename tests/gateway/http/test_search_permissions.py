@@ -10,8 +10,8 @@ from client.builder import Provision
 from gateway.records import permitted_periods
 from gateway.records.visibility import Visibility
 from ledger.schema.fields import Period
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import Hospital, World, observation, served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import Hospital, World, observation, served
 
 
 @pytest.fixture

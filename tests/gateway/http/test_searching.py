@@ -2,9 +2,9 @@
 
 import pytest
 
-from gateway.http.fhir import patient_searches
-from tests.gateway.http.http_world import World, observation, patient, synthea, transaction
-from tests.samples import FHIR
+from gateway.fhir.http import patient_searches
+from tests.gateway.http.harness import World, observation, patient, synthea, transaction
+from tests.support.samples import FHIR
 
 
 async def written(world: World, count: int) -> None:

@@ -1,7 +1,7 @@
 """Another hospital reads through its own gateway: permission is checked and the access logged
 before anything is decrypted."""
 
-from tests.gateway.http.http_world import World, observation, transaction
+from tests.gateway.http.harness import World, observation, transaction
 
 
 async def test_what_nothing_permits_is_denied_and_says_why(world: World) -> None:

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from client.bundle import ADMINISTRATIVE_TYPES
-from gateway.fhir.names import CATEGORY
-from gateway.fhir.supported import SUPPORTED
-from gateway.http.fhir.ledger_resources import LEDGER_TYPES
-from ledger import patient_queries
+from gateway.fhir.http.ledger_resources import LEDGER_TYPES
+from gateway.fhir.model.names import CATEGORY
+from gateway.fhir.model.supported import SUPPORTED
+from ledger.access import patient_queries
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.http_world import Reply, World, observation, patient, transaction
+from tests.gateway.http.harness import Reply, World, observation, patient, transaction
 
 TYPES = sorted(SUPPORTED.keys() - ADMINISTRATIVE_TYPES - LEDGER_TYPES - {"Patient"})
 TEMPLATES = ABOUT_LIZ | {

@@ -16,10 +16,11 @@ from chain.genesis import Member, NodeEntry
 from chain.keys import SigningKey
 from chain.transport import transport_certificate
 from client.builder import Provision
-from client.category import CategoryName, open_category_key
-from client.wallet import Wallet, card, load_wallet, new_wallet, recipient
-from gateway.supply.supply import DEFAULTS
-from ledger import patient_queries, queries
+from client.crypto.category import CategoryName, open_category_key
+from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, recipient
+from gateway.epcis.service.supply import DEFAULTS
+from ledger import queries
+from ledger.access import patient_queries
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, ProposalVote, Subject
@@ -27,8 +28,8 @@ from ledger.schema.goods import EVENT, event_key
 from ledger.schema.succession import HANDOVER, handover_key
 from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http.http_world import (
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import (
     SECRET,
     Hospital,
     World,

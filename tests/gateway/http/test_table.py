@@ -1,7 +1,7 @@
 """The FHIR routes: who may call them, and that the OpenAPI document has them."""
 
-from gateway.http.fhir.routes import FHIR_ROUTES
-from tests.gateway.http.http_world import World
+from gateway.fhir.http.routes import FHIR_ROUTES
+from tests.gateway.http.harness import World
 from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
 
 NEEDS = {

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from tests.gateway.http.http_world import World, observation, patient, synthea, transaction
-from tests.samples import FHIR
+from tests.gateway.http.harness import World, observation, patient, synthea, transaction
+from tests.support.samples import FHIR
 
 needs_samples = pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
 NOWHERE = "urn:uuid:ffffffff-0000-4000-8000-000000000000"

@@ -3,7 +3,7 @@
 import gzip
 
 from client.wire import DISCOVERY_PATH
-from tests.gateway.http.http_world import APP, World, patient
+from tests.gateway.http.harness import APP, World, patient
 
 
 async def test_responses_are_compressed_for_who_accepts_it(world: World) -> None:

@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from gateway.fhir.definitions import type_definition
+from gateway.fhir.model.definitions import type_definition
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.http_world import World, patient, transaction
-from tests.samples import FHIR
+from tests.gateway.http.harness import World, patient, transaction
+from tests.support.samples import FHIR
 
 SEARCHES = FHIR / "us-core-searches.json"
 TERMINOLOGY = "http://terminology.hl7.org/CodeSystem"

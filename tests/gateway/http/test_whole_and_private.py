@@ -8,17 +8,17 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from client.wallet import Wallet, recipient
-from gateway.fhir.names import CATEGORY
-from gateway.fhir.search.query import Query
+from client.wallets.wallet import Wallet, recipient
+from gateway.fhir.model.names import CATEGORY
+from gateway.fhir.model.search.query import Query
 from gateway.gateway import GatewaySettings
 from gateway.records.permissions import Requester
-from ledger import patient_queries
+from ledger.access import patient_queries
 from ledger.ids import emergency_summary
 from ledger.schema.person import PatientMerge
-from tests.gateway.gateway_world import Hospitals
-from tests.gateway.http import http_world
-from tests.gateway.http.http_world import Hospital, World, observation, patient
+from tests.gateway.harness import Hospitals
+from tests.gateway.http import harness
+from tests.gateway.http.harness import Hospital, World, observation, patient
 from tests.gateway.http.test_subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
 
 
@@ -123,8 +123,8 @@ async def test_a_day_is_the_operators_also_if_it_has_25_hours(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     west = partial(GatewaySettings, time_zone=ZoneInfo("America/Los_Angeles"))
-    monkeypatch.setattr(http_world, "GatewaySettings", west)
-    async with http_world.served(hospitals, tmp_path) as world:
+    monkeypatch.setattr(harness, "GatewaySettings", west)
+    async with harness.served(hospitals, tmp_path) as world:
         evening = observation(effectiveDateTime="2019-11-08T18:00:00-08:00")
         await write(world, patient("Liz", birthDate="2019-11-03"), evening)
         for day, count in (("2019-11-08", 1), ("2019-11-09", 0)):

@@ -1,6 +1,6 @@
 """Creating, updating and deleting one resource, and the response that the client prefers."""
 
-from tests.gateway.http.http_world import World, observation, patient
+from tests.gateway.http.harness import World, observation, patient
 
 
 async def test_create_answers_where_it_is(world: World) -> None:

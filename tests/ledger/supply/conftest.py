@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.ledger.supply.supply_world import SupplyWorld
+from tests.ledger.supply.harness import SupplyWorld
 
 
 @pytest.fixture

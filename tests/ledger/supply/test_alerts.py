@@ -3,10 +3,11 @@
 import pytest
 
 from ledger.schema.policies import DAY_MS
-from ledger.supply import alerts as source
-from ledger.supply.alerts import SupplyAlert, alerts
-from tests.ledger.ledger_world import person
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries import alerts as source
+from ledger.supply.queries.alerts import SupplyAlert, alerts
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
     CASE,
     acknowledgement,
     answer,
@@ -19,7 +20,6 @@ from tests.ledger.supply.quality_world import (
     releasing,
     sold_to,
 )
-from tests.ledger.supply.supply_world import SupplyWorld, lot, pack, quantities
 from tests.ledger.supply.test_excursions import held_case
 from tests.ledger.supply.test_quality_queries import PACKS, spread
 

@@ -9,12 +9,12 @@ from chain.block import OK, Result
 from ledger.schema.goods import EventContent
 from ledger.schema.policies import MINUTE_MS, SupplyPolicies
 from ledger.state import DecodedState
-from ledger.supply import queries
 from ledger.supply.custody import custody_of
-from ledger.supply.evidence import evidence_in
-from tests.ledger.ledger_world import BLOCK_MS, GENERAL, digest, registration
-from tests.ledger.ledger_world import key as signing_key
-from tests.ledger.supply.supply_world import SupplyWorld, groups, pack
+from ledger.supply.queries import items
+from ledger.supply.queries.evidence import evidence_in
+from tests.ledger.harness import BLOCK_MS, GENERAL, digest, registration
+from tests.ledger.harness import key as signing_key
+from tests.ledger.supply.harness import SupplyWorld, groups, pack
 
 ONE = pack("1")
 
@@ -25,8 +25,8 @@ def test_an_event_stands_where_it_was_said(chain: SupplyWorld) -> None:
         "maker-service", chain.event("object", "ADD", "commissioning", [pack("2")]), event
     )
     assert chain.commit(prepared).results == (OK,)
-    assert queries.event_number(chain.state, event.event, "maker", binding=True) == 2
-    entry = queries.event(chain.state, 2)
+    assert items.event_number(chain.state, event.event, "maker", binding=True) == 2
+    entry = items.event(chain.state, 2)
     assert entry is not None
     assert (entry.transaction, entry.action_index) == (prepared.id, 1)
     assert (entry.organization, entry.recorded_ms) == ("maker", chain.timestamp_ms)
@@ -122,7 +122,7 @@ def test_the_document_is_under_a_current_key_of_the_organisations_own(chain: Sup
 def test_what_does_not_bind_is_kept_and_moves_nothing(chain: SupplyWorld) -> None:
     event = chain.event("object", "OBSERVE", "shipping", [pack("unknown")], binding=False)
     assert chain.capture("pharmacy", event) == OK
-    entry = queries.event(chain.state, 1)
+    entry = items.event(chain.state, 1)
     assert entry is not None
     assert not entry.binding
     assert custody_of(DecodedState(chain.state), pack("unknown")) is None

@@ -7,9 +7,9 @@ from chain.block import OK, Result
 from ledger.schema.goods import ATTACHED, HELD_BY_EVENT, HELD_EXCURSION, Span, device_key
 from ledger.schema.identity import PrincipalEnrol
 from ledger.schema.quality import EXCURSION, ExcursionEntry, excursion_key
-from ledger.supply.cold_chain import added
-from tests.ledger.ledger_world import ENCRYPTION, START_MS, key, person
-from tests.ledger.supply.supply_world import (
+from ledger.supply.quality.cold_chain import added
+from tests.ledger.harness import ENCRYPTION, START_MS, key, person
+from tests.ledger.supply.harness import (
     COLD,
     SupplyWorld,
     pack,

@@ -5,8 +5,8 @@ import pytest
 from chain.block import OK, Result
 from ledger.schema.goods import ProductRegister, lot_expiry_key
 from ledger.schema.supply_fields import LotFacts
-from ledger.supply import queries
-from tests.ledger.supply.supply_world import COLD, GTIN, SupplyWorld, groups, lot, pack, quantities
+from ledger.supply.queries import items
+from tests.ledger.supply.harness import COLD, GTIN, SupplyWorld, groups, lot, pack, quantities
 
 ONE, TWO = pack("1"), pack("2")
 TOTE = "8003/0095211410123451001"
@@ -41,7 +41,7 @@ def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyWorld) ->
     expires_ms = chain.timestamp_ms + 5 * DAY_MS
     assert chain.commission("maker", ONE, expires_ms=expires_ms) == OK
     assert chain.commission("maker", TWO) == OK
-    entry = queries.lot(chain.state, lot())
+    entry = items.lot(chain.state, lot())
     assert entry is not None
     assert (entry.gtin, entry.pieces, entry.expires_ms) == (GTIN, 2, expires_ms)
     assert lot_expiry_key(expires_ms, lot()) in chain.state.entries
@@ -70,7 +70,7 @@ def test_a_lot_does_not_outlive_its_products_shelf_life(chain: SupplyWorld) -> N
 def test_packs_without_a_lot_are_of_their_product(chain: SupplyWorld) -> None:
     assert chain.commission("maker", ONE, lot=None) == OK
     assert chain.stands(ONE).entry.lot == f"01/{GTIN}"
-    entry = queries.lot(chain.state, f"01/{GTIN}")
+    entry = items.lot(chain.state, f"01/{GTIN}")
     assert entry is not None
     assert entry.pieces == 1
 
@@ -115,7 +115,7 @@ def test_a_manufacturer_commissions_amounts_without_serials(chain: SupplyWorld) 
     milligrams = quantities((lot(), 25, -1, "MGM"))
     assert chain.commission("maker", quantities=milligrams) == OK
     assert chain.commission("maker", quantities=milligrams) == OK
-    ((place, holder),) = queries.holders(chain.state, lot(), limit=9)
+    ((place, holder),) = items.holders(chain.state, lot(), limit=9)
     assert (place, holder.amount) == ("maker", quantities((lot(), 5, 0, "MGM"))[0].amount)
     field = "actions[0].quantities[0]"
     assert chain.commission("maker", quantities=quantities((lot(), 1, 0, "KGM"))) == Result(

@@ -8,11 +8,11 @@ from chain.block import OK, Result
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from ledger.schema.quality import QuarantineRelease
 from ledger.schema.supply_fields import ENDS, Amount, ClassQuantities
-from ledger.supply import conditions, verdicts
-from ledger.supply.reading import where_is
-from ledger.supply.stocks import stocks
-from tests.ledger.supply.quality_world import quarantine
-from tests.ledger.supply.supply_world import TAG, SupplyWorld, groups, lot, pack, quantities
+from ledger.supply.quality import conditions, verdicts
+from ledger.supply.queries.reading import where_is
+from ledger.supply.queries.stocks import stocks
+from tests.ledger.supply.harness import TAG, SupplyWorld, groups, lot, pack, quantities
+from tests.ledger.supply.quality_harness import quarantine
 
 ONE, TWO = pack("1"), pack("2")
 CASE = "00/095211410000000010"

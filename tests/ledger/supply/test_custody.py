@@ -1,7 +1,7 @@
 """One pack from its maker to a patient, on a pallet: who has it at every step."""
 
 from chain.block import OK
-from tests.ledger.supply.supply_world import SupplyWorld, pack
+from tests.ledger.supply.harness import SupplyWorld, pack
 
 PACKS = tuple(pack(f"{number:03}") for number in range(20))
 CASE, PALLET = "00/095211410000000010", "00/095211410000000027"

@@ -6,9 +6,25 @@ import pytest
 from chain.block import OK
 from ledger.schema.goods import DISPENSING_PREFIX, DISPENSINGS_PREFIX
 from ledger.schema.supply_fields import Amount, EventAction
-from ledger.supply import recalled
-from ledger.supply.recalled import BEGINNING, Dispensing, Place, Progress, dispensings, progress_of
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries import recalled
+from ledger.supply.queries.recalled import (
+    BEGINNING,
+    Dispensing,
+    Place,
+    Progress,
+    dispensings,
+    progress_of,
+)
+from tests.ledger.supply.harness import (
+    COLD,
+    RIVALS,
+    TAG,
+    SupplyWorld,
+    lot,
+    pack,
+    quantities,
+)
+from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
     PRODUCT,
@@ -17,15 +33,6 @@ from tests.ledger.supply.quality_world import (
     pieces,
     recall,
     sold_to,
-)
-from tests.ledger.supply.supply_world import (
-    COLD,
-    RIVALS,
-    TAG,
-    SupplyWorld,
-    lot,
-    pack,
-    quantities,
 )
 
 PACKS = tuple(pack(each) for each in "123456")

@@ -3,10 +3,10 @@
 import pytest
 
 from chain.block import OK
-from ledger.supply import quality_queries as queries
-from tests.ledger.ledger_world import person
-from tests.ledger.supply.quality_world import CASE, PALLET, disposal, sold_to
-from tests.ledger.supply.supply_world import COLD, RIVALS, SupplyWorld, pack, reading
+from ledger.supply.queries import quality as queries
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import COLD, RIVALS, SupplyWorld, pack, reading
+from tests.ledger.supply.quality_harness import CASE, PALLET, disposal, sold_to
 
 STEP_MS = 1_500_000
 WARM_MC = 12_000

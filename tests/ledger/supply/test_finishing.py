@@ -5,8 +5,8 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.schema.goods import HELD_EXCURSION, HELD_QUARANTINED, HELD_SUSPECT
-from ledger.supply import queries
-from tests.ledger.supply.supply_world import GTIN, TAG, SupplyWorld, lot, pack, quantities
+from ledger.supply.queries import items
+from tests.ledger.supply.harness import GTIN, TAG, SupplyWorld, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 CASE = "00/095211410000000010"
@@ -25,7 +25,7 @@ def made(chain: SupplyWorld) -> SupplyWorld:
 
 
 def places(chain: SupplyWorld) -> dict[str, int]:
-    return {place: each.pieces for place, each in queries.holders(chain.state, lot(), limit=99)}
+    return {place: each.pieces for place, each in items.holders(chain.state, lot(), limit=99)}
 
 
 def test_dispensed_is_final(made: SupplyWorld) -> None:
@@ -207,7 +207,7 @@ def test_a_container_does_not_go_on_with_something_held(made: SupplyWorld) -> No
 def test_what_comes_out_of_a_held_container_is_held(made: SupplyWorld) -> None:
     made.pack("pharmacy", CASE, *PACKS, quantities=quantities((lot(), 5, 0, "")))
     made.hold(CASE)
-    view = queries.item(made.state, PACKS[0], made.timestamp_ms)
+    view = items.item(made.state, PACKS[0], made.timestamp_ms)
     assert view is not None
     assert view.holds == ("quarantined",)
     assert made.unpack("pharmacy", CASE, PACKS[0]) == OK

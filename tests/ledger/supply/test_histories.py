@@ -4,8 +4,8 @@ import pytest
 
 from chain.block import OK
 from ledger.schema.goods import history_key
-from ledger.supply import queries
-from tests.ledger.supply.supply_world import SupplyWorld, pack
+from ledger.supply.queries import items
+from tests.ledger.supply.harness import SupplyWorld, pack
 
 ONE = pack("1")
 
@@ -17,26 +17,26 @@ def test_all_events_of_a_thing_are_found(chain: SupplyWorld, events: int) -> Non
         assert chain.observe("maker", "storing", ONE) == OK
     numbers = tuple(range(1, events + 1))
     state = chain.state
-    assert queries.history_upwards(state, ONE, limit=99) == numbers
-    assert queries.history(state, ONE, limit=99) == numbers[::-1]
+    assert items.history_upwards(state, ONE, limit=99) == numbers
+    assert items.history(state, ONE, limit=99) == numbers[::-1]
     assert len(chain.stands(ONE).entry.history.events) <= 16
     pages = (events - 1) // 16
     assert history_key(ONE, pages) not in state.entries
     assert all(history_key(ONE, page) in state.entries for page in range(pages))
     for limit in (1, 7, 20):
-        assert queries.history_upwards(state, ONE, limit) == numbers[:limit]
-        assert queries.history(state, ONE, limit) == numbers[::-1][:limit]
+        assert items.history_upwards(state, ONE, limit) == numbers[:limit]
+        assert items.history(state, ONE, limit) == numbers[::-1][:limit]
         for edge in (1, 15, 16, 17, 30):
             above = tuple(number for number in numbers if number > edge)
             below = tuple(number for number in numbers[::-1] if number < edge)
-            assert queries.history_upwards(state, ONE, limit, after=edge) == above[:limit]
-            assert queries.history(state, ONE, limit, before=edge) == below[:limit]
+            assert items.history_upwards(state, ONE, limit, after=edge) == above[:limit]
+            assert items.history(state, ONE, limit, before=edge) == below[:limit]
 
 
 def test_nobody_knows_of_what_was_never_there(chain: SupplyWorld) -> None:
-    assert queries.history(chain.state, ONE, limit=9) == ()
-    assert queries.item(chain.state, ONE, chain.timestamp_ms) is None
-    assert queries.event(chain.state, 1) is None
-    assert queries.event_number(chain.state, bytes(32), "maker", binding=True) is None
-    assert queries.shipment(chain.state, 1) is None
-    assert queries.lot(chain.state, "01/1") is None
+    assert items.history(chain.state, ONE, limit=9) == ()
+    assert items.item(chain.state, ONE, chain.timestamp_ms) is None
+    assert items.event(chain.state, 1) is None
+    assert items.event_number(chain.state, bytes(32), "maker", binding=True) is None
+    assert items.shipment(chain.state, 1) is None
+    assert items.lot(chain.state, "01/1") is None

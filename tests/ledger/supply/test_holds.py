@@ -4,7 +4,7 @@ from chain.block import OK
 from ledger.schema.goods import HELD_EXCURSION, HELD_SUSPECT
 from ledger.state import DecodedState
 from ledger.supply.custody import container_of
-from tests.ledger.supply.supply_world import SupplyWorld, pack
+from tests.ledger.supply.harness import SupplyWorld, pack
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 CASE, PALLET = "00/1", "00/2"

@@ -7,10 +7,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from ledger.schema.supply_fields import ClassQuantities, ClassQuantity
-from ledger.supply import queries
 from ledger.supply.amounts import amount_of, millionths
-from tests import campaign
-from tests.ledger.supply.supply_world import TAG, SupplyWorld, lot
+from ledger.supply.queries import items
+from tests.ledger.supply.harness import TAG, SupplyWorld, lot
+from tests.support import campaign
 
 LOTS = (lot("L1"), lot("L2"))
 BOXES = ("00/1", "00/2")
@@ -173,7 +173,7 @@ class Amounts(RuleBasedStateMachine):
         """Millionths by lot and place, as the state has them."""
         found: Counter[tuple[str, str]] = Counter()
         for each in LOTS:
-            for place, held in queries.holders(self.chain.state, each, limit=99):
+            for place, held in items.holders(self.chain.state, each, limit=99):
                 assert held.pieces == 0
                 found[each, place] = 0 if held.amount is None else millionths(held.amount)
         return found
@@ -194,7 +194,7 @@ class Amounts(RuleBasedStateMachine):
                 expected[each, place] += pot[each]
         assert +self.holdings() == +expected
         for each in LOTS:
-            entry = queries.lot(self.chain.state, each)
+            entry = items.lot(self.chain.state, each)
             made = 0 if entry is None or entry.amount is None else millionths(entry.amount)
             assert made == self.made[each]
 
@@ -208,7 +208,7 @@ class Amounts(RuleBasedStateMachine):
                 if self.where[box][1] == receiver:
                     expected.update(pot)
             found: Pot = Counter()
-            for _, shipment in queries.shipments_to(self.chain.state, receiver, limit=999):
+            for _, shipment in items.shipments_to(self.chain.state, receiver, limit=999):
                 for content in shipment.open:
                     assert content.amount is not None
                     found[content.item_class] += millionths(content.amount)

@@ -11,10 +11,10 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from ledger.schema.goods import CONTAINER, CONTAINER_PREFIX, HELD_QUARANTINED, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState
-from ledger.supply import queries
 from ledger.supply.custody import custody_of
-from tests import campaign
-from tests.ledger.supply.supply_world import TAG, SupplyWorld, lot, pack
+from ledger.supply.queries import items
+from tests.ledger.supply.harness import TAG, SupplyWorld, lot, pack
+from tests.support import campaign
 
 PACKS = tuple(pack(str(number)) for number in range(6))
 BOXES = ("00/1", "00/2", "urn:tote")
@@ -360,7 +360,7 @@ class Custody(RuleBasedStateMachine):
             assert stands.status == (thing.status if thing.status != "active" else outer.status)
             held = bool({name, *self.around(name)} & self.held)
             assert bool(stands.holds & HELD_QUARANTINED) == held
-            view = queries.item(self.chain.state, name, self.chain.timestamp_ms)
+            view = items.item(self.chain.state, name, self.chain.timestamp_ms)
             assert view is not None
             assert view.receiver == outer.receiver
 
@@ -371,9 +371,9 @@ class Custody(RuleBasedStateMachine):
             for each, thing in self.things.items():
                 if thing.lot == name:
                     expected[self.place(each)] += 1
-            holders = queries.holders(self.chain.state, lot(name), limit=99)
+            holders = items.holders(self.chain.state, lot(name), limit=99)
             assert {place: held.pieces for place, held in holders} == dict(expected)
-            entry = queries.lot(self.chain.state, lot(name))
+            entry = items.lot(self.chain.state, lot(name))
             assert (0 if entry is None else entry.pieces) == expected.total()
 
     def place(self, name: str) -> str:
@@ -406,7 +406,7 @@ class Custody(RuleBasedStateMachine):
             thing.receiver for thing in self.things.values() if thing.receiver is not None
         )
         for member in MEMBERS:
-            shipments = queries.shipments_to(self.chain.state, member, limit=99)
+            shipments = items.shipments_to(self.chain.state, member, limit=99)
             assert sum(entry.items for _, entry in shipments) == moving[member]
 
 

@@ -10,12 +10,19 @@ from chain.block import Result
 from ledger.execute import execute
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import Disposal, Verdict
-from ledger.supply import quality_queries as queries
-from ledger.supply.reading import where_is
-from ledger.supply.recalled import progress_of
-from tests import campaign
-from tests.ledger.ledger_world import person
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries import quality as queries
+from ledger.supply.queries.reading import where_is
+from ledger.supply.queries.recalled import progress_of
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import (
+    COLD,
+    TAG,
+    SupplyWorld,
+    lot,
+    pack,
+    reading,
+)
+from tests.ledger.supply.quality_harness import (
     acknowledgement,
     answer,
     closing,
@@ -27,14 +34,7 @@ from tests.ledger.supply.quality_world import (
     recall,
     releasing,
 )
-from tests.ledger.supply.supply_world import (
-    COLD,
-    TAG,
-    SupplyWorld,
-    lot,
-    pack,
-    reading,
-)
+from tests.support import campaign
 
 PRODUCT = f"01/{COLD}"
 LOTS = ("L1", "L2")

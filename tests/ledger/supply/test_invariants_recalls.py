@@ -14,13 +14,13 @@ from chain.block import Result
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import ClassQuantities, ClassQuantity, LotFacts, Totals
 from ledger.supply.amounts import amount_of
-from ledger.supply.recalled import dispensings, progress_of
-from tests import campaign
-from tests.ledger.ledger_world import DictState, digest, person
+from ledger.supply.queries.recalled import dispensings, progress_of
+from tests.ledger.harness import DictState, digest, person
 from tests.ledger.supply import brute_force
 from tests.ledger.supply.brute_force import Captured, Sheet
-from tests.ledger.supply.quality_world import recall
-from tests.ledger.supply.supply_world import GTIN, RIVALS, SupplyWorld, groups, lot, pack
+from tests.ledger.supply.harness import GTIN, RIVALS, SupplyWorld, groups, lot, pack
+from tests.ledger.supply.quality_harness import recall
+from tests.support import campaign
 
 MAKERS = {"maker": GTIN, "rival": RIVALS}
 MEMBERS = ("maker", "rival", "pharmacy", "hospital")

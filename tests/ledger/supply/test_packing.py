@@ -7,8 +7,8 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.schema.supply_fields import Amount, ClassQuantities, EventKind
-from ledger.supply import queries
-from tests.ledger.supply.supply_world import COLD, SupplyWorld, lot, pack, quantities
+from ledger.supply.queries import items as queries
+from tests.ledger.supply.harness import COLD, SupplyWorld, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 CASE, PALLET, OTHER = (f"00/09521141000000{number:04}" for number in range(3))

@@ -9,9 +9,9 @@ from ledger.schema.goods import (
     ProductShare,
     product_share_key,
 )
-from ledger.supply import queries
-from tests.ledger.ledger_world import digest
-from tests.ledger.supply.supply_world import COLD, GTIN, SupplyWorld
+from ledger.supply.queries import items
+from tests.ledger.harness import digest
+from tests.ledger.supply.harness import COLD, GTIN, SupplyWorld
 
 GLN = "9521141000018"
 NEW = "09521141099999"
@@ -23,8 +23,8 @@ def registration(gtin: str = NEW, seals: bytes | None = None) -> ProductRegister
 
 def test_a_location_belongs_to_one_organisation(chain: SupplyWorld) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)) == OK
-    assert queries.organization_at(chain.state, GLN) == "pharmacy"
-    assert queries.organization_at(chain.state, "0" * 13) is None
+    assert items.organization_at(chain.state, GLN) == "pharmacy"
+    assert items.organization_at(chain.state, "0" * 13) is None
     for who in ("hospital-admin", "pharmacy-service"):
         assert chain.submit(who, PartyRegister(GLN)) == Result("party.exists", "actions[0].gln")
 
@@ -45,7 +45,7 @@ def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyWorld) -> None:
     assert chain.submit("maker-admin", registration()) == Result(
         "product.exists", "actions[0].gtin"
     )
-    entry = queries.product(chain.state, NEW)
+    entry = items.product(chain.state, NEW)
     assert entry is not None
     assert (entry.manufacturer, entry.range_mc, entry.holds, entry.recalls) == (
         "rival",

@@ -1,9 +1,9 @@
 """What the state answers about lots, quarantines and reports."""
 
-from ledger.supply import quality_queries as queries
-from ledger.supply.whereabouts import lots_of, whereabouts
-from tests.ledger.supply.quality_world import CASE, PRODUCT, doubt, quarantine, sold_to
-from tests.ledger.supply.supply_world import GTIN, RIVALS, TAG, SupplyWorld, lot, pack, quantities
+from ledger.supply.queries import quality as queries
+from ledger.supply.queries.inventory import lots_of, whereabouts
+from tests.ledger.supply.harness import GTIN, RIVALS, TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.quality_harness import CASE, PRODUCT, doubt, quarantine, sold_to
 
 PACKS = tuple(pack(str(number)) for number in range(9))
 

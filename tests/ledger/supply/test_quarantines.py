@@ -4,8 +4,9 @@ import pytest
 
 from chain.block import OK
 from ledger.schema.supply_fields import LotFacts
-from ledger.supply import quality_queries as queries
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries import quality as queries
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
     PRODUCT,
@@ -13,7 +14,6 @@ from tests.ledger.supply.quality_world import (
     releasing,
     sold_to,
 )
-from tests.ledger.supply.supply_world import RIVALS, TAG, SupplyWorld, lot, pack, quantities
 
 ONE, TWO = pack("1"), pack("2")
 

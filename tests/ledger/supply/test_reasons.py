@@ -1,7 +1,8 @@
 """Why something may not go on: every cause, where it stands, the worst first."""
 
-from ledger.supply.reading import where_is
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries.reading import where_is
+from tests.ledger.supply.harness import SupplyWorld, lot, pack
+from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
     PRODUCT,
@@ -10,7 +11,6 @@ from tests.ledger.supply.quality_world import (
     recall,
     sold_to,
 )
-from tests.ledger.supply.supply_world import SupplyWorld, lot, pack
 from tests.ledger.supply.test_excursions import ONE as COLD_ONE
 from tests.ledger.supply.test_excursions import held_case
 

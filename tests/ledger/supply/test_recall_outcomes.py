@@ -6,13 +6,13 @@ import pytest
 from chain.block import OK, Result
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState
-from ledger.supply import quality_queries, recalled, recalls
 from ledger.supply.outcomes import LINKS_MAX, all_outcomes
-from ledger.supply.reading import where_is
-from ledger.supply.recalled import covered_lots, dispensings
-from tests.ledger.ledger_world import digest
-from tests.ledger.supply.quality_world import PRODUCT, RECALL, closing, recall, sold_to
-from tests.ledger.supply.supply_world import (
+from ledger.supply.quality import recalls
+from ledger.supply.queries import quality, recalled
+from ledger.supply.queries.reading import where_is
+from ledger.supply.queries.recalled import covered_lots, dispensings
+from tests.ledger.harness import digest
+from tests.ledger.supply.harness import (
     COLD,
     RIVALS,
     TAG,
@@ -22,6 +22,7 @@ from tests.ledger.supply.supply_world import (
     pack,
     quantities,
 )
+from tests.ledger.supply.quality_harness import PRODUCT, RECALL, closing, recall, sold_to
 
 API = lot("API")
 BAG = "urn:example:bag:1"
@@ -117,7 +118,7 @@ def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
     action = recall(API)
     assert made.submit("maker-admin", action) == OK
     steps = 1
-    while (entry := quality_queries.recall(made.state, RECALL)) and entry.ahead is not None:
+    while (entry := quality.recall(made.state, RECALL)) and entry.ahead is not None:
         assert made.submit("regulator-admin", action).code == "recall.exists", "not theirs"
         assert made.submit("maker-admin", recall(lot())).code == "recall.exists", "another scope"
         assert made.submit("maker-admin", action) == OK

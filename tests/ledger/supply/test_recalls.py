@@ -6,10 +6,11 @@ from msgspec.structs import replace
 from chain.block import OK
 from chain.errors import InvalidMessage
 from ledger.schema.supply_fields import Amount, Totals
-from ledger.supply import quality_queries as queries
-from ledger.supply.classes import RECALLS_OF_ONE_MAX
-from tests.ledger.ledger_world import digest
-from tests.ledger.supply.quality_world import (
+from ledger.supply.quality.classes import RECALLS_OF_ONE_MAX
+from ledger.supply.queries import quality as queries
+from tests.ledger.harness import digest
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyWorld, lot, pack
+from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
     RECALL,
@@ -19,7 +20,6 @@ from tests.ledger.supply.quality_world import (
     recall,
     sold_to,
 )
-from tests.ledger.supply.supply_world import RIVALS, TAG, SupplyWorld, lot, pack
 
 ONE, TWO, THREE = pack("1"), pack("2"), pack("3")
 

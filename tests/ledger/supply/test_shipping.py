@@ -5,8 +5,8 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.schema.policies import DAY_MS
-from ledger.supply import queries
-from tests.ledger.supply.supply_world import SupplyWorld, lot, pack, quantities
+from ledger.supply.queries import items as queries
+from tests.ledger.supply.harness import SupplyWorld, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 FIELD = "actions[0].items[0].names[0]"

@@ -5,8 +5,8 @@ from typing import get_args
 import pytest
 
 from ledger.schema.supply_fields import EventAction, EventKind
-from ledger.supply.steps import TABLE, Effect, rule_of
-from tests.ledger.supply.supply_world import SupplyWorld
+from ledger.supply.events.steps import TABLE, Effect, rule_of
+from tests.ledger.supply.harness import SupplyWorld
 
 
 @pytest.mark.parametrize(

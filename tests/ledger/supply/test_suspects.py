@@ -4,9 +4,10 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.schema.supply_fields import ClassQuantities, LotFacts, Verdict
-from ledger.supply import quality_queries as queries
-from tests.ledger.ledger_world import person
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries import quality as queries
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import RIVALS, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
     answer,
@@ -15,7 +16,6 @@ from tests.ledger.supply.quality_world import (
     releasing,
     sold_to,
 )
-from tests.ledger.supply.supply_world import RIVALS, SupplyWorld, lot, pack, quantities
 
 ONE, TWO, FALSE = pack("1"), pack("2"), pack("never-made")
 REPORT, QUESTION = person("report"), person("question")

@@ -4,8 +4,8 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.schema.supply_fields import LotFacts
-from ledger.supply import queries
-from tests.ledger.supply.supply_world import (
+from ledger.supply.queries import items as queries
+from tests.ledger.supply.harness import (
     COLD,
     RIVALS,
     SupplyWorld,

@@ -7,10 +7,10 @@ from chain.block import OK, Result
 from ledger.schema.goods import lot_expiry_key
 from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import LotFacts
-from ledger.supply import queries
-from ledger.supply.receiving import RECEIPTS_MAX
-from tests.ledger.ledger_world import person
-from tests.ledger.supply.supply_world import (
+from ledger.supply.events.receiving import RECEIPTS_MAX
+from ledger.supply.queries import items
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import (
     COLD,
     TAG,
     SupplyWorld,
@@ -26,7 +26,7 @@ FIVE = quantities((lot(), 5, 0, ""))
 
 
 def held(chain: SupplyWorld) -> dict[str, tuple[int, int]]:
-    places = queries.holders(chain.state, lot(), limit=99)
+    places = items.holders(chain.state, lot(), limit=99)
     return {
         place: (each.pieces, 0 if each.amount is None else each.amount.mantissa)
         for place, each in places
@@ -44,20 +44,20 @@ def test_a_shipment_that_was_an_error_is_void(made: SupplyWorld) -> None:
     assert made.capture("maker", event) == OK
     assert made.declare("maker", event) == OK
     assert held(made) == {"maker": (4, 10)}
-    assert queries.shipments_to(made.state, "rival", limit=9) == ()
+    assert items.shipments_to(made.state, "rival", limit=9) == ()
     assert made.receive("rival", PACKS[0]).code == "supply.not_in_transit"
     assert made.receive("rival", quantities=FIVE).code == "supply.not_in_transit"
     shipment, taken, declared = (
-        queries.shipment(made.state, 2),
-        queries.event(made.state, 2),
-        queries.event(made.state, 3),
+        items.shipment(made.state, 2),
+        items.event(made.state, 2),
+        items.event(made.state, 3),
     )
     assert shipment is not None
     assert taken is not None
     assert declared is not None
     assert shipment.void
     assert (taken.error, declared.error, declared.declares_error) == (3, 2, True)
-    assert queries.history(made.state, PACKS[0], limit=9) == (3, 2, 1)
+    assert items.history(made.state, PACKS[0], limit=9) == (3, 2, 1)
     assert made.ship("maker", "wholesaler", *PACKS, quantities=FIVE) == OK
 
 
@@ -77,7 +77,7 @@ def test_a_receipt_that_was_an_error_is_under_way_again(made: SupplyWorld) -> No
     assert made.declare("rival", event) == OK
     assert held(made) == {"maker": (0, 5), "maker>rival": (4, 5)}
     assert made.stands(PACKS[0]).shipment == 2
-    ((number, shipment),) = queries.shipments_to(made.state, "rival", limit=9)
+    ((number, shipment),) = items.shipments_to(made.state, "rival", limit=9)
     assert (number, shipment.items, shipment.open) == (2, 4, shipment.shipped)
     assert made.receive("rival", *PACKS, quantities=FIVE) == OK
 
@@ -93,7 +93,7 @@ def test_a_shipment_whose_receipt_was_an_error_is_its_senders_to_take_back(
     assert made.declare("rival", received) == OK
     assert made.declare("maker", shipped) == OK
     assert held(made) == {"maker": (4, 10)}
-    assert queries.shipments_to(made.state, "rival", limit=9) == ()
+    assert items.shipments_to(made.state, "rival", limit=9) == ()
     assert made.ship("maker", "wholesaler", *PACKS, quantities=FIVE) == OK
 
 
@@ -231,7 +231,7 @@ def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyWorld) -> N
     assert chain.capture("maker", event) == OK
     assert chain.declare("maker", event) == OK
     assert held(chain) == {}
-    entry = queries.lot(chain.state, lot())
+    entry = items.lot(chain.state, lot())
     assert entry is not None
     assert (entry.pieces, entry.amount, entry.unit, entry.expires_ms) == (0, None, None, None)
     assert lot_expiry_key(expires_ms, lot()) not in chain.state.entries
@@ -239,7 +239,7 @@ def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyWorld) -> N
     assert chain.commission("rival", PACKS[0]).code == "supply.not_manufacturer"
     assert chain.commission("maker", *PACKS, expires_ms=expires_ms + 1) == OK
     assert chain.commission("rival", "urn:tote") == OK
-    assert queries.history(chain.state, PACKS[0], limit=9) == (3, 2, 1)
+    assert items.history(chain.state, PACKS[0], limit=9) == (3, 2, 1)
     assert chain.commission("maker", PACKS[0]).code == "supply.already_commissioned"
 
 
@@ -266,7 +266,7 @@ def test_a_transformation_is_undone_on_both_sides(made: SupplyWorld) -> None:
     assert made.declare("maker", event) == OK
     assert held(made) == {"maker": (4, 10)}
     assert made.stands(pack("out", COLD)).status == "undone"
-    assert queries.holders(made.state, lot(gtin=COLD), limit=9) == ()
+    assert items.holders(made.state, lot(gtin=COLD), limit=9) == ()
 
 
 def test_an_export_is_undone(made: SupplyWorld) -> None:
@@ -286,7 +286,7 @@ def test_what_was_seen_or_only_said_is_marked(made: SupplyWorld) -> None:
     made.ship("maker", "rival", *PACKS)
     for event in (seen, said, accepted):
         assert made.declare("maker", event) == OK
-    assert [each and each.error for each in (queries.event(made.state, n) for n in (2, 3, 4))] == [
+    assert [each and each.error for each in (items.event(made.state, n) for n in (2, 3, 4))] == [
         6,
         7,
         8,

@@ -16,12 +16,12 @@ from aiohttp import web
 
 from chain.keys import SigningKey
 from client.assertion import make_assertion
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from client.wire import ASSERTION_TYPE, SUBMISSION, TOKEN_PATH, Submission
-from node.api.app import Runner, TlsFiles, make_app, serve
-from node.api.calls import CHAIN_BYTES
-from node.api.limits import CONNECTIONS_MAX
-from node.api.registered_keys import RegisteredKeys
+from node.api.auth.registered_keys import RegisteredKeys
+from node.api.server.app import Runner, TlsFiles, make_app, serve
+from node.api.server.calls import CHAIN_BYTES
+from node.api.server.limits import CONNECTIONS_MAX
 from tests.node.api.solo import Clock, Consortium, Solo, TransactionFactory
 
 

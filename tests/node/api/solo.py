@@ -19,8 +19,8 @@ from chain.keys import Domain, SigningKey, Suite
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, TransactionBuilder
-from client.category import CategoryKey, Recipient
-from client.wallet import Wallet, card, new_wallet
+from client.crypto.category import CategoryKey, Recipient
+from client.wallets.wallet import Wallet, card, new_wallet
 from consensus.evidence import Conviction
 from ledger import queries
 from ledger.ids import organization_owner

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from client.wallet import Wallet
-from node.api.access import Access, Scope
-from node.api.app import make_app
-from node.api.routes import ROUTES
-from node.api.routing import Route, UndeclaredRoute, check_table
+from client.wallets.wallet import Wallet
+from node.api.auth.access import Access, Scope
+from node.api.routes.table import ROUTES
+from node.api.server.app import make_app
+from node.api.server.routing import Route, UndeclaredRoute, check_table
 from tests.node.api.conftest import Node
 from tests.node.api.solo import Clock, Consortium, Solo
 

@@ -5,7 +5,7 @@ from ipaddress import ip_network
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from node.api.addresses import forwarded_party, is_trusted, party, party_of
+from node.api.server.addresses import forwarded_party, is_trusted, party, party_of
 
 PROXIES = [ip_network("10.0.0.0/24"), ip_network("fd00::1")]
 

@@ -10,8 +10,8 @@ from chain.codec import FORMAT_VERSION
 from chain.errors import InvalidMessage
 from chain.transaction import SIGNED, SignedTransaction, Transaction, sign_transaction
 from client.wire import SUBMISSION, Submission
-from node.api.parameters import Parameter
-from node.api.routes import ROUTES
+from node.api.routes.table import ROUTES
+from node.api.server.parameters import Parameter
 from tests.node.api.conftest import Node
 
 MARK = "tellmenot"

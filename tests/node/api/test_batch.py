@@ -12,8 +12,8 @@ import aiohttp
 from chain.transaction import SIGNED, SignedTransaction
 from client.builder import BuiltTransaction
 from client.wire import SUBMISSION, Submission
-from node.api.batch import Frames
-from node.api.limits import BATCH_GROUP_MAX
+from node.api.routes.batch import Frames
+from node.api.server.limits import BATCH_GROUP_MAX
 from node.backend import Busy
 from tests.node.api.conftest import Node, Reply
 

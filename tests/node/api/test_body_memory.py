@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from node.api.body_memory import BodyMemory
-from node.api.dispatch import API
+from node.api.server.body_memory import BodyMemory
+from node.api.server.dispatch import API
 from node.backend import Busy
 from tests.node.api.conftest import Node
 

@@ -7,8 +7,8 @@ import pytest
 
 from chain.document import from_document
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
-from client.category import Recipient
-from client.wallet import Wallet, card
+from client.crypto.category import Recipient
+from client.wallets.wallet import Wallet, card
 from ledger.ids import access_id, organization_owner
 from ledger.schema.care import (
     CarePlanEntry,

@@ -7,10 +7,10 @@ import pytest
 from chain.receipt import RECEIPT, verify_receipt
 from client.api import Api, connect
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
-from client.category import CategoryKey, CategoryName, Recipient
+from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import ApiError
 from client.reading import RecordReader
-from client.wallet import card
+from client.wallets.wallet import card
 from ledger.ids import organization_owner
 from ledger.schema.care import CarePlanRespond, GoalReport
 from ledger.schema.identity import PRINCIPAL, principal_key

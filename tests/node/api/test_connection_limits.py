@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.api.connection_limits import Recent
+from node.api.server.connection_limits import Recent
 from tests.node.api.conftest import Node
 
 
@@ -29,7 +29,7 @@ def test_many_parties_cost_no_more_memory_than_twice_the_limit() -> None:
 async def test_strangers_who_ask_without_a_pause_take_turns(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.api.connection_limits.ANONYMOUS_REQUESTS_S", 20)
+    monkeypatch.setattr("node.api.server.connection_limits.ANONYMOUS_REQUESTS_S", 20)
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     waiting = asyncio.create_task(several(node, 100))
@@ -39,7 +39,7 @@ async def test_strangers_who_ask_without_a_pause_take_turns(
     assert loop.time() - began_s > 0.5
     await node.token(node.cast.clinician)
     assert (await node.get("/v1/members", node.cast.clinician)).status == 200
-    monkeypatch.setattr("node.api.connection_limits.ANONYMOUS_REQUESTS_S", 1 / 3_600)
+    monkeypatch.setattr("node.api.server.connection_limits.ANONYMOUS_REQUESTS_S", 1 / 3_600)
     async with asyncio.timeout(60):  # A caller with a token does not wait an hour for their turn.
         for _ in range(10):
             assert (await node.get("/v1/members", node.cast.clinician)).status == 200

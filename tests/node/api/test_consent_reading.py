@@ -3,10 +3,10 @@
 from chain.document import from_document
 from chain.keys import Suite
 from client.builder import AccessClaim, Provision
-from client.wallet import card, new_wallet, recipient
+from client.wallets.wallet import card, new_wallet, recipient
 from ledger.ids import access_id, logged_ms, organization_owner
 from ledger.schema.consent import AccessEntry, ConsentEntry, ConsentRevoke, ReaderIntroduce
-from node.api.documents import DecisionDocument
+from node.api.routes.documents import DecisionDocument
 from tests.node.api.conftest import Node
 from tests.node.api.test_reading import pages
 

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from chain.document import from_document, to_document
 from chain.keys import EncryptionKey
 from chain.transaction import Approval
-from client.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
-from client.wallet import Wallet, card
+from client.wallets.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
+from client.wallets.wallet import Wallet, card
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
-from node.api.cosignings import Cosignings
-from node.api.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
+from node.api.routes.cosignings import Cosignings
+from node.api.server.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
 from tests.node.api.conftest import Node, Reply
 from tests.node.api.test_care_reading import committed
 

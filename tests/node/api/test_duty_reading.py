@@ -4,13 +4,13 @@ from typing import Any
 
 from chain.keys import Suite
 from client.builder import AccessClaim, TransactionBuilder
-from client.category import Recipient
-from client.wallet import Wallet, card, new_wallet
+from client.crypto.category import Recipient
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.actions import Action
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
 from ledger.schema.consent import AccessDispute
 from ledger.schema.policies import DAY_MS
-from node.api.duty_routes import DUTY_ROUTES
+from node.api.routes.duty_routes import DUTY_ROUTES
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import with_a_record
 

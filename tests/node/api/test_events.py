@@ -12,12 +12,12 @@ import pytest
 
 from chain.keys import SigningKey
 from client.builder import AccessClaim
-from client.wallet import Wallet, card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.policies import Policies
 from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
-from node.api import events
-from node.api.limits import EVENT_STREAMS_CALLER_MAX
+from node.api.routes import events
+from node.api.server.limits import EVENT_STREAMS_CALLER_MAX
 from tests.node.api.conftest import Node
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.api.access import fhir, narrowed, scopes_of
-from node.api.fhir_scopes import FHIR_ALL, FhirScope, parse
+from node.api.auth.access import fhir, narrowed, scopes_of
+from node.api.auth.fhir_scopes import FHIR_ALL, FhirScope, parse
 from tests.node.api.conftest import Node
 
 HERE, ELSEWHERE = "hospital-a", "hospital-b"

@@ -7,10 +7,17 @@ import pytest
 from chain.block import Result
 from ledger.actions import Action
 from ledger.codes import REJECTIONS
-from ledger.supply.evidence import EVIDENCE
-from node.api.alerts import GoodsAlert, alerts_of
-from tests.ledger.ledger_world import person
-from tests.ledger.supply.quality_world import (
+from ledger.supply.queries.evidence import EVIDENCE
+from node.api.routes.alerts import GoodsAlert, alerts_of
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import (
+    SupplyWorld,
+    lot,
+    pack,
+    quantities,
+    reading,
+)
+from tests.ledger.supply.quality_harness import (
     CASE,
     answer,
     closing,
@@ -21,13 +28,6 @@ from tests.ledger.supply.quality_world import (
     recall,
     releasing,
     sold_to,
-)
-from tests.ledger.supply.supply_world import (
-    SupplyWorld,
-    lot,
-    pack,
-    quantities,
-    reading,
 )
 from tests.ledger.supply.test_excursions import COLD, attach, warm
 from tests.node.api.conftest import Node

@@ -5,7 +5,7 @@ import msgspec
 from chain.document import from_document
 from chain.readiness import Readiness, sign_readiness
 from client.builder import TransactionBuilder
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
@@ -13,7 +13,7 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from node.api.documents import CountedProposal
+from node.api.routes.documents import CountedProposal
 from tests.node.api.conftest import Node
 from tests.node.api.test_reading import pages
 

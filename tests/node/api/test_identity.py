@@ -12,11 +12,11 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from chain.keys import SigningKey
-from node.api.app import make_app
-from node.api.assertions import Claims, OnceOnly
-from node.api.dispatch import API
-from node.api.limits import JTI_MAX, TOKEN_LIFE_S
-from node.api.tokens import Tokens
+from node.api.auth.assertions import Claims, OnceOnly
+from node.api.auth.tokens import Tokens
+from node.api.server.app import make_app
+from node.api.server.dispatch import API
+from node.api.server.limits import JTI_MAX, TOKEN_LIFE_S
 from node.backend import Busy
 from tests.node.api.conftest import Node, open_port
 
@@ -264,7 +264,7 @@ async def test_what_is_advertised_is_what_works(node: Node) -> None:
 
 
 def test_tokens_are_kept_as_digests_and_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.api.tokens.TOKENS_MAX", 100)
+    monkeypatch.setattr("node.api.auth.tokens.TOKENS_MAX", 100)
     tokens = Tokens()
     honest = tokens.issue(b"p", b"p", b"k", frozenset(), 0.0)
     assert honest.encode() not in repr(tokens._grants).encode()

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from prometheus_client import CollectorRegistry
 
-from node.api import dispatch, listener
-from node.api.app import Runner, TlsFiles, make_app, serve
+from node.api.server import dispatch, listener
+from node.api.server.app import Runner, TlsFiles, make_app, serve
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, open_port
 from tests.node.api.solo import Clock, Consortium, Solo
@@ -169,7 +169,7 @@ async def test_what_is_no_http_is_refused_without_an_echo(
 async def test_a_body_whose_chunks_are_broken_is_waited_for_no_longer_than_any_other(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.api.bodies.BODY_S_MAX", 0.05)
+    monkeypatch.setattr("node.api.server.bodies.BODY_S_MAX", 0.05)
     head = (
         b"POST /auth/token HTTP/1.1\r\nHost: x\r\n"
         b"Content-Type: application/x-www-form-urlencoded\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -202,7 +202,7 @@ TOKEN_HEAD = (
 async def test_a_body_that_never_comes_is_cut_off(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.api.bodies.BODY_S_MAX", 0.05)
+    monkeypatch.setattr("node.api.server.bodies.BODY_S_MAX", 0.05)
     head = (
         b"POST /auth/token HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n"
         b"Content-Type: application/x-www-form-urlencoded\r\n\r\nab"

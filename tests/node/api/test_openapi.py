@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from node.api.routes import ROUTES
+from node.api.routes.table import ROUTES
 from tests.node.api.conftest import Node
 
 KEYWORDS = {

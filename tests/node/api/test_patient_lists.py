@@ -9,14 +9,14 @@ import pytest
 
 from chain.document import from_document
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
-from client.card_code import card_code
-from client.content import HEADER_BYTES
-from client.wallet import Wallet, card, new_wallet, recipient
+from client.crypto.content import HEADER_BYTES
+from client.wallets.card_code import card_code
+from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
-from node.api import record_lists
-from node.api.documents import ListedRecordDocument
-from node.api.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
+from node.api.routes import record_lists
+from node.api.routes.documents import ListedRecordDocument
+from node.api.server.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import HOSPITAL_B, enrolled_at_b, granted, with_a_record
 from tests.node.api.test_events import listening

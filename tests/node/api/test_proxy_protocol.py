@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from node.api.proxy_protocol import read_header
+from node.api.server.proxy_protocol import read_header
 
 SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
 TEXT = b"PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n"

@@ -14,7 +14,7 @@ from consensus.evidence import Conviction, Evidence, SignedVote
 from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import OrganizationEntry, PrincipalEntry, principal_key
 from ledger.schema.record import CategoryEntry, RecordEntry
-from node.api.documents import EvidencePage
+from node.api.routes.documents import EvidencePage
 from tests.node.api.conftest import Node
 from tests.node.api.solo import digest_of
 

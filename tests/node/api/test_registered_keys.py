@@ -19,10 +19,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from chain.errors import InvalidMessage
 from chain.keys import SigningKey
 from chain.transaction import SIGNED
-from client.wallet import Wallet
+from client.wallets.wallet import Wallet
 from client.wire import SUBMISSION, Submission, to_base64url
-from node.api.limits import KEY_SET_BYTES_MAX, KEY_SETS_MAX, REGISTERED_KEYS_MAX
-from node.api.registered_keys import RegisteredKeys, read_key_set
+from node.api.auth.registered_keys import RegisteredKeys, read_key_set
+from node.api.server.limits import KEY_SET_BYTES_MAX, KEY_SETS_MAX, REGISTERED_KEYS_MAX
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, Reply
 

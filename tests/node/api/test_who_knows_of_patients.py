@@ -11,15 +11,15 @@ import pytest
 
 from chain.keys import Suite
 from client.builder import Provision, ProxyScope
-from client.wallet import Wallet, card, new_wallet
-from ledger import patient_queries
-from ledger.decision import Actor
+from client.wallets.wallet import Wallet, card, new_wallet
+from ledger.access import patient_queries
+from ledger.access.decision import Actor
 from ledger.ids import organization_owner
 from ledger.schema.care import emergency_key
 from ledger.schema.fields import Purpose
 from ledger.schema.record import SCOPE_PREFIX, record_key
-from node.api.routes import ROUTES
-from node.api.routing import Route
+from node.api.routes.table import ROUTES
+from node.api.server.routing import Route
 from tests.node.api.conftest import Node, Reply
 from tests.node.api.test_care_reading import committed
 from tests.node.api.test_consent_reading import with_a_record

@@ -13,15 +13,15 @@ from chain.certificate import Certificate
 from chain.genesis import Parameters
 from consensus.messages import Message, Packet, Signed, ViewChange
 from consensus.votes import VOTE_RECORD, VoteRecord
-from simulator.byzantine import Adversary
+from simulator.checks.observers import Observer
 from simulator.clients import Submission
 from simulator.consortium import NAMES, PARAMETERS
-from simulator.disk import MachineDisk
-from simulator.machine import VOTES, Committed, Machine
-from simulator.network import Frame, Weather
-from simulator.observers import Observer
-from simulator.power import Power
-from simulator.world import World
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.disk import MachineDisk
+from simulator.runtime.machine import VOTES, Committed, Machine
+from simulator.runtime.network import Frame, Weather
+from simulator.runtime.power_loss import Power
+from simulator.simulation import World
 from storage.blocks import BlockReader
 from storage.votes import VoteStore
 

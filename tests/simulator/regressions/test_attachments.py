@@ -24,9 +24,9 @@ from p2p.wire import (
     decode,
     encode,
 )
-from simulator.byzantine import Adversary
 from simulator.consortium import VALID_MS
-from simulator.network import Frame
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame
 from storage.attachments import AttachmentStore
 from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
 

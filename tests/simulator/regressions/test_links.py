@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from chain.certificate import Certificate, Commit, Seal
 from consensus.messages import Packet, Prepare, PrePrepare, Status
-from simulator.byzantine import Adversary
-from simulator.network import Frame
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame
 from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
 
 

@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.messages import PrePrepare, Signed
-from simulator.clocks import EPOCH_MS
+from simulator.checks.observers import Observer
 from simulator.consortium import PARAMETERS, VALID_MS
-from simulator.machine import Machine
-from simulator.network import Weather
-from simulator.observers import Observer
+from simulator.runtime.clocks import EPOCH_MS
+from simulator.runtime.machine import Machine
+from simulator.runtime.network import Weather
 from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
 
 

@@ -6,7 +6,7 @@ In a `roles` the first is the primary of view 0, the second of view 1, and so on
 import pytest
 
 from consensus.messages import Prepare, PrePrepare, Status
-from simulator.machine import VOTES
+from simulator.runtime.machine import VOTES
 from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
 
 

@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from simulator.violation import Violation
-from simulator.world import NotReached
+from simulator.checks.violation import Violation
+from simulator.simulation import NotReached
 from tests.simulator.regressions import switches as off
 from tests.simulator.regressions import test_agreement as agreement
 from tests.simulator.regressions import test_links as links

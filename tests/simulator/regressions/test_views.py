@@ -23,8 +23,8 @@ from consensus.messages import (
 )
 from consensus.votes import VoteRecord
 from p2p.mesh import Channel
-from simulator.byzantine import Adversary
-from simulator.network import Frame
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame
 from tests.consensus.forms import signed
 from tests.consensus.seat import Seat
 from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld, rival_block

@@ -1,4 +1,4 @@
-/** Opens the content of one record version, as in `client/content.py`. */
+/** Opens the content of one record version, as in `client/crypto/content.py`. */
 
 import { blake2b } from "@noble/hashes/blake2.js";
 import { bigEndian, concat, fromBigEndian, fromHex, hex, utf8 } from "./bytes.js";
@@ -13,7 +13,7 @@ import { Problem } from "./problems.js";
  * @typedef {CategoryName & {chainId: string, record: string, version: number, commitment: string}} ContentId
  *   What the chain says about a content. It opens as nothing else.
  */
-/** @typedef {{kind: string, date: string, code: string, title: string}} Label See `client/label.py`. */
+/** @typedef {{kind: string, date: string, code: string, title: string}} Label See `client/crypto/label.py`. */
 
 const HEADER_BYTES = 193;
 const DEK_BYTES = 32;

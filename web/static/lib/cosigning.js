@@ -1,4 +1,4 @@
-/** Co-signing at a distance, as in `client/cosigning.py`. */
+/** Co-signing at a distance, as in `client/wallets/cosigning.py`. */
 
 import { useRef } from "preact/hooks";
 import { base32, grouped } from "./base32.js";

@@ -1,4 +1,4 @@
-/** Seals a key to one principal: HPKE (RFC 9180) in base mode, as in `client/sealing.py`. */
+/** Seals a key to one principal: HPKE (RFC 9180) in base mode, as in `client/crypto/sealing.py`. */
 
 import { sha3_256, shake256 } from "@noble/hashes/sha3.js";
 import { ml_kem768 } from "@noble/post-quantum/ml-kem.js";

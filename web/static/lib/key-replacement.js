@@ -1,4 +1,4 @@
-/** Replaces keys so that no interruption loses one, as in `client/key_replacement.py`. */
+/** Replaces keys so that no interruption loses one, as in `client/wallets/key_replacement.py`. */
 
 import { hex, random } from "./bytes.js";
 import { publicKey } from "./crypto.js";

@@ -1,4 +1,4 @@
-/** Sealed notes: a reason or an answer in words, as in `client/note.py`. */
+/** Sealed notes: a reason or an answer in words, as in `client/crypto/note.py`. */
 
 import { bigEndian, concat, fromBigEndian, fromHex, fromUtf8, hex, random, utf8 } from "./bytes.js";
 import { decode, encode } from "./codec.js";
@@ -12,7 +12,7 @@ import { keyring } from "./wallet.js";
 const NOTE_BYTES_MAX = 16384;
 const LENGTH_BYTES = 4;
 
-/** Padmé, as in `client/content.py`. @param {number} size */
+/** Padmé, as in `client/crypto/content.py`. @param {number} size */
 export function paddedSize(size) {
   const least = Math.max(size, 256);
   const exponent = least.toString(2).length - 1;

@@ -1,4 +1,4 @@
-/** The code on a recovery sheet, as in `client/recovery_sheet.py`. */
+/** The code on a recovery sheet, as in `client/wallets/recovery_sheet.py`. */
 
 import { base32, fromBase32 } from "./base32.js";
 import { concat, equal, fromHex, hex } from "./bytes.js";

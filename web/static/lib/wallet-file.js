@@ -1,4 +1,4 @@
-/** Wallet files, as in `client/encrypted_file.py`: pages and commands open each other's. */
+/** Wallet files, as in `client/wallets/encrypted_file.py`: pages and commands open each other's. */
 
 import { xchacha20poly1305 } from "@noble/ciphers/chacha.js";
 import "hash-wasm"; // its build of Argon2 alone is no module: it defines `hashwasm`

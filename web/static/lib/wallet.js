@@ -1,4 +1,4 @@
-/** A wallet: the keys of one principal, as in `client/wallet.py`. */
+/** A wallet: the keys of one principal, as in `client/wallets/wallet.py`. */
 
 import { fromHex, hex, random, randomId, utf8 } from "./bytes.js";
 import { decode, encode } from "./codec.js";

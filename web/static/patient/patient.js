@@ -39,7 +39,7 @@ export class Patient {
     return this.appointment?.powers.includes(power) ?? true;
   }
 
-  /** True if the node shows the lists that belong to `power` (`node/api/visibility.py`). @param {Power} power */
+  /** True if the node shows the lists that belong to `power` (`node/api/auth/visibility.py`). @param {Power} power */
   sees(power) {
     if (power === "read") return this.may(power);
     return !this.categories.length && (this.may(power) || this.may("read"));

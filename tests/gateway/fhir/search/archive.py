@@ -7,9 +7,9 @@ from typing import Any
 
 from client.fhir_json import Value, parse
 from gateway.database import Database
-from gateway.fhir.search.extract import extract_bytes
-from gateway.fhir.search.index import Found, Listing, Position
-from gateway.fhir.search.query import Query, decode_pairs, parse_query
+from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.index import Found, Listing, Position
+from gateway.fhir.model.search.query import Query, decode_pairs, parse_query
 from tests.gateway.fhir.search.stored import Sees, Stored
 
 NOW_MS = 1_700_000_000_000

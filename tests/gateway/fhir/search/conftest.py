@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from gateway.database import Database
-from gateway.index.conditions import Conditions
-from tests.databases import ENGINES, new_database
+from gateway.fhir.index.conditions import Conditions
+from tests.support.databases import ENGINES, new_database
 
 
 @pytest.fixture(scope="module", params=ENGINES)

@@ -5,11 +5,11 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from gateway.database import Database
-from gateway.fhir.search.index import Found, Group, Listing, Position
-from gateway.fhir.search.query import Query
-from gateway.index.index import TABLES, Index
-from gateway.index.search import Search
-from gateway.index.statements import Visible, one_of
+from gateway.fhir.index.index import TABLES, Index
+from gateway.fhir.index.search import Search
+from gateway.fhir.index.statements import Visible, one_of
+from gateway.fhir.model.search.index import Found, Group, Listing, Position
+from gateway.fhir.model.search.query import Query
 
 
 class Sees(NamedTuple):

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from gateway.fhir.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry, decode_entry
-from gateway.fhir.search.extract import VALUES_MAX, extract, extract_bytes
-from gateway.fhir.search.parameters import TYPES, parameters_of
-from gateway.fhir.search.ranges import (
+from gateway.fhir.model.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry, decode_entry
+from gateway.fhir.model.search.extract import VALUES_MAX, extract, extract_bytes
+from gateway.fhir.model.search.parameters import TYPES, parameters_of
+from gateway.fhir.model.search.ranges import (
     OPEN_HIGH_MS,
     OPEN_LOW_MS,
     approximate,
@@ -20,7 +20,7 @@ from gateway.fhir.search.ranges import (
     parse_date,
     parse_number,
 )
-from gateway.fhir.search.text import fold, fold_code
+from gateway.fhir.model.search.text import fold, fold_code
 from tests.gateway.fhir.search.archive import value
 
 DAY_MS = 86_400_000

@@ -11,12 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gateway.database import Database
-from gateway.fhir.search.index import Position, Version
-from gateway.fhir.search.problem import SearchProblem
-from gateway.index import matches, search
-from gateway.index.index import Earlier
-from gateway.index.statements import Visible
-from gateway.index.tables import LISTS, Keys, first_id, sortable
+from gateway.fhir.index import matches, search
+from gateway.fhir.index.index import Earlier
+from gateway.fhir.index.statements import Visible
+from gateway.fhir.index.tables import LISTS, Keys, first_id, sortable
+from gateway.fhir.model.search.index import Position, Version
+from gateway.fhir.model.search.problem import SearchProblem
 from tests.gateway.fhir.search.archive import (
     BOB,
     EVERYTHING,

@@ -8,16 +8,16 @@ from typing import Any, cast
 import pytest
 
 from gateway.database import Database, Rows
-from gateway.fhir.search.extract import extract_bytes
-from gateway.fhir.search.index import Listing
-from gateway.index import matches
-from gateway.index.search import Search
-from gateway.index.statements import Visible
+from gateway.fhir.index import matches
+from gateway.fhir.index.search import Search
+from gateway.fhir.index.statements import Visible
+from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.index import Listing
 from gateway.records import visibility
 from testnet.bench.hospital import LOINC, pseudonym, records_of
-from tests.databases import new_database
 from tests.gateway.fhir.search.archive import query_of
 from tests.gateway.fhir.search.stored import Stored
+from tests.support.databases import new_database
 
 INDEXES = {
     "terms_pkey": "PRIMARY KEY (key=?",

@@ -3,7 +3,7 @@
 import pytest
 
 from gateway.database import Database
-from gateway.index import search as search_module
+from gateway.fhir.index import search as search_module
 from tests.gateway.fhir.search.archive import (
     BOB,
     GENERAL,

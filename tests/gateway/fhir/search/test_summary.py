@@ -1,6 +1,6 @@
 """Resources are reduced to the requested elements, and tagged as such."""
 
-from gateway.fhir.search.summary import SUBSETTED, cut
+from gateway.fhir.model.search.summary import SUBSETTED, cut
 from tests.gateway.fhir.search.archive import value
 
 LIZ = value(

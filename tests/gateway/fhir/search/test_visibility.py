@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gateway.database import Database
-from gateway.fhir.search.extract import extract_bytes
-from gateway.fhir.search.index import Found, Listing
-from gateway.index import matches
-from gateway.index.conditions import Conditions
+from gateway.fhir.index import matches
+from gateway.fhir.index.conditions import Conditions
+from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.index import Found, Listing
 from tests.gateway.fhir.search.archive import (
     BOB,
     EVERYTHING,

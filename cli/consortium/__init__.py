@@ -1,0 +1,1 @@
+"""Commands that govern the consortium."""

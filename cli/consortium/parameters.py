@@ -1,0 +1,83 @@
+"""`medlock parameters`: the limits and time-outs of the consortium, and proposals to change
+them."""
+
+from collections.abc import Sequence
+
+import click
+from msgspec.structs import asdict
+
+from chain.errors import InvalidMessage
+from chain.genesis import PARAMETER_RANGES, check_parameters
+from cli.consortium.proposal import open_proposal, print_opened
+from cli.output import print_document, table
+from cli.session import Invocation, Session, administrator_command, member_command
+from client.governance_api import GovernanceApi
+from ledger.governance.amendments import changed
+from ledger.schema.consortium import ParametersChange, ParameterValue
+from node.operator.errors import OperatorError
+
+_DIGITS_MAX = 18
+
+
+@click.group()
+def parameters() -> None:
+    """Show the consortium's limits and time-outs, or propose to change them."""
+
+
+@parameters.command()
+@member_command
+def show(invocation: Invocation) -> None:
+    """Show the value of each parameter, and the values that a vote can give it."""
+    values = asdict(invocation.run(lambda session: GovernanceApi(session.api).parameters()))
+    rows: list[tuple[object, ...]] = [
+        (name, values[name], *each) for name, each in PARAMETER_RANGES.items()
+    ]
+    rows += [
+        ("rules_version", values["rules_version"], "-", "-", "see medlock rules show"),
+        ("state_buckets", values["state_buckets"], "-", "-", "never changes"),
+    ]
+    ranges = {name: each._asdict() for name, each in PARAMETER_RANGES.items()}
+    titles = ("parameter", "value", "lowest", "highest", "meaning")
+    print_document({"parameters": values, "ranges": ranges}, table(titles, rows))
+
+
+@parameters.command()
+@click.argument("settings", metavar="KEY=VALUE...", nargs=-1, required=True)
+@administrator_command
+def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
+    """Propose new values, as an administrator of any member. They apply from the block after the
+    deciding vote on; waiting transactions that no longer fit are refused then."""
+    subject = _subject(settings)
+
+    async def act(session: Session) -> dict[str, object]:
+        present = await GovernanceApi(session.api).parameters()
+        try:
+            check_parameters(changed(present, subject))
+        except InvalidMessage as refusal:
+            raise OperatorError(
+                "E070",
+                f"{refusal.field.removeprefix('parameters.')} has to be {refusal.cause}",
+                why="with another value the chain could stop, and no vote could undo that",
+                fix="medlock parameters show lists the values and their limits",
+            ) from None
+        return await open_proposal(session, subject)
+
+    print_opened(invocation.run(act))
+
+
+def _subject(settings: Sequence[str]) -> ParametersChange:
+    values: dict[str, int] = {}
+    for text in settings:
+        name, _, number = text.partition("=")
+        if name not in PARAMETER_RANGES:
+            raise OperatorError(
+                "E070",
+                f"no parameter that a vote can change is named {name!r}",
+                fix="medlock parameters show lists them",
+            )
+        if name in values or not (number.isascii() and number.isdigit()):
+            raise OperatorError("E070", f"{text} is refused", fix=f"give {name}=NUMBER once")
+        if len(number) > _DIGITS_MAX:
+            raise OperatorError("E070", f"{name} is at most {PARAMETER_RANGES[name].highest}")
+        values[name] = int(number)
+    return ParametersChange(tuple(ParameterValue(*each) for each in sorted(values.items())))

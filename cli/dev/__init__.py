@@ -1,0 +1,1 @@
+"""Commands for test networks, simulations, benchmarks and demos."""

@@ -1,0 +1,373 @@
+"""`medlock testnet demo`: a patient's records and consents, shown on a running test network.
+
+Every step is a command that a member would run, or a check of something that no command shows. The
+patient is fictitious, and new in each run.
+"""
+
+import contextlib
+import json
+import os
+import tempfile
+import uuid
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from cli.dev.demo_runner import DemoRunner, StepFailed, StepResult
+from cli.session import Session
+from client.errors import NotForUs
+from node.operator.errors import Exit
+from testnet.state import Testnet
+
+PATIENT_ID: Final = "5b1c7d52-3f0e-4c55-8a77-51f00d0000"
+"""The prefix of the ids in the samples; each run replaces it."""
+RECORD_NUMBER: Final = "STORY-000230"
+HOSPITAL: Final = "hospital-a"
+OTHER: Final = "hospital-b"
+NEEDLE_BYTES: Final = 64
+
+
+def run_patient_demo(
+    network: Testnet, samples: Path, report: Callable[[StepResult], None]
+) -> list[StepResult]:
+    """Runs the demo. Returns the results of all steps up to the first that failed."""
+    with tempfile.TemporaryDirectory() as folder:
+        runner = DemoRunner(network, Path(folder), report)
+        with contextlib.suppress(StepFailed):
+            _run_steps(runner, samples)
+        return runner.results
+
+
+@dataclass(frozen=True, slots=True)
+class Patient:
+    """The patient of the demo: pseudonym, name of the wallet, and two records."""
+
+    pseudonym: str
+    wallet: str
+    record: str
+    summary: str
+
+
+def _run_steps(runner: DemoRunner, samples: Path) -> None:
+    _enrol_staff(runner)
+    sample = _samples(runner, samples)
+    patient = _register(runner, sample)
+    consent = _ask_and_permit(runner, patient)
+    read_at_other(runner, patient)
+    runner.wait_until(
+        "The patient reads the access log.",
+        *("access", "log", "--as", patient.wallet),
+        until=lambda found: found["accesses"],
+        outcome=lambda log: (
+            f"{log['accesses'][-1]['organization']} read {log['accesses'][-1]['what']} "
+            f"on the basis of a {log['accesses'][-1]['basis']}"
+        ),
+    )
+    _revoke(runner, patient, consent, sample)
+    _use_emergency_access(runner, patient)
+    _care(runner, patient, sample)
+    _erase(runner, patient)
+    _verify(runner)
+
+
+def _enrol_staff(runner: DemoRunner) -> None:
+    for name, kind, organization in (
+        ("doctor-a", "clinician", HOSPITAL),
+        ("doctor-b", "clinician", OTHER),
+        ("auditor-a", "auditor", HOSPITAL),
+    ):
+        administrator = f"{organization}-administrator"
+        if runner.network.wallet(name) is None:
+            made = runner.expect_success(
+                f"{organization} creates a wallet for its {kind}.",
+                *("wallet", "new", name, "--demo", "--kind", kind, "--org", organization),
+                outcome=lambda made: f"the id is {made['card']['id']}",
+            )
+            card = made["card"]
+        else:
+            card = runner.run("wallet", "show", name, "--card").printed
+        known = runner.run("principal", "show", card["id"], "--as", administrator)
+        if known.exit_code != Exit.OK:
+            file = runner.file(f"{name}.json", json.dumps(card))
+            runner.expect_success(
+                "An administrator enrols the wallet's owner.",
+                *("principal", "enrol", file, "--as", administrator),
+                outcome=lambda made: f"on the chain at height {made['height']}",
+            )
+
+
+def _samples(runner: DemoRunner, samples: Path) -> dict[str, str]:
+    """The sample files, with the ids of a new patient."""
+    fresh, number = str(uuid.uuid4())[:-2], f"STORY-{os.urandom(4).hex()}"
+    return {
+        path.stem: runner.file(
+            path.name,
+            path.read_text("utf-8").replace(PATIENT_ID, fresh).replace(RECORD_NUMBER, number),
+        )
+        for path in sorted(samples.glob("*.json"))
+    }
+
+
+def _register(runner: DemoRunner, sample: dict[str, str]) -> Patient:
+    put = runner.expect_success(
+        "Hospital A registers a patient and seals the patient's records, in one transaction.",
+        *("record", "put", sample["patient"], "--as", HOSPITAL),
+        outcome=lambda put: f"{len(put['records'])} records at height {put['height']}",
+    )
+    pseudonym = put["records"][0]["patient"]
+    record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
+    summary = runner.expect_success(
+        "Hospital A adds an emergency summary, in a category of its own.",
+        *("record", "put", sample["emergency-summary"], "--category", "emergency-summary"),
+        *("--patient", pseudonym, "--as", HOSPITAL),
+        outcome=lambda put: f"{len(put['records'])} records at height {put['height']}",
+    )
+    wallet = f"patient-{pseudonym}"
+    runner.expect_success(
+        "The patient gives hospital B the pseudonym, but no name.",
+        *("wallet", "show", wallet, "--card"),
+        outcome=lambda card: f"pseudonym {card['id']}, and public keys",
+    )
+    return Patient(pseudonym, wallet, record, summary["records"][0]["id"])
+
+
+def _ask_and_permit(runner: DemoRunner, patient: Patient) -> str:
+    runner.expect_error(
+        "Hospital B may not read the record: without a consent, access is denied.",
+        *("record", "get", patient.record, "--as", OTHER),
+        code="key.not_sealed_to_us",
+    )
+    note = runner.file("request.txt", "Seen in our outpatient clinic; we need the last INR.\n")
+    requested = runner.expect_success(
+        "Hospital B asks the patient for access, with a note that only the two can read.",
+        *("access", "request", "--patient", patient.pseudonym, "--purpose", "TREAT"),
+        *("--note-file", note, "--as", OTHER),
+        outcome=lambda requested: f"the request is on the chain at height {requested['height']}",
+    )
+    runner.wait_until(
+        "The patient sees the request.",
+        *("access", "requests", "--as", patient.wallet),
+        until=lambda found: found["requests"],
+        outcome=lambda seen: (
+            f"{seen['requests'][0]['organization']} asks: {seen['requests'][0]['note']}"
+        ),
+    )
+    decided = runner.expect_success(
+        "The patient permits access for treatment, to the general category, for thirty days.",
+        *("access", "decide", requested["request"], "--permit", "--category", "general"),
+        *("--days", "30", "--as", patient.wallet),
+        outcome=lambda decided: f"permitted from height {decided['height']} on",
+    )
+    return str(decided["consent"])
+
+
+def read_at_other(runner: DemoRunner, patient: Patient) -> None:
+    """Hospital B reads through its own node."""
+    path = f"/fhir/R4/Patient/{patient.pseudonym}/$everything"
+
+    async def everything(session: Session) -> dict[str, Any]:
+        return await session.api.get_document(path)
+
+    description = (
+        f"Hospital B asks its own node's FHIR gateway, GET {path}: the access is logged, "
+        "hospital A's node then releases the key, and the permitted records open."
+    )
+    bundle = runner.session(description, OTHER, everything)
+    resources = [each["resource"] for each in bundle.get("entry", ())]
+    shown = {each["id"] for each in resources}
+    runner.check(
+        description,
+        patient.record in shown and patient.summary not in shown,
+        f"{len(resources)} resources: {', '.join(each['resourceType'] for each in resources)}",
+        "not the permitted records",
+    )
+
+
+def _revoke(runner: DemoRunner, patient: Patient, consent: str, sample: dict[str, str]) -> None:
+    runner.expect_success(
+        "The patient revokes the consent.",
+        *("consent", "revoke", consent, "--as", patient.wallet),
+        outcome=lambda revoked: f"revoked at height {revoked['height']}",
+    )
+    runner.expect_error(
+        "From the next block on, hospital B is denied access.",
+        *("record", "get", patient.record, "--as", OTHER),
+        code="key.not_sealed_to_us",
+    )
+    later = runner.expect_success(
+        "Hospital A writes another record, under the key of a new epoch.",
+        *("record", "put", sample["follow-up"], "--patient", patient.pseudonym, "--as", HOSPITAL),
+        outcome=lambda put: f"one record at height {put['height']}",
+    )
+    record = bytes.fromhex(later["records"][0]["id"])
+
+    async def opens(session: Session) -> bool:
+        try:
+            await session.reader().open(record)
+        except NotForUs:
+            return False
+        return True
+
+    description = "Can hospital B open the new record with its keys, bypassing decision and log?"
+    runner.check(
+        description,
+        not runner.session(description, OTHER, opens),
+        "no: it is sealed to the patient and to hospital A",
+        "yes",
+    )
+
+
+def _use_emergency_access(runner: DemoRunner, patient: Patient) -> None:
+    reason = runner.file("reason.txt", "Unconscious, bleeding, no relatives present.\n")
+    opened = runner.expect_success(
+        "A clinician of hospital B opens emergency access (breaks the glass).",
+        *("emergency", "open", "--patient", patient.pseudonym, "--note-file", reason),
+        *("--as", "doctor-b"),
+        outcome=lambda opened: f"opened at height {opened['height']} on",
+    )
+    emergency = opened["emergency"]
+    reading = ("--purpose", "ETREAT", "--as", "doctor-b")
+    runner.expect_success(
+        "The clinician reads the emergency summary, with their own wallet.",
+        *("record", "get", patient.summary, *reading),
+        outcome=lambda found: f"it contains: {found['resourceType']}",
+    )
+    runner.expect_error(
+        "No other record opens.",
+        *("record", "get", patient.record, *reading),
+        code="key.not_sealed_to_us",
+    )
+    runner.wait_until(
+        "The patient sees who opened the emergency access, when and why.",
+        *("emergency", "list", "--as", patient.wallet),
+        until=lambda found: found["emergencies"],
+        outcome=lambda seen: (
+            f"{seen['emergencies'][0]['organization']}: {seen['emergencies'][0]['reason']}"
+        ),
+    )
+    runner.expect_success(
+        "The clinician closes the emergency access.",
+        *("emergency", "close", emergency, "--as", "doctor-b"),
+        outcome=lambda closed: f"closed at height {closed['height']}",
+    )
+    runner.expect_error(
+        "The clinician cannot review it.",
+        *("emergency", "review", emergency, "--outcome", "justified", "--as", "doctor-b"),
+        code="emergency.not_reviewer",
+    )
+    runner.expect_success(
+        "A privacy officer of the patient's hospital reviews it.",
+        *("emergency", "review", emergency, "--outcome", "justified", "--as", "auditor-a"),
+        outcome=lambda reply: f"{reply['outcome']}, at height {reply['height']}",
+    )
+
+
+def _care(runner: DemoRunner, patient: Patient, sample: dict[str, str]) -> None:
+    proposed = runner.expect_success(
+        "A clinician of hospital A proposes a care plan.",
+        *("careplan", "propose", sample["care-plan"], "--patient", patient.pseudonym),
+        *("--as", "doctor-a"),
+        outcome=lambda made: f"proposed at height {made['height']}",
+    )
+    runner.expect_success(
+        "The patient reads the care plan.",
+        *("careplan", "show", proposed["plan"], "--as", patient.wallet),
+        outcome=lambda shown: f"“{shown['document']['title']}”, version {shown['version']}",
+    )
+    runner.expect_success(
+        "The patient accepts it.",
+        *("careplan", "respond", proposed["plan"], "--accept", "--as", patient.wallet),
+        outcome=lambda reply: f"accepted at height {reply['height']}",
+    )
+
+
+def _erase(runner: DemoRunner, patient: Patient) -> None:
+    steward = f"{HOSPITAL}-administrator"
+    held = runner.expect_success(
+        "Hospital A is legally required to keep the records, and places a hold.",
+        *("hold", "place", "--patient", patient.pseudonym, "--as", steward),
+        outcome=lambda placed: f"in force from height {placed['height']} on",
+    )
+    runner.expect_error(
+        "The patient requests erasure, which the hold prevents.",
+        *("erasure", "request", "--as", patient.wallet),
+        code="erasure.on_hold",
+    )
+    runner.expect_success(
+        "Hospital A releases the hold.",
+        *("hold", "release", held["hold"], "--as", steward),
+        outcome=lambda released: f"released at height {released['height']}",
+    )
+    record = bytes.fromhex(patient.record)
+
+    async def ciphertext(session: Session) -> bytes:
+        content = (await session.api.record(record)).entry.content
+        assert content is not None, "it was never retracted"
+        return await session.api.attachment(content.ciphertext)
+
+    description = "Do the nodes' disks contain the ciphertext of a record?"
+    needle: bytes = runner.session(description, patient.wallet, ciphertext)[-NEEDLE_BYTES:]
+    names = [node.name for node in runner.network.nodes]
+    runner.check(
+        description,
+        all(_holds(runner.network.path / name, needle) for name in names),
+        f"yes, all {len(names)} do",
+        "not all of them, so the search after the erasure would prove nothing",
+    )
+    requested = runner.expect_success(
+        "The patient requests erasure again.",
+        *("erasure", "request", "--as", patient.wallet),
+        outcome=lambda requested: f"requested at height {requested['height']}",
+    )
+    runner.expect_success(
+        "Hospital A approves the erasure.",
+        *("erasure", "approve", requested["erasure"], "--as", steward),
+        outcome=lambda done: f"{done['hashes']} hashes are no longer referred to or served",
+    )
+    runner.wait_until(
+        "Every member deletes the records, and attests it on the chain.",
+        *("erasure", "status", requested["erasure"], "--as", patient.wallet),
+        until=lambda seen: all(each["attested_ms"] is not None for each in seen["attestations"]),
+        outcome=lambda seen: (
+            f"{sum(each['attested_ms'] is not None for each in seen['attestations'])} of "
+            f"{len(seen['attestations'])} have attested"
+        ),
+    )
+    left = [name for name in names if _holds(runner.network.path / name, needle)]
+    runner.check(
+        "Do the nodes' disks still contain the ciphertext?",
+        not left,
+        "no, none does",
+        f"yes: {', '.join(left)}",
+    )
+    runner.expect_success(
+        "Hospital A deletes the patient's keys and the link to the pseudonym from its wallet.",
+        *("wallet", "forget", patient.pseudonym, "--as", HOSPITAL),
+        outcome=lambda _: "forgotten",
+    )
+
+
+def _verify(runner: DemoRunner) -> None:
+    chain = str(runner.folder / "chain")
+    runner.expect_success(
+        "The whole chain is exported.",
+        *("chain", "export", "-o", chain),
+        outcome=lambda made: f"{made['height']} blocks, {made['bytes']} bytes",
+    )
+    runner.expect_success(
+        "The export verifies offline.",
+        *("chain", "verify", chain, "--genesis", str(runner.network.genesis)),
+        outcome=lambda found: f"valid: {found['transactions']} transactions",
+    )
+
+
+def _holds(directory: Path, needle: bytes) -> bool:
+    """True where a file below `directory` holds these bytes."""
+    for path in sorted(directory.rglob("*")):
+        try:
+            if path.is_file() and needle in path.read_bytes():
+                return True
+        except FileNotFoundError:
+            continue  # LevelDB has merged it into another
+    return False

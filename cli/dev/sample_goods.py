@@ -1,0 +1,115 @@
+"""The goods with which a test network begins, so that there is something to scan at hospital A."""
+
+import asyncio
+import datetime as dt
+import json
+import os
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from cli.connection import ConnectionOptions, resolve
+from cli.session import Invocation, Session
+from cli.supply.capture import CaptureOptions, capture_file
+from ledger.actions import Action
+from ledger.ids import RANDOM_BYTES
+from ledger.schema.goods import PartyRegister, ProductRegister
+from ledger.schema.policies import DAY_MS
+from ledger.schema.quality import RecallOpen, SuspectReport
+from testnet.creation import ADMINISTRATOR
+from testnet.goods import events, names
+from testnet.state import Testnet
+
+MAKER: Final = "manufacturer"
+HOSPITAL: Final = "hospital-a"
+PRODUCT: Final = names.gtin(10_200)
+"""No demo and no document uses it."""
+PATIENT: Final = "bed 7"
+"""Hospital A's name for the patient who got a pack of the recalled lot."""
+_FAR_OFF: Final = dt.date(2039, 12, 31)
+
+
+@dataclass(frozen=True, slots=True)
+class SamplePack:
+    """What is on the label of a pack of `PRODUCT`."""
+
+    serial: str
+    lot: str
+    expiry: dt.date = _FAR_OFF
+
+    @property
+    def name(self) -> str:
+        """The ledger's name."""
+        return names.pack(PRODUCT, self.serial)
+
+    @property
+    def barcode(self) -> str:
+        """As a person types it."""
+        return f"(01){PRODUCT}(17){self.expiry:%y%m%d}(10){self.lot}(21){self.serial}"
+
+
+PACKS: Final = {
+    "good": SamplePack("1001", "K41"),
+    "recalled": SamplePack("1002", "K17"),
+    "expired": SamplePack("1003", "H08", dt.date(2024, 6, 30)),
+    "stolen": SamplePack("1004", "K41"),
+    "dispensed": SamplePack("1005", "K17"),
+}
+
+
+def load_goods(network: Testnet) -> int:
+    """Brings `PACKS` into their states; returns the height of the last block."""
+    now_ms = time.time_ns() // 1_000_000
+    made_ms, sent_ms, received_ms, given_ms = (now_ms - days * DAY_MS for days in (9, 5, 4, 1))
+    expired = PACKS["expired"].name
+    usable = [each.name for each in PACKS.values() if each.name != expired]
+    product = ProductRegister(
+        PRODUCT, None, 0, None, packs_expire=True, shelf_life_ms=None, seals=None
+    )
+    _enact(network, HOSPITAL, PartyRegister(names.gln(HOSPITAL)))
+    _enact(network, MAKER, PartyRegister(names.gln(MAKER)), product)
+    _capture(
+        network,
+        MAKER,
+        *(
+            events.commissioning(MAKER, [each.name], each.lot, each.expiry.isoformat(), made_ms)
+            for each in PACKS.values()
+        ),
+        events.shipping(MAKER, usable, HOSPITAL, sent_ms),
+        # The ledger lets an expired pack travel only for its return or disposal.
+        events.shipping(MAKER, [expired], HOSPITAL, sent_ms) | {"disposition": "returned"},
+    )
+    deliveries = (events.receiving(HOSPITAL, each, received_ms) for each in (usable, [expired]))
+    _capture(network, HOSPITAL, *deliveries)
+    given = events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given_ms)
+    _capture(network, HOSPITAL, given, patient=PATIENT)
+    lot = names.lot(PRODUCT, PACKS["recalled"].lot)
+    return _enact(
+        network,
+        MAKER,
+        RecallOpen(os.urandom(RANDOM_BYTES), (lot,), outcomes=True, recall_class="II", note=None),
+        SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
+    )
+
+
+def _options(network: Testnet, wallet: str) -> ConnectionOptions:
+    # All at one node, which has each block before the next transaction builds on it.
+    return ConnectionOptions(None, HOSPITAL, network.path, wallet, None, 30.0)
+
+
+def _enact(network: Testnet, member: str, *actions: Action) -> int:
+    async def act(session: Session) -> int:
+        builder = session.builder()
+        for each in actions:
+            builder.add(each)
+        return int((await session.enact(builder, {}))["height"])
+
+    return Invocation(_options(network, member + ADMINISTRATOR), None).run(act)
+
+
+def _capture(
+    network: Testnet, member: str, *made: events.Event, patient: str | None = None
+) -> None:
+    raw = json.dumps(events.document(made, time.time_ns() // 1_000_000)).encode()
+    endpoint = resolve(_options(network, member))
+    asyncio.run(capture_file(endpoint, raw, CaptureOptions(patient=patient)))

@@ -1,0 +1,490 @@
+"""`medlock testnet`: runs a test network of real node processes on this machine."""
+
+import asyncio
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final, TypeVar
+
+import click
+
+from cli.connection import ConnectionOptions, resolve
+from cli.dev.demo import run_patient_demo
+from cli.dev.demo_people import HOSPITAL, demo_links, enrol_people, link_as
+from cli.dev.demo_runner import StepResult
+from cli.dev.sample_goods import PACKS, load_goods
+from cli.output import Bar, json_option, print_document, print_line, say, table, wants_json
+from cli.records.bundle_submission import put_bundle
+from cli.supply.demo import run_supply_demo
+from ledger.ids import owner_of
+from node.operator.errors import Exit, OperatorError
+from testnet import processes
+from testnet.creation import Settings, make_testnet
+from testnet.network import (
+    NodeStatus,
+    await_agreement,
+    await_ready,
+    node_statuses,
+    purge,
+    restart,
+    start,
+    stop_all,
+)
+from testnet.network import heal as heal_links
+from testnet.network import partition as cut_links
+from testnet.state import (
+    DEFAULT_DIRECTORY,
+    Testnet,
+    is_testnet,
+    load_testnet,
+)
+
+SAMPLES: Final = Path(__file__).resolve().parents[2] / "configs" / "samples"
+STORY: Final = SAMPLES / "story"
+"""Used by `demo` only; a new network does not load it."""
+DEMOS: Final = {
+    "patient": (run_patient_demo, STORY),
+    "supply": (run_supply_demo, SAMPLES / "supply"),
+}
+FOLLOW_POLL_S: Final = 0.2
+R = TypeVar("R")
+
+_DIR = click.option(
+    "--dir",
+    "path",
+    type=click.Path(path_type=Path),
+    envvar="MEDLOCK_TESTNET",
+    default=DEFAULT_DIRECTORY,
+    show_default=True,
+    help="The network's directory.",
+)
+_NAME = click.argument("name")
+
+
+@click.group()
+def testnet() -> None:
+    """Run a test network of real nodes on this machine."""
+
+
+@testnet.command()
+@click.option("-n", "validators", type=int, help="Number of validators, 1 to 13 (default 4).")
+@_DIR
+@click.option("--seed", type=int, help="Derive all keys from this seed, to reproduce a network.")
+@click.option("--latency", help="Delay every message between nodes, for example by 20ms.")
+@click.option(
+    "--set",
+    "overrides",
+    multiple=True,
+    help="Setting for node.toml, as [NODE:]KEY=VALUE; may be repeated.",
+)
+@click.option(
+    "--launcher",
+    help="Prefix for each node's command, such as 'ip netns exec {node}'.",
+)
+@click.option("--no-samples", is_flag=True, help="Start with an empty ledger.")
+@click.option("--detach", is_flag=True, help="Return once the network runs, and leave it running.")
+@json_option
+def up(  # noqa: PLR0913 - one a flag, called by click
+    *,
+    validators: int | None,
+    path: Path,
+    seed: int | None,
+    latency: str | None,
+    overrides: tuple[str, ...],
+    launcher: str | None,
+    no_samples: bool,
+    detach: bool,
+) -> None:
+    """Start the network. Without --detach, Ctrl-C stops it."""
+    latency_ms = _milliseconds(latency)
+    if is_testnet(path):
+        network = load_testnet(path)
+        _check_same(network, validators, seed, latency_ms, launcher)
+        if overrides:
+            raise OperatorError(
+                "E062", f"the network in {path} exists already; --set applies to new networks only"
+            )
+    else:
+        settings = Settings(
+            4 if validators is None else validators,
+            seed,
+            latency_ms or 0,
+            _overrides(overrides),
+            _launcher(launcher),
+        )
+        network = make_testnet(path, settings)
+        say(f"Made {settings.validators} validators in {path}")
+    names = [node.name for node in network.nodes]
+    if all(processes.process_state(network.directory(name))[0] == "running" for name in names):
+        say(f"The network in {path} is running already.")
+        _show(network, asyncio.run(node_statuses(network)))
+        return
+    for name in names:
+        processes.resume(network.directory(name))
+    try:
+        started = start(network, names)
+        statuses = _bring_up(network, started, samples=not no_samples)
+    except BaseException:
+        stop_all(network)
+        raise
+    if detach:
+        _show(network, statuses)
+    else:
+        _stay(network, started, statuses)
+
+
+@testnet.command()
+@_DIR
+@json_option
+def ps(path: Path) -> None:
+    """List the nodes with process, state, address, height and block hash."""
+    network = load_testnet(path)
+    _print_nodes(asyncio.run(node_statuses(network)))
+
+
+@testnet.command()
+@click.argument("wallet")
+@_DIR
+@json_option
+def link(wallet: str, path: Path) -> None:
+    """Print a link that opens the pages with the demo wallet WALLET."""
+    network = load_testnet(path)
+    if network.wallet(wallet) is None:
+        raise OperatorError(
+            "E070",
+            f"there is no demo wallet {wallet!r}",
+            fix=f"name one of those in {network.wallets}, without .wallet",
+        )
+    url = link_as(network, wallet)
+    print_document({"link": url}, url)
+
+
+@testnet.command()
+@_NAME
+@_DIR
+@click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written.")
+@click.option(
+    "-n",
+    "count",
+    type=click.IntRange(1, 100_000),
+    default=50,
+    show_default=True,
+    help="Number of lines.",
+)
+@json_option
+def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's
+    """Print the end of a node's log, and of its console output if it failed."""
+    directory = load_testnet(path).directory(name)
+    log = directory.log_path / "node.log"
+    lines = log.read_text("utf-8").splitlines()[-count:] if log.exists() else []
+    lines += processes.console_tail(directory).splitlines()
+    print_document({"node": name, "lines": lines}, "\n".join(lines))
+    if follow:
+        for line in _following(log):
+            print_line(line.removesuffix("\n"))
+
+
+@testnet.command()
+@_NAME
+@_DIR
+@json_option
+def kill(name: str, path: Path) -> None:
+    """Kill a node (SIGKILL)."""
+    _signalled(path, name, "killed", processes.kill)
+
+
+@testnet.command()
+@_NAME
+@_DIR
+@json_option
+def pause(name: str, path: Path) -> None:
+    """Pause a node (SIGSTOP)."""
+    _signalled(path, name, "paused", processes.pause)
+
+
+@testnet.command()
+@_NAME
+@_DIR
+@json_option
+def resume(name: str, path: Path) -> None:
+    """Resume a paused node (SIGCONT)."""
+    _signalled(path, name, "resumed", processes.resume)
+
+
+@testnet.command("restart")
+@_NAME
+@_DIR
+@json_option
+def restart_command(name: str, path: Path) -> None:
+    """Restart a node, or start it if it is stopped."""
+    network = load_testnet(path)
+    process = restart(network, name)
+    _wait_for_api(network, name, process)
+    print_document({"node": name, "restarted": True, "pid": process.pid}, f"{name} restarted")
+
+
+@testnet.command()
+@click.argument("groups")
+@_DIR
+@json_option
+def partition(groups: str, path: Path) -> None:
+    """Cut all links between groups of nodes, given as A,B/C,D."""
+    named = [[name for name in group.split(",") if name] for group in groups.split("/")]
+    made = asyncio.run(cut_links(load_testnet(path), named))
+    print_document({"groups": made}, "cut: " + " | ".join(", ".join(group) for group in made))
+
+
+@testnet.command()
+@_DIR
+@json_option
+def heal(path: Path) -> None:
+    """Restore all links that were cut."""
+    asyncio.run(heal_links(load_testnet(path)))
+    print_document({"healed": True}, "healed")
+
+
+@testnet.command()
+@_DIR
+@click.option("--purge", "forget", is_flag=True, help="Also delete the network's directory.")
+@json_option
+def down(path: Path, forget: bool) -> None:  # noqa: FBT001 - click's
+    """Stop all nodes."""
+    network = load_testnet(path)
+    stopped = _with_bar("Stopping", lambda _: stop_all(network))
+    if forget:
+        purge(network)
+    print_document({"stopped": stopped, "purged": forget}, f"stopped {len(stopped)} nodes")
+
+
+@testnet.command()
+@click.argument("story", type=click.Choice(tuple(DEMOS)), default="patient")
+@_DIR
+@json_option
+def demo(story: str, path: Path) -> None:
+    """Run a demo on the running network, step by step; exit with code 1 if a step fails.
+
+    `patient` shows a patient's records and consents, `supply` the way of medicines to a patient.
+    """
+    network = load_testnet(path)
+    run_demo, samples = DEMOS[story]
+    results = run_demo(network, samples, (lambda _: None) if wants_json() else _print_step)
+    is_held = all(each.as_expected for each in results)
+    verdict = "held" if is_held else "broken"
+    document = {"steps": [each.document() for each in results], "verdict": verdict}
+    print_document(document, f"\n{len(results)} steps: {verdict}")
+    if not is_held:
+        sys.exit(Exit.CHECK_FAILED)
+
+
+def _print_step(result: StepResult) -> None:
+    typed = f"\n    $ {result.command}" if result.command else ""
+    mark = "→" if result.as_expected else "BROKEN:"
+    print_line(f"{result.number:>2}. {result.description}{typed}\n    {mark} {result.outcome}")
+
+
+def _bring_up(
+    network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", *, samples: bool
+) -> list[NodeStatus]:
+    total = len(network.nodes)
+    with Bar(f"Waiting for {total} nodes", total) as bar:
+        asyncio.run(await_ready(network, started, bar.to))
+    statuses = asyncio.run(node_statuses(network))
+    height = max((each.height or 0 for each in statuses), default=0)
+    if samples and height == 0:
+        height = _load_samples(network)
+    with Bar(f"Waiting for height {height} on all nodes", height) as bar:
+        return asyncio.run(await_agreement(network, height, bar.to))
+
+
+def _load_samples(network: Testnet) -> int:
+    """Commits the sample patient, the demo staff and the sample goods; the last height."""
+    file = SAMPLES / "demo-patient.json"
+    options = ConnectionOptions(None, None, network.path, HOSPITAL, None, 30.0)
+    put = asyncio.run(put_bundle(resolve(options), file.read_bytes()))
+    say(f"Committed {file.name}: {len(put['records'])} records at height {put['height']}")
+    enrol_people(network, owner_of(bytes.fromhex(put["records"][0]["id"])).hex())
+    height = load_goods(network)
+    say(f"Committed {len(PACKS)} packs at height {height}, to check on the page Scan:")
+    for state, pack in PACKS.items():
+        say(f"  {state:<9}  {pack.barcode}")
+    return height
+
+
+def _stay(
+    network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
+) -> None:
+    """Shows the network until Ctrl-C or SIGTERM, which is its regular end, and stops it then."""
+
+    def interrupt(_: int, __: FrameType | None) -> None:
+        raise KeyboardInterrupt
+
+    gone: set[str] = set()
+    try:
+        signal.signal(signal.SIGTERM, interrupt)
+        _show(network, statuses)
+        say("Ctrl-C stops the network.")
+        while True:
+            time.sleep(FOLLOW_POLL_S)
+            for name in started.keys() - gone:
+                if started[name].poll() is not None:
+                    gone.add(name)
+                    say(f"{name} ended with exit code {started[name].returncode}")
+    except KeyboardInterrupt:
+        say("Stopping the network.")
+    finally:
+        stop_all(network)
+
+
+def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
+    _print_nodes(statuses)
+    voting = {node.name for node in network.nodes}
+    rows = [
+        (name, "with a node" if name in voting else "without a node", network.wallet(name) or "-")
+        for name in network.organizations
+    ]
+    say("\n" + table(("demo identity", "organisation", "wallet"), rows))
+    say(
+        "\n"
+        + table(("pages", "link, signed in as a demo person"), list(demo_links(network).items()))
+    )
+    directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
+    say(f"\nTry: {_program_name()} record put BUNDLE.json --as hospital-a{directory}")
+
+
+def _program_name() -> str:
+    """The command that starts this program in the present directory."""
+    if shutil.which("medlock") is not None:
+        return "medlock"
+    program = Path(sys.argv[0])
+    if program.name == "__main__.py":
+        return "python -m medlock"
+    return str(program.relative_to(Path.cwd()) if program.is_relative_to(Path.cwd()) else program)
+
+
+def _print_nodes(statuses: list[NodeStatus]) -> None:
+    titles = ("node", "role", "pid", "state", "api", "height", "block")
+    rows = [
+        (
+            each.node.name,
+            each.node.role,
+            each.pid or "-",
+            each.state,
+            each.node.api,
+            "-" if each.height is None else each.height,
+            (each.block_hash or "-")[:16],
+        )
+        for each in statuses
+    ]
+    print_document({"nodes": [each.document() for each in statuses]}, table(titles, rows))
+
+
+def _signalled(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> None:
+    if not act(load_testnet(path).directory(name)):
+        raise OperatorError(
+            "E021",
+            f"{name} is not running",
+            fix=f"medlock testnet restart {name}, with the same --dir",
+        )
+    print_document({"node": name, done: True}, f"{name} {done}")
+
+
+def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]") -> None:
+    """Waits until the node's API answers, whether or not the network has a quorum."""
+
+    def answers() -> bool:
+        if process.poll() is not None:
+            raise OperatorError(
+                "E041",
+                f"{name} ended with exit code {process.returncode} and printed:\n"
+                + processes.console_tail(network.directory(name)),
+            )
+        return any(each.height is not None for each in asyncio.run(node_statuses(network, [name])))
+
+    with Bar(f"Waiting for {name}"):
+        if not processes.wait_until(answers, processes.START_S):
+            raise OperatorError("E041", f"{name} does not answer")
+
+
+def _with_bar(label: str, work: Callable[[Callable[[int], None]], R]) -> R:
+    with Bar(label) as bar:
+        return work(bar.to)
+
+
+def _following(log: Path) -> Iterator[str]:
+    """Lines written to `log` from now on, across its rotation."""
+    position = log.stat().st_size if log.exists() else 0
+    while True:
+        if log.exists():
+            size = log.stat().st_size
+            position = 0 if size < position else position
+            if size > position:
+                with log.open("rb") as file:
+                    file.seek(position)
+                    whole = file.read().rpartition(b"\n")[0]
+                if whole:
+                    position += len(whole) + 1
+                    yield whole.decode("utf-8", "replace") + "\n"
+        time.sleep(FOLLOW_POLL_S)
+
+
+def _check_same(
+    network: Testnet,
+    validators: int | None,
+    seed: int | None,
+    latency_ms: int | None,
+    launcher: str | None,
+) -> None:
+    same = (
+        validators in {None, len(network.nodes)}
+        and seed in {None, network.seed}
+        and latency_ms in {None, network.latency_ms}
+        and launcher in {None, network.launcher}
+    )
+    if not same:
+        raise OperatorError(
+            "E062",
+            f"{network.path} holds {len(network.nodes)} validators, seed {network.seed}, "
+            f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}",
+        )
+
+
+def _milliseconds(text: str | None) -> int | None:
+    if text is None:
+        return None
+    match = re.fullmatch(r"(\d{1,5})(ms|s)?", text)
+    if match is None:
+        raise click.BadParameter("must be a duration such as 20ms or 1s", param_hint="--latency")
+    return int(match[1]) * (1_000 if match[2] == "s" else 1)
+
+
+def _launcher(text: str | None) -> str:
+    try:
+        shlex.split(text or "")
+    except ValueError as error:
+        raise click.BadParameter(f"not a command: {error}", param_hint="--launcher") from None
+    return text or ""
+
+
+def _overrides(given: tuple[str, ...]) -> dict[str, dict[str, object]]:
+    """Parses `[NODE:]KEY=VALUE` into settings by node; "" stands for all nodes."""
+    result: dict[str, dict[str, object]] = {}
+    for text in given:
+        target, equals, value = text.partition("=")
+        node, _, key = target.rpartition(":")
+        if not equals or not key:
+            raise click.BadParameter("[NODE:]KEY=VALUE", param_hint="--set")
+        result.setdefault(node, {})[key] = _toml_value(value)
+    return result
+
+
+def _toml_value(text: str) -> object:
+    if text in {"true", "false"}:
+        return text == "true"
+    return int(text) if re.fullmatch(r"-?\d{1,18}", text) else text

@@ -1,0 +1,1 @@
+"""Commands for wallets, principals and key recovery."""

@@ -1,0 +1,205 @@
+"""The steps of `principal rotate-key` and `organization rotate-key`.
+
+`client.wallets.key_replacement` says why they can be interrupted anywhere.
+"""
+
+import dataclasses
+import os
+from collections.abc import Callable
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+
+from chain.document import from_document
+from chain.genesis import GenesisPrincipal
+from chain.keys import EncryptionKey, SigningKey
+from cli.connection import Endpoint, UnlockedWallet, unlock_wallet
+from cli.output import say
+from cli.session import Invocation, Session
+from client.errors import ApiError
+from client.wallets.key_replacement import (
+    organization_settled,
+    pending_card,
+    settled,
+    with_pending_keys,
+    with_pending_organization_key,
+)
+from client.wallets.wallet import Wallet, update_wallet
+from ledger.schema.identity import KeyRotate, OrganizationRekey
+from node.operator.errors import OperatorError
+
+GATEWAY_KEYS: Final = "/v1/gateway/keys"
+OVERLAP_S_MAX: Final = 366 * 86_400
+
+
+async def replace_own_keys(
+    invocation: Invocation, endpoint: Endpoint, overlap_ms: int
+) -> dict[str, Any]:
+    """Replaces both keys of the wallet of `endpoint`, in its file."""
+    endpoint = await _with_accepted_keys(endpoint)
+    async with invocation.session(endpoint) as session:
+        wallet = session.wallet
+        if wallet.organization_keys and await gateway_service(session) == wallet.principal:
+            raise OperatorError(
+                "E070",
+                "a running gateway signs with this wallet's key",
+                why="the gateway would not have the new key",
+                fix="run `medlock principal rotate-key --gateway --as ADMINISTRATOR`",
+            )
+        pending = _update(endpoint.unlocked, lambda it: with_pending_keys(it, os.urandom))
+        say("The new keys are in the wallet. If this command does not finish, run it again.")
+        new_key = SigningKey(pending.pending_signing_seeds[-1])
+        builder = session.builder()
+        builder.rotate_keys(
+            wallet.principal, new_key, pending_card(pending).encryption_key, overlap_ms
+        )
+        made: dict[str, Any] = {"principal": wallet.principal.hex(), "kind": wallet.kind}
+        try:
+            await session.commit(builder)
+        except ApiError as error:
+            # The token that waited for the commit has ended with the old key.
+            if error.status != HTTPStatus.UNAUTHORIZED:
+                raise
+    now = await _with_accepted_keys(_holding(endpoint, pending))
+    if now.unlocked.wallet.signing_key.public != new_key.public:
+        raise OperatorError(
+            "E040", "the ledger does not have the new keys", fix="run the command again"
+        )
+    return made
+
+
+async def replace_by_card(
+    session: Session, card: GenesisPrincipal, overlap_ms: int
+) -> dict[str, Any]:
+    """Gives a principal the keys on `card`, as an administrator."""
+    check_another(session, card.id)
+    kind = (await session.api.principal(card.id)).kind
+    if kind != card.kind:
+        raise OperatorError(
+            "E018",
+            f"the card says {card.kind}, and the ledger says {kind} for this id",
+            why="the kind of a principal never changes; the id may be somebody else's",
+            fix="check the id with `medlock principal list`, and make the wallet again",
+        )
+    builder = session.builder()
+    builder.add(KeyRotate(card.id, card.signing_key, card.encryption_key, overlap_ms))
+    await session.commit(builder)
+    return {"principal": card.id.hex(), "kind": kind}
+
+
+def check_another(session: Session, principal: bytes) -> None:
+    """Keeps administrators from locking themselves out."""
+    if principal == session.wallet.principal:
+        raise OperatorError(
+            "E070",
+            "this is the administrator's own id",
+            fix="run `medlock principal rotate-key --as WALLET` without a card",
+        )
+
+
+async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, Any]:
+    """Has the gateway make new keys for its service, and gives them to it on the ledger."""
+    await required_gateway_service(session)
+    card = from_document(GenesisPrincipal, await session.api.ask(f"{GATEWAY_KEYS}/service"), "card")
+    made = await replace_by_card(session, card, overlap_ms)
+    await session.api.get_document(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
+    return made
+
+
+async def replace_organization_key(
+    invocation: Invocation, session: Session, service_wallet: str | None, overlap_ms: int
+) -> dict[str, Any]:
+    """Replaces the organisation's key. Its gateway makes the new one; without a gateway, this
+    command does, in `service_wallet`."""
+    member = session.wallet.organization
+    if session.wallet.kind != "administrator":
+        raise OperatorError("E030", "only an administrator replaces the organisation's key")
+    if (await gateway_service(session) is None) == (service_wallet is None):
+        raise OperatorError(
+            "E070",
+            "--service-wallet is for organisations without a gateway, and they need it",
+            why="the new key has to be made where the old one is used",
+        )
+
+    async def enact(key: EncryptionKey) -> dict[str, Any]:
+        builder = session.builder()
+        builder.add(OrganizationRekey(key, overlap_ms))
+        return await session.enact(builder, {"organization": member, "overlap_ms": overlap_ms})
+
+    if service_wallet is None:
+        prepared = await session.api.ask(f"{GATEWAY_KEYS}/organization")
+        made = await enact(from_document(EncryptionKey, prepared, "key"))
+        await session.api.get_document(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
+        return made
+    options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
+    service = unlock_wallet(options)
+    if service.wallet.organization != member or service.wallet.kind != "service":
+        raise OperatorError("E070", f"--service-wallet is not the wallet of a service of {member}")
+    (current,) = [each.encryption_key for each in await session.api.members() if each.id == member]
+    pending = _update(
+        service,
+        lambda it: with_pending_organization_key(organization_settled(it, current), os.urandom),
+    )
+    new_key = pending.organization_keys[-1].public
+    made = await enact(new_key)
+    _update(service, lambda it: organization_settled(it, new_key))
+    return made
+
+
+async def gateway_service(session: Session) -> bytes | None:
+    """The service as which the gateway of the wallet's organisation signs; None if it has no
+    gateway. Only its own node can tell."""
+    member = session.wallet.organization
+    try:
+        return bytes.fromhex((await session.api.get_document(GATEWAY_KEYS))["service"])
+    except ApiError as error:
+        if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+            raise
+        if (await session.api.get_document("/v1/status"))["node"] == member:
+            if error.status == HTTPStatus.FORBIDDEN:
+                raise
+            return None
+    if any(each.id == member and each.node for each in await session.api.members()):
+        raise OperatorError(
+            "E070",
+            f"this is not the node of {member}",
+            why="its gateway may use the keys",
+            fix="give its own node with --api or --dir",
+        )
+    return None
+
+
+async def required_gateway_service(session: Session) -> bytes:
+    """`gateway_service`; E070 if there is no gateway."""
+    service = await gateway_service(session)
+    if service is None:
+        raise OperatorError("E070", f"{session.wallet.organization} runs no gateway")
+    return service
+
+
+async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
+    """`endpoint` with pending keys put to use, in the file too, if the ledger has accepted them."""
+    wallet = endpoint.unlocked.wallet
+    for seed in reversed(wallet.pending_signing_seeds):
+        trial = _holding(endpoint, msgspec.structs.replace(wallet, signing_seed=seed))
+        try:
+            async with trial.connect() as (api, _):
+                entry = await api.principal(wallet.principal)
+        except ApiError as error:
+            if error.code != "auth.not_verified":
+                raise
+        else:
+            return _holding(endpoint, _update(endpoint.unlocked, partial(settled, entry=entry)))
+    return endpoint
+
+
+def _holding(endpoint: Endpoint, wallet: Wallet) -> Endpoint:
+    return dataclasses.replace(
+        endpoint, unlocked=dataclasses.replace(endpoint.unlocked, wallet=wallet)
+    )
+
+
+def _update(unlocked: UnlockedWallet, change: Callable[[Wallet], Wallet]) -> Wallet:
+    return update_wallet(unlocked.path, unlocked.passphrase, os.urandom, change)

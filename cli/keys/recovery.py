@@ -1,0 +1,181 @@
+"""`medlock recovery`: the two ways back from a lost device, by a sheet or through the hospital."""
+
+import os
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from textwrap import fill
+from typing import Any, Final
+
+import click
+
+from chain.document import to_document
+from chain.genesis import GenesisPrincipal
+from cli.arguments import identifier
+from cli.connection import ConnectionOptions, unlock_wallet
+from cli.error_mapping import refused
+from cli.keys.invitations import enact_together, fingerprint_option
+from cli.keys.wallet import directory_option, passphrase_option
+from cli.options import moment, patient_option
+from cli.output import json_option, print_document, say
+from cli.session import Invocation, Session, member_command, personal_command
+from client.responses import part, shaped
+from client.wallets.cosigning import Invitation, fingerprint
+from client.wallets.passphrase import read_passphrase
+from client.wallets.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallets.wallet import save_wallet
+from ledger.actions import Action
+from ledger.identity.proxies import PROXY_KINDS
+from ledger.schema.recovery import (
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryEntry,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
+from node.operator.errors import OperatorError
+
+CODE_BYTES_MAX: Final = 8_192
+
+
+@click.group()
+def recovery() -> None:
+    """Get back into a record after a lost device."""
+
+
+@recovery.command()
+@click.option("--as", "named", required=True, help="The wallet of a patient or proxy.")
+@directory_option
+@passphrase_option
+@json_option
+def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> None:
+    """Print the code of a recovery sheet. It is as secret as the wallet with its passphrase, and
+    valid until the keys are replaced."""
+    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
+    wallet = unlock_wallet(options).wallet
+    if wallet.kind not in PROXY_KINDS:
+        raise OperatorError(
+            "E070",
+            "recovery sheets are for patients and proxies",
+            fix="an administrator replaces lost keys of staff",
+        )
+    say("Whoever has this code can act as you. Print it, and keep it at home.")
+    code = sheet_code(wallet)
+    print_document({"code": code}, fill(code, 45))
+
+
+@recovery.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@passphrase_option
+@json_option
+def restore(*, file: Path, passphrase_fd: int | None) -> None:
+    """Create the wallet FILE from the code of a recovery sheet, which is read from stdin."""
+    if sys.stdin.isatty():
+        say("Type the code, then Enter and Ctrl-D.")
+    wallet = wallet_of_sheet(sys.stdin.buffer.read(CODE_BYTES_MAX).decode(errors="replace"))
+    passphrase = read_passphrase(
+        "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
+    )
+    save_wallet(file, wallet, passphrase, os.urandom)
+    say(
+        f"The lost device has the same keys. Replace them: medlock principal rotate-key --as {file}"
+    )
+    print_document({"file": str(file), "id": wallet.principal.hex()}, str(file))
+
+
+@recovery.command("open")
+@click.argument("pseudonym", metavar="PATIENT")
+@fingerprint_option
+@member_command
+def open_command(invocation: Invocation, pseudonym: str, expected: str | None) -> None:
+    """Announce new keys for a patient of your hospital, after you have checked their identity.
+    Their new device makes the keys, which count after a waiting time unless somebody objects."""
+    patient = identifier(pseudonym, 16, "PATIENT")
+
+    async def act(session: Session) -> tuple[dict[str, Any], RecoveryEntry | None]:
+        made = await enact_together(
+            session,
+            Invitation("recovery.open", patient),
+            lambda card, _: RecoveryOpen(patient, card.signing_key, card.encryption_key),
+            expected,
+        )
+        return made, await _latest(session, patient)
+
+    made, entry = invocation.run(act)
+    print_document(made | {"recovery": to_document(entry)}, _in_words(patient, entry))
+
+
+@recovery.command()
+@patient_option
+@member_command
+def show(invocation: Invocation, patient: str | None) -> None:
+    """Show whether new keys are waiting to replace a patient's."""
+
+    async def read(session: Session) -> tuple[bytes, RecoveryEntry | None]:
+        owner = session.patient(patient)
+        return owner, await _latest(session, owner)
+
+    owner, entry = invocation.run(read)
+    print_document({"recovery": to_document(entry)}, _in_words(owner, entry))
+
+
+@recovery.command()
+@patient_option
+@member_command
+def cancel(invocation: Invocation, patient: str | None) -> None:
+    """Object to a recovery, as the patient or a guardian; or withdraw it, as the hospital."""
+    _decide(invocation, patient, lambda owner, _: RecoveryCancel(owner), "cancelled")
+
+
+@recovery.command()
+@patient_option
+@member_command
+def complete(invocation: Invocation, patient: str | None) -> None:
+    """Put the new keys in force: at once with the patient's old wallet, or after the waiting time
+    as a hospital that runs no gateway."""
+    _decide(invocation, patient, RecoveryComplete, "completed")
+
+
+@recovery.command()
+@patient_option
+@personal_command
+def overrule(invocation: Invocation, patient: str | None) -> None:
+    """Set a thief's objection aside, as a privacy officer from outside the hospital who has checked
+    the patient's identity again. The waiting time starts again."""
+    _decide(invocation, patient, RecoveryOverrule, "overruled")
+
+
+def _decide(
+    invocation: Invocation, patient: str | None, action: Callable[[bytes, bytes], Action], done: str
+) -> None:
+    async def act(session: Session) -> dict[str, Any]:
+        owner = session.patient(patient)
+        entry = await _latest(session, owner)
+        if entry is None:
+            raise refused("recovery.not_waiting", "")
+        builder = session.builder()
+        builder.add(action(owner, entry.signing_key))
+        return await session.enact(builder, {"patient": owner.hex()})
+
+    made = invocation.run(act)
+    print_document(made, f"{done} at height {made['height']}")
+
+
+async def _latest(session: Session, patient: bytes) -> RecoveryEntry | None:
+    document = await session.api.get_document(f"/v1/patients/{patient.hex()}/recovery")
+    found = part(document, "recovery")
+    entry: RecoveryEntry | None = found and shaped(RecoveryEntry, found, "recovery")
+    return entry
+
+
+def _in_words(patient: bytes, entry: RecoveryEntry | None) -> str:
+    if entry is None:
+        return "no recovery"
+    keys = GenesisPrincipal(patient, "patient", entry.signing_key, entry.encryption_key)
+    start = f"{entry.organization} announced the keys {fingerprint(keys)} {moment(entry.opened_ms)}"
+    if entry.status != "waiting":
+        return f"{start}\n{entry.status} {moment(entry.ended_ms)}"
+    advice = "to object: medlock recovery cancel"
+    if entry.overruled_by is not None:
+        advice = f"{entry.overruled_by} has overruled an objection"
+    return f"{start}\nwaiting until {moment(entry.due_ms)}; {advice}"

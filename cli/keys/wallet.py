@@ -1,0 +1,251 @@
+"""`medlock wallet`: the keys of one principal, in a file encrypted with a passphrase."""
+
+import functools
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar, cast, get_args
+
+import click
+import msgspec
+
+from chain.document import to_document
+from chain.keys import Suite
+from chain.types import PrincipalKind
+from cli.arguments import identifier
+from cli.connection import ConnectionOptions, unlock_wallet
+from cli.output import json_option, print_document, say
+from cli.supply.formatting import as_item
+from client.files import write_whole
+from client.wallets.encrypted_file import MODERATE
+from client.wallets.passphrase import read_passphrase
+from client.wallets.wallet import (
+    Wallet,
+    card,
+    encrypt_wallet,
+    new_wallet,
+    save_wallet,
+    show_document,
+    update_wallet,
+)
+from ledger.identity.proxies import PROXY_KINDS
+from ledger.ids import device_of
+from node.operator.directory import unusable
+from node.operator.errors import OperatorError
+from node.operator.keys import RANDOM_PASSPHRASE
+from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, load_testnet
+
+R = TypeVar("R")
+
+
+def _wallet(command: Callable[..., R]) -> Callable[..., R]:
+    """The wallet, as an argument or, as in other commands, with --as; else None."""
+
+    @click.argument("named", metavar="[WALLET]", required=False)
+    @click.option("--as", "named_as", help="The wallet (default: the administrator's in --dir).")
+    @functools.wraps(command)
+    def wrapped(*, named: str | None, named_as: str | None, **given: Any) -> R:
+        if named is not None and named_as is not None:
+            raise OperatorError("E070", "name one wallet, as an argument or with --as")
+        return command(named=named or named_as, **given)
+
+    return wrapped
+
+
+passphrase_option = click.option(
+    "--passphrase-fd",
+    type=int,
+    envvar="MEDLOCK_PASSPHRASE_FD",
+    help="Read the passphrase from this file descriptor.",
+)
+directory_option = click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path),
+    envvar="MEDLOCK_DIR",
+    help=f"The directory of a node or a test network (default {DEFAULT_DIRECTORY}).",
+)
+
+
+@click.group()
+def wallet() -> None:
+    """Create, show and copy wallets."""
+
+
+@wallet.command()
+@click.argument("file", type=click.Path(path_type=Path))
+@click.option(
+    "--kind",
+    type=click.Choice(get_args(PrincipalKind)),
+    default="patient",
+    help="The kind of principal.",
+)
+@click.option("--org", help="The organisation; not for patients and proxies.")
+@click.option(
+    "--demo",
+    is_flag=True,
+    help="Create the demo wallet FILE in the test network, under the network's passphrase.",
+)
+@click.option(
+    "--suite",
+    type=click.Choice(["1", "2"]),
+    default="2",
+    show_default=True,
+    help="Key encapsulation: 2 is ML-KEM-768 with X25519, 1 is X25519 alone, for browsers.",
+)
+@click.option("--asset", help="The asset identifier (GIAI, GRAI) of a measuring device.")
+@click.option(
+    "--principal",
+    help="Keep this id: for staff whose wallet is lost (principal rotate-key --card).",
+)
+@directory_option
+@passphrase_option
+@json_option
+def new(  # noqa: PLR0913 - one a flag, called by click
+    *,
+    file: Path,
+    kind: str,
+    org: str | None,
+    demo: bool,
+    suite: str,
+    asset: str | None,
+    principal: str | None,
+    directory: Path | None,
+    passphrase_fd: int | None,
+) -> None:
+    """Create a wallet with new keys, and print its card. An administrator then enrols staff
+    (principal enrol). Patients and proxies get their wallets from medlock cosign."""
+    if (kind in PROXY_KINDS) != (org is None):
+        raise OperatorError(
+            "E070", "--org is required, except for patients and proxies, who have none"
+        )
+    if asset is not None and kind != "device":
+        raise OperatorError(
+            "E070", "--asset is for measuring devices only", fix="give --kind device"
+        )
+    named = None if asset is None else device_of(as_item(asset).name)
+    if principal is not None:
+        if asset is not None or kind in PROXY_KINDS:
+            raise OperatorError("E070", "--principal is for staff, and excludes --asset")
+        named = identifier(principal, 16, "--principal")
+    network = _testnet(directory) if demo else None
+    if network is not None:
+        file = network.wallets / f"{file.name}.wallet"
+    if file.exists():
+        raise OperatorError("E070", f"{file} exists", fix="choose another name")
+    if network is not None:
+        passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
+    else:
+        passphrase = read_passphrase(
+            "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
+        )
+    made = new_wallet(cast("PrincipalKind", kind), org, os.urandom, suite=Suite(int(suite)))
+    if named is not None:
+        made = msgspec.structs.replace(made, principal=named)
+    limits = MODERATE if network is None else RANDOM_PASSPHRASE
+    save_wallet(file, made, passphrase, os.urandom, limits)
+    print_document({"file": str(file), "card": to_document(card(made))})
+
+
+@wallet.command()
+@_wallet
+@click.option(
+    "--card", "only_card", is_flag=True, help="Print only the card, which is meant to be shared."
+)
+@directory_option
+@passphrase_option
+@json_option
+def show(
+    *, named: str | None, only_card: bool, directory: Path | None, passphrase_fd: int | None
+) -> None:
+    """Show the public part of a wallet: pseudonym and public keys."""
+    unlocked = _hold(named, directory, passphrase_fd)
+    print_document(to_document(card(unlocked)) if only_card else show_document(unlocked))
+
+
+@wallet.command("export")
+@_wallet
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(path_type=Path, dir_okay=False),
+    required=True,
+    help="The file to write.",
+)
+@click.option(
+    "--new-passphrase-fd",
+    type=int,
+    help="Read the copy's passphrase from this file descriptor (default: ask).",
+)
+@directory_option
+@passphrase_option
+@json_option
+def export_command(
+    *,
+    named: str | None,
+    output: Path,
+    new_passphrase_fd: int | None,
+    directory: Path | None,
+    passphrase_fd: int | None,
+) -> None:
+    """Copy a wallet under a new passphrase, to hand it over or to keep it elsewhere."""
+    if output.exists():
+        raise OperatorError("E070", f"{output} exists", fix="choose another --output")
+    unlocked = _hold(named, directory, passphrase_fd)
+    passphrase = read_passphrase(
+        "Passphrase of the copy", {}, descriptor=new_passphrase_fd, confirm=True
+    )
+    try:
+        write_whole(output, encrypt_wallet(unlocked, passphrase, MODERATE, os.urandom))
+    except OSError as error:
+        raise unusable(output, error) from None
+    say("The copy opens with the new passphrase.")
+    print_document({"file": str(output)}, str(output))
+
+
+@wallet.command()
+@click.argument("patient", metavar="PSEUDONYM")
+@click.option(
+    "--as", "named", help="The wallet to delete the keys from (default: the service's in --dir)."
+)
+@click.option("--category", help="Delete the keys of this category only: its id.")
+@directory_option
+@passphrase_option
+@json_option
+def forget(
+    *,
+    patient: str,
+    named: str | None,
+    category: str | None,
+    directory: Path | None,
+    passphrase_fd: int | None,
+) -> None:
+    """Delete a patient's keys from an organisation's wallet. Required after an erasure where
+    wallets are kept outside the node. Existing copies of the wallet are not changed."""
+    forgotten = identifier(patient, 16, "PSEUDONYM")
+    only = None if category is None else identifier(category, 16, "--category")
+    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
+    unlocked = unlock_wallet(options)
+    if unlocked.wallet.principal == forgotten:
+        raise OperatorError(
+            "E070", "this is the patient's own wallet", fix="delete the wallet's file instead"
+        )
+    update_wallet(
+        unlocked.path,
+        unlocked.passphrase,
+        os.urandom,
+        lambda kept: kept.without_patient(forgotten, only),
+    )
+    print_document(
+        {"patient": patient, "file": str(unlocked.path)},
+        f"deleted the patient's keys from {unlocked.path}",
+    )
+
+
+def _testnet(directory: Path | None) -> Testnet:
+    return load_testnet(directory or DEFAULT_DIRECTORY)
+
+
+def _hold(named: str | None, directory: Path | None, passphrase_fd: int | None) -> Wallet:
+    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0, "administrator")
+    return unlock_wallet(options).wallet

@@ -1,0 +1,1 @@
+"""Commands that create, run and inspect a node."""

@@ -1,0 +1,113 @@
+"""`medlock config`: shows and checks a node's configuration."""
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+
+from cli.output import json_option, print_document, table
+from node.api.auth.registered_keys import RegisteredKeys
+from node.operator.config import SETTINGS, Loaded, load, load_file, variable
+from node.operator.database_url import DatabaseUrl
+from node.operator.directory import Directory
+
+
+@click.group()
+def config() -> None:
+    """Show or check a node's configuration."""
+
+
+@config.command()
+@click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path),
+    envvar="MEDLOCK_DIR",
+    help="The node's directory.",
+)
+@click.option(
+    "--file", type=click.Path(path_type=Path), help="A node.toml outside a node's directory."
+)
+@click.option("--origin", is_flag=True, help="Show where each value comes from.")
+@json_option
+def show(directory: Path | None, file: Path | None, origin: bool) -> None:  # noqa: FBT001 - click's
+    """Print every setting: its value, whether a change needs a restart, and its meaning."""
+    loaded = _load(directory, file)
+    document = {
+        setting.toml: _shown(loaded, name, origin=origin) for name, setting in SETTINGS.items()
+    }
+    titles = ["setting", "value", *(["origin"] if origin else []), "change by", "meaning"]
+    rows = [
+        [
+            setting.toml,
+            _plain(getattr(loaded.config, name)),
+            *([loaded.origins[name]] if origin else []),
+            "reload" if setting.reloads else "restart",
+            setting.says,
+        ]
+        for name, setting in SETTINGS.items()
+    ]
+    print_document(document, table(titles, rows))
+
+
+@config.command()
+@click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path),
+    envvar="MEDLOCK_DIR",
+    help="The node's directory.",
+)
+@click.option(
+    "--file", type=click.Path(path_type=Path), help="A node.toml outside a node's directory."
+)
+@json_option
+def validate(directory: Path | None, file: Path | None) -> None:
+    """Check the configuration; exit with code 3 if it is invalid. --dir also checks the keys in
+    clients/."""
+    loaded = _load(directory, file)
+    if directory is not None:
+        RegisteredKeys(Directory(directory).clients_path).check()
+    changed = sorted(name for name, origin in loaded.origins.items() if origin != "default")
+    print_document(
+        {"valid": True, "set": [SETTINGS[name].toml for name in changed]},
+        f"valid: {len(changed)} of {len(SETTINGS)} settings are set, the others use defaults",
+    )
+
+
+def _load(directory: Path | None, file: Path | None) -> Loaded:
+    environ: Mapping[str, str] = os.environ
+    if (directory is None) == (file is None):
+        raise click.UsageError("give either --dir DIR or --file FILE")
+    if file is not None:
+        return load_file(file, {}, environ)
+    assert directory is not None, "one of the two is given"
+    return load(directory, {}, environ)
+
+
+def _shown(loaded: Loaded, name: str, *, origin: bool) -> object:
+    value = getattr(loaded.config, name)
+    value = str(value) if isinstance(value, DatabaseUrl | Path) else value
+    if not origin:
+        return value
+    return {
+        "value": value,
+        "origin": loaded.origins[name],
+        "variable": variable(name),
+        "change_by": "reload" if SETTINGS[name].reloads else "restart",
+    }
+
+
+def _plain(value: object) -> str:
+    match value:
+        case None:
+            return "-"
+        case bool():
+            return str(value).lower()
+        case dict():
+            return ", ".join(f"{name}={each}" for name, each in value.items()) or "-"
+        case tuple():
+            return ", ".join(value) or "-"
+        case _:
+            return str(value)

@@ -1,0 +1,272 @@
+"""`medlock init`: creates the directory of a founder, of a newcomer, or of a member's new node."""
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import get_args
+
+import click
+from msgspec import ValidationError, convert
+
+from chain.card import card_fingerprint
+from chain.errors import InvalidMessage
+from chain.genesis import Genesis
+from chain.text import check_text, fingerprint
+from chain.types import MemberId, Role
+from cli.arguments import (
+    EXISTING_FILE,
+    Fingerprint,
+    check_address,
+    check_peer_address,
+    node_directory,
+)
+from cli.output import json_option, print_document, say
+from client.files import write_whole
+from client.genesis_file import save_card, save_genesis
+from client.wallets.passphrase import forbid_core_dumps
+from node.operator.directory import Directory, read_genesis
+from node.operator.errors import OperatorError
+from node.operator.keys import (
+    PASSPHRASE,
+    add_node,
+    find_passphrase,
+    new_node_keys,
+    new_organization,
+    save_organization,
+)
+from node.operator.tomlfile import node_toml
+from storage.votes import VoteStore
+
+
+@click.command()
+@click.option("--org", required=True, help="The organisation's id: a-z, 0-9 and -.")
+@click.option(
+    "--role",
+    type=click.Choice(get_args(Role)),
+    help="The role of a new organisation. Leave it out to add a node for a member.",
+)
+@node_directory
+@click.option("--name", help="The organisation's display name (default: the id).")
+@click.option("--address", help="HOST:PORT at which peers reach this node (default: --p2p-listen).")
+@click.option(
+    "--api-listen",
+    default="127.0.0.1:7070",
+    show_default=True,
+    help="Address of the HTTP API, as HOST:PORT.",
+)
+@click.option(
+    "--p2p-listen",
+    default="127.0.0.1:7071",
+    show_default=True,
+    help="Address for peers, as HOST:PORT.",
+)
+@click.option(
+    "--passphrase-file",
+    type=EXISTING_FILE,
+    help="Encrypt the keys with the passphrase in this file; the node reads it when it starts.",
+)
+@click.option(
+    "--no-node", is_flag=True, help="Create only keys and card, for a member without a node."
+)
+@click.option(
+    "--genesis",
+    "genesis_path",
+    type=EXISTING_FILE,
+    help="The genesis file of the consortium, if it exists already.",
+)
+@click.option(
+    "--fingerprint",
+    "expected",
+    type=Fingerprint(),
+    help="The fingerprint of genesis that a member has told you; another file is refused.",
+)
+@click.option(
+    "--admitted",
+    is_flag=True,
+    help="Create a node for a member that was admitted later, and so is not in the genesis file.",
+)
+@json_option
+def init(  # noqa: PLR0913 - one option each
+    *,
+    org: str,
+    role: Role | None,
+    path: Path,
+    name: str | None,
+    address: str | None,
+    api_listen: str,
+    p2p_listen: str,
+    passphrase_file: Path | None,
+    no_node: bool,
+    genesis_path: Path | None,
+    expected: str | None,
+    admitted: bool,
+) -> None:
+    """Create a node's directory with its configuration, keys, empty vote record and member card.
+
+    \b
+    To found a consortium:       --org ORG --role ROLE
+    To ask to join one:          --org ORG --role ROLE --genesis FILE
+    To add a node for a member:  --org ORG --genesis FILE
+
+    A member keeps its wallets; --dir may then be the directory that `init --no-node` created.
+    """
+    _check_names(org, name)
+    check_address("--api-listen", api_listen)
+    check_address("--p2p-listen", p2p_listen)
+    setup = _Setup(
+        Directory(path),
+        org,
+        _trusted_genesis(genesis_path, expected),
+        address or p2p_listen,
+        {"api.listen": api_listen, "p2p.listen": p2p_listen},
+    )
+    check_peer_address(setup.address)
+    forbid_core_dumps()
+    if role is not None:
+        if admitted:
+            raise OperatorError("E070", "--role is for a new organisation, and excludes --admitted")
+        advice = setup.create_member(name or org, role, passphrase_file, with_node=not no_node)
+    elif setup.genesis is None or name or no_node:
+        raise OperatorError("E070", "Missing option '--role'.")
+    else:
+        advice = setup.create_node(passphrase_file, admitted=admitted)
+    print_document(setup.document())
+    _warn_of_stored_passphrase(setup.directory)
+    say(advice)
+
+
+@dataclass(frozen=True, slots=True)
+class _Setup:
+    """The directory that is made. `address` is where peers reach its node."""
+
+    directory: Directory
+    org: str
+    genesis: Genesis | None
+    address: str
+    settings: dict[str, object]
+
+    def create_member(
+        self, name: str, role: Role, passphrase_file: Path | None, *, with_node: bool
+    ) -> str:
+        """Creates wallets and card of a new organisation, and its node; returns the next steps."""
+        directory = self.directory
+        if self._is_founder():
+            raise OperatorError(
+                "E070",
+                f"the genesis file has a member {self.org} already",
+                why="--role creates a new organisation, with new keys",
+                fix="to add a node for that member, leave out --role; else choose another --org",
+            )
+        passphrase = self._passphrase(passphrase_file)
+        directory.create()
+        organization = new_organization(self.org, name, role, os.urandom, with_node=with_node)
+        save_organization(directory.keys_path, organization, passphrase, os.urandom)
+        save_card(directory.card_path, organization.card((self.address,)))
+        self._complete(passphrase_file)
+        if self.genesis is None:
+            return (
+                f"Next: send {directory.card_path} to whoever creates the genesis file, and tell "
+                f"them its fingerprint by phone. Save their file as {directory.genesis_path}."
+            )
+        waiting = f" Meanwhile, start the node: medlock run --dir {directory.path}"
+        return (
+            f"Next: send {directory.card_path} to a member, who runs medlock organization admit. "
+            f"Compare both fingerprints with them by phone.{waiting if with_node else ''}"
+        )
+
+    def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
+        """Creates a node for a member, which keeps its wallets and card; returns the next steps."""
+        directory = self.directory
+        if directory.holds_member(self.org):
+            config = directory.load_config({}, {}).config
+            passphrase_file = passphrase_file or config.keys_passphrase_file
+            passphrase: bytes | None = find_passphrase(directory.keys_path, passphrase_file)
+            directory.complete()
+            signer = ""
+        elif admitted or self._is_founder():
+            passphrase = self._passphrase(passphrase_file)
+            directory.create()
+            signer = " --as WALLET"
+        else:
+            raise OperatorError(
+                "E007",
+                f"the genesis file has no member {self.org}",
+                why="it names only the founders",
+                fix="give --role ROLE for an organisation that wants to join, or --admitted for "
+                "one that is a member already",
+            )
+        add_node(directory.keys_path, new_node_keys(self.org, os.urandom), passphrase, os.urandom)
+        self._complete(passphrase_file)
+        return (
+            f"Next: start the node with medlock run --dir {directory.path}. Then an administrator "
+            "announces it through another member's node: medlock node announce --dir "
+            f"{directory.path} --api URL{signer}"
+        )
+
+    def document(self) -> dict[str, str]:
+        """What was made, with the fingerprints to compare."""
+        directory = self.directory
+        document = {"org": self.org, "dir": str(directory.path)}
+        if directory.card_path.exists():
+            document["card"] = str(directory.card_path)
+            document["card_fingerprint"] = card_fingerprint(directory.card())
+        if self.genesis is not None:
+            document["genesis_fingerprint"] = fingerprint(self.genesis.hash)
+        return document
+
+    def _is_founder(self) -> bool:
+        founders = () if self.genesis is None else self.genesis.members
+        return any(each.id == self.org for each in founders)
+
+    def _passphrase(self, file: Path | None) -> bytes | None:
+        return None if file is None else find_passphrase(self.directory.keys_path, file)
+
+    def _complete(self, passphrase_file: Path | None) -> None:
+        """Writes everything but keys and card."""
+        directory, settings = self.directory, dict(self.settings)
+        if passphrase_file is not None:
+            settings["keys.passphrase_file"] = str(passphrase_file.resolve())
+        write_whole(directory.config_path, node_toml(settings).encode(), 0o644)
+        if self.genesis is not None:
+            save_genesis(directory.genesis_path, self.genesis)
+        if directory.has_node():
+            directory.save_address(self.address)
+            VoteStore(directory.votes_path).create()
+
+
+def _trusted_genesis(path: Path | None, expected: str | None) -> Genesis | None:
+    if path is None:
+        if expected is not None:
+            raise OperatorError("E070", "--fingerprint is that of genesis, and needs --genesis")
+        return None
+    genesis = read_genesis(path)
+    if expected not in {None, found := fingerprint(genesis.hash)}:
+        raise OperatorError(
+            "E006",
+            f"{path} has the fingerprint {found}",
+            why="it is not the genesis file whose fingerprint you were told",
+            fix="ask a member for the file and its fingerprint again",
+        )
+    return genesis
+
+
+def _check_names(org: str, name: str | None) -> None:
+    try:
+        convert(org, MemberId)
+        check_text(name or org, "--name")
+    except ValidationError:
+        raise OperatorError(
+            "E070", "--org must be 1 to 32 characters of a-z, 0-9 and -, starting with a letter"
+        ) from None
+    except InvalidMessage as refusal:
+        raise OperatorError("E070", f"--name is refused: {refusal.cause}") from None
+
+
+def _warn_of_stored_passphrase(directory: Directory) -> None:
+    path = directory.keys_path / PASSPHRASE
+    if path.exists():
+        say(
+            f"Warning: the passphrase is stored beside the keys, in {path}, so whoever gets this "
+            "disk can open them. Move the file to other storage, such as a mounted secret, and "
+            "name it as keys.passphrase_file in node.toml."
+        )

@@ -1,0 +1,272 @@
+"""`medlock node`: announces a node to the consortium, finds its peers, and rotates its consensus
+key."""
+
+import asyncio
+import contextlib
+import os
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from chain.document import to_document
+from chain.genesis import NodeEntry
+from chain.readiness import Readiness, SignedReadiness, sign_readiness
+from cli.arguments import Duration, check_peer_address, node_directory
+from cli.connection import (
+    TIMEOUT_S_DEFAULT,
+    ConnectionOptions,
+    Endpoint,
+    base_url,
+    connection_options,
+    own_address,
+    resolve,
+    unlock_wallet,
+)
+from cli.output import json_option, print_document
+from cli.records.bundle_submission import ledger_ms
+from cli.session import Session
+from client.builder import Network
+from client.errors import ApiError
+from client.genesis_file import MemberList, write_document
+from client.governance_api import Consortium, GovernanceApi
+from ledger.queries import organization, validators
+from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.identity import OrganizationEntry
+from ledger.versions import RULE_SETS
+from node.operator.config import NodeConfig
+from node.operator.directory import Directory
+from node.operator.errors import OperatorError
+from node.operator.keys import NodeKeys, add_consensus_key, node_entry
+from storage.integrity import open_store
+
+
+@click.group()
+def node() -> None:
+    """Announce a node to the consortium, find its peers, or rotate its consensus key."""
+
+
+@node.command("find-peers")
+@connection_options
+@json_option
+def find_peers(options: ConnectionOptions) -> None:
+    """Ask the node at --api who the members are now, for the node in --dir.
+
+    A node that is new or far behind knows only the nodes of genesis, or of its last block. If those
+    are gone, it connects with these until it has caught up. Restart it afterwards.
+    """
+    if options.directory is None or options.api is None:
+        fix = "give --dir DIR, and --api URL of another member's node"
+        raise OperatorError("E070", "--dir and --api are both needed", fix=fix)
+    directory, endpoint = Directory(options.directory), resolve(options)
+    genesis = directory.genesis()
+
+    async def ask() -> MemberList:
+        async with endpoint.connect() as (api, _):
+            status = await api.get_document("/v1/status")
+            if status["genesis_hash"] != genesis.hash.hex():
+                raise OperatorError("E006", f"the node at {options.api} has another genesis")
+            return MemberList(status["height"], (await GovernanceApi(api).consortium()).members)
+
+    found = asyncio.run(ask())
+    write_document(directory.members_path, to_document(found))
+    nodes = [each.id for each in found.members if each.node is not None]
+    print_document(
+        {"height": found.height, "nodes": nodes},
+        f"up to height {found.height} the node connects with {', '.join(nodes)}; restart it",
+    )
+
+
+@node.command("rotate-key")
+@node_directory
+@json_option
+def rotate_key(path: Path) -> None:
+    """Create the next consensus key of a stopped node, beside its present one. Then start the node
+    and announce it: it signs with the new key from then on. The present key stays on disk until the
+    next rotation."""
+    directory = Directory(path)
+    config = directory.load_config({}, os.environ).config
+    with directory.lock(base_url(config)):
+        keys = directory.load_keys(config)
+        passphrase = directory.passphrase(config)
+        in_use = _key_on_chain(directory, keys.member)
+        rotated = add_consensus_key(directory.keys_path, passphrase, in_use, os.urandom)
+    made = rotated.consensus[-1].public != keys.consensus[-1].public
+    key = rotated.consensus[-1].public.hex()
+    what = (
+        f"created the key {key}"
+        if made
+        else f"the key {key} exists already and is not announced yet"
+    )
+    print_document(
+        {"org": keys.member, "consensus_key": key, "made": made},
+        f"{what}\nnext: medlock run --dir {path}, then medlock node announce --dir {path}",
+    )
+
+
+def _key_on_chain(directory: Directory, member: str) -> bytes | None:
+    """The consensus key that the node's own store has for it: as a validator, else as an announced
+    node."""
+    if not directory.data_path.exists():
+        return None
+    with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
+        entry = organization(store.state, member)
+        named = entry.node.consensus_key if entry is not None and entry.node is not None else None
+        return validators(store.state).key(member) or named
+
+
+@node.command()
+@node_directory
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="HOST:PORT at which peers reach the node; may be repeated (default: as announced before, "
+    "else as given to init).",
+)
+@click.option(
+    "--api",
+    envvar="MEDLOCK_API",
+    help="The API of the node that submits the announcement. For a new node give another member's: "
+    "its own is not connected yet.",
+)
+@click.option(
+    "--as",
+    "wallet",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    envvar="MEDLOCK_AS",
+    help="The wallet of an administrator of the organisation (default: the directory's).",
+)
+@click.option(
+    "--passphrase-fd",
+    type=int,
+    envvar="MEDLOCK_PASSPHRASE_FD",
+    help="Read the wallet's passphrase from this file descriptor.",
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=Duration(),
+    default=TIMEOUT_S_DEFAULT,
+    help="Time limit in seconds.",
+)
+@json_option
+def announce(
+    *,
+    path: Path,
+    addresses: tuple[str, ...],
+    api: str | None,
+    wallet: Path | None,
+    passphrase_fd: int | None,
+    timeout_s: float,
+) -> None:
+    """Put the node's newest consensus key, its certificate and its addresses on the chain. A
+    validator signs with that key from the next block on, so its node must be running with it. Any
+    other node is connected to the network and follows the chain."""
+    for address in addresses:
+        check_peer_address(address)
+    directory = Directory(path)
+    config = directory.load_config({}, os.environ).config
+    named = None if wallet is None else str(wallet)
+    options = ConnectionOptions(api, None, path, named, passphrase_fd, timeout_s, "administrator")
+    own = Endpoint(own_address(directory, config, timeout_s), unlock_wallet(options), None)
+    announcer = _Announcer(directory, config, own, addresses)
+    via = own if api is None else replace(own, address=own.address.elsewhere(api))
+    made = asyncio.run(announcer.announce(via))
+    print_document(made, _sentence(made))
+
+
+@dataclass(frozen=True, slots=True)
+class _Announcer:
+    """What is announced: the node of a directory, whose own API is at `own`."""
+
+    directory: Directory
+    config: NodeConfig
+    own: Endpoint
+    addresses: tuple[str, ...]
+
+    async def announce(self, via: Endpoint) -> dict[str, Any]:
+        """Commits the announcement through `via`; the document of what was done."""
+        genesis, keys = self.directory.genesis(), self.directory.load_keys(self.config)
+        network = Network(genesis.chain_id, genesis.hash)
+        async with via.connect() as (api, _):
+            session = Session(via, api, network)
+            try:
+                await session.organization(keys.member)
+            except ApiError as error:
+                # A node that has not followed the chain yet knows only the founders' wallets.
+                if error.code == "auth.not_verified" and via == self.own:
+                    raise _not_connected() from None
+                raise
+            consortium = await GovernanceApi(api).consortium()
+            member = next(each for each in consortium.members if each.id == keys.member)
+            if member.node is None and via == self.own:
+                raise _not_connected()
+            entry = self._entry(keys, member)
+            made: dict[str, Any] = {
+                "org": keys.member,
+                "consensus_key": entry.consensus_key.hex(),
+                "addresses": list(entry.addresses),
+                "validator": keys.member in consortium.validators,
+            }
+            if member.node == entry:
+                return {**made, "announced": False}
+            builder = session.builder()
+            builder.add(NodeAnnounce(entry, await self._word(session, consortium, keys)))
+            return await session.enact(builder, {**made, "announced": True})
+
+    def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
+        known, given = member.node, self.directory.address()
+        is_this_node = known and known.transport_certificate == keys.transport.certificate_der
+        if self.addresses:
+            addresses = self.addresses
+        elif given is not None and not is_this_node:
+            addresses = (given,)
+        else:
+            addresses = known.addresses if known is not None else ()
+        if not addresses:
+            raise OperatorError(
+                "E070",
+                "no address at which peers reach the node is known",
+                fix="give --address HOST:PORT",
+            )
+        return node_entry(keys, addresses)
+
+    async def _word(
+        self, session: Session, consortium: Consortium, keys: NodeKeys
+    ) -> SignedReadiness:
+        """A validator's key changes only if its running node holds the new key and has caught up
+        with the chain. For any other node possession of the key is enough: it cannot catch up
+        before it is connected."""
+        key = keys.consensus[-1]
+        if keys.member not in consortium.validators:
+            at_ms = await ledger_ms(session.api)
+            word = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
+            return sign_readiness(word, key, session.network.genesis_hash)
+        async with self.own.connect() as (api, _):
+            shown = await GovernanceApi(api).readiness()
+        for each in shown:
+            if each.readiness.consensus_key == key.public:
+                return each
+        raise OperatorError("E026", f"the running node does not hold {key.public.hex()}")
+
+
+def _not_connected() -> OperatorError:
+    return OperatorError(
+        "E070",
+        "this node is not part of the network yet, so it cannot submit this",
+        fix="give --api URL, the API of another member's node",
+    )
+
+
+def _sentence(made: dict[str, Any]) -> str:
+    if not made["announced"]:
+        return "the chain has this announcement already; nothing was submitted"
+    then = (
+        "it signs with this key from the next block on"
+        if made["validator"]
+        else "it follows the chain"
+    )
+    return f"announced at height {made['height']}; {then}"

@@ -1,0 +1,120 @@
+"""`medlock run`, `stop` and `reload`: the process of a node."""
+
+import asyncio
+import logging
+import os
+import signal
+from pathlib import Path
+from typing import Final
+
+import click
+
+from cli.arguments import node_directory
+from cli.connection import base_url
+from cli.error_mapping import explain
+from cli.output import json_option, print_document
+from client.wallets.passphrase import forbid_core_dumps
+from node.operator import logs, signals
+from node.operator.config import NodeConfig
+from node.operator.directory import Directory
+from node.operator.errors import OperatorError
+from testnet.processes import stop as stop_process
+from testnet.processes import wait_until
+
+_LOG: Final = logging.getLogger("medlock.run")
+RELOAD_S: Final = 10.0
+"""How long a node may take to say how its reload went."""
+
+
+@click.command()
+@node_directory
+@click.option("--api-listen", help="Address of the HTTP API, as HOST:PORT.")
+@click.option("--p2p-listen", help="Address for peers, as HOST:PORT.")
+@click.option(
+    "--log-level",
+    type=click.Choice(["debug", "info", "warning", "error"]),
+    help="The least severe level that is logged.",
+)
+@click.option("--log-format", type=click.Choice(["json", "text"]), help="The format of log lines.")
+@click.option(
+    "--log-target",
+    type=click.Choice(["stderr", "file"]),
+    help="Where the log goes: stderr, or a file in the node's directory.",
+)
+@json_option
+def run(path: Path, **flags: str | None) -> None:
+    """Run a node until SIGTERM or Ctrl-C. SIGHUP has it read its configuration again."""
+    signals.ignore_reload()
+    directory = Directory(path)
+
+    def load() -> NodeConfig:
+        return directory.load_config(flags, os.environ).config
+
+    config = load()
+    with directory.lock(base_url(config)):
+        logs.configure(config, directory.log_path)
+        forbid_core_dumps()
+        # Every package, needed by this command only.
+        from gateway.plugin import open_companion  # noqa: PLC0415
+        from node.daemon import run_node  # noqa: PLC0415
+
+        try:
+            with asyncio.Runner(loop_factory=_loop_factory()) as runner:
+                runner.run(run_node(directory, config, load, open_companion))
+        except Exception as error:
+            explained = explain(error)
+            _LOG.exception("the node stops: %s", explained.cause, extra={"code": explained.code})
+            raise
+
+
+@click.command()
+@node_directory
+@json_option
+def stop(path: Path) -> None:
+    """Stop the node of a directory, and wait until it has ended."""
+    directory = Directory(path)
+    running = directory.running()
+    if running is None or not stop_process(directory):
+        raise OperatorError("E021", f"no node is running in {path}")
+    print_document({"stopped": True, "pid": running.pid}, f"stopped process {running.pid}")
+
+
+@click.command()
+@node_directory
+@json_option
+def reload(path: Path) -> None:
+    """Have a running node read its configuration again.
+
+    What changes at once: log, API certificate, clients/, addresses of peers. `medlock config show`
+    tells which settings need a restart. A configuration with an error changes nothing.
+    """
+    from node.reload import read_outcome  # noqa: PLC0415 - all of the API, for this command only
+
+    directory = Directory(path)
+    running = directory.running()
+    if running is None:
+        raise OperatorError("E021", f"no node runs in {path}")
+    before = read_outcome(directory)
+    os.kill(running.pid, signal.SIGHUP)
+    if not wait_until(lambda: read_outcome(directory) != before, RELOAD_S):
+        raise OperatorError("E043", f"process {running.pid} does not say how its reload went")
+    outcome = read_outcome(directory)
+    assert outcome is not None, "it has changed, and nobody deletes it"
+    if outcome.error is not None:
+        raise OperatorError(**outcome.error)
+    said = [f"process {running.pid} has read its configuration again"]
+    if outcome.changed:
+        said.append(f"changed: {', '.join(outcome.changed)}")
+    if outcome.restart:
+        said.append(f"not changed before a restart: {', '.join(outcome.restart)}")
+    document = {"pid": running.pid, "changed": outcome.changed, "restart": outcome.restart}
+    print_document(document, "\n".join(said))
+
+
+def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
+    """Uses uvloop where it is available."""
+    try:
+        import uvloop  # noqa: PLC0415 - optional
+    except ImportError:
+        return None
+    return uvloop.Loop

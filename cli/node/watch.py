@@ -1,0 +1,271 @@
+"""`medlock status`, `peers` and `why-stalled`: the state of a running node."""
+
+import asyncio
+from http import HTTPStatus
+from typing import Annotated, Any, Final
+
+import click
+import msgspec
+
+from chain.text import fingerprint
+from cli.connection import Address, ConnectionOptions, connection_options, resolve, resolve_visitor
+from cli.consortium.rules import summary
+from cli.options import moment
+from cli.output import json_option, lines, print_document, table
+from client.errors import ApiError
+from client.transport import Call, unusable
+from client.wallets.wallet import Wallet
+from node.operator.errors import Exit, OperatorError
+
+_READY: Final = "/readyz"
+
+
+class _Reason(msgspec.Struct):
+    """Its code may be of a later release than this one."""
+
+    code: str
+    cause: str
+    fix: str
+
+
+class _NotReady(msgspec.Struct):
+    reasons: list[_Reason]
+
+
+class _Network(msgspec.Struct):
+    member: str
+    chain_id: str
+    genesis_hash: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+
+
+@click.command()
+@click.option("--wait", is_flag=True, help="First wait until the node is ready, up to --timeout.")
+@connection_options
+@json_option
+def status(*, options: ConnectionOptions, wait: bool) -> int:
+    """Show a node's height, state root, view, peers and mempool.
+
+    Without a wallet, or with that of a member whom the node does not know yet, show what is public:
+    whether the node is ready, and why not. The exit code is then 1 if it is not ready.
+    """
+    address, wallet = resolve_visitor(options)
+    if wait:
+        asyncio.run(_await_ready(address))
+    if wallet is None:
+        return _print_public(asyncio.run(_public_status(address)))
+    try:
+        document = asyncio.run(_get_as(address, wallet, "/v1/status"))
+    except ApiError as error:
+        if error.code != "auth.not_verified":
+            raise
+        public = asyncio.run(_public_status(address))
+        if public["ready"]:  # It has caught up, so the fault is the wallet's.
+            raise
+        return _print_public(public)
+    _print_status({"ready": not document["reasons"], **document})
+    return Exit.OK
+
+
+async def _await_ready(address: Address) -> None:
+    async with address.connect() as (api, _):
+        try:
+            await api.get_document(_READY)  # which is repeated while the node is not
+        except ApiError as error:
+            if error.code != "node.not_ready":
+                raise
+            cause = f"the node is not ready after {address.timeout_s:g} s"
+            raise OperatorError("E041", cause, why=error.cause, fix=error.fix) from None
+
+
+async def _public_status(address: Address) -> dict[str, Any]:
+    async with address.connect() as (_, transport):
+        about = await transport.call(Call("GET", "/v1/network"))
+        answer = await transport.call(
+            Call("GET", _READY, expected=(HTTPStatus.SERVICE_UNAVAILABLE,))
+        )
+    is_ready = answer.status == HTTPStatus.OK
+    try:
+        network = msgspec.convert(about.document(), _Network)
+        reasons = [] if is_ready else msgspec.convert(answer.document(), _NotReady).reasons
+    except msgspec.ValidationError:
+        raise unusable("the answer does not say whether the node is ready") from None
+    return {
+        "node": network.member,
+        "chain_id": network.chain_id,
+        "genesis_fingerprint": fingerprint(bytes.fromhex(network.genesis_hash)),
+        "ready": is_ready,
+        "reasons": msgspec.to_builtins(reasons),
+    }
+
+
+def _print_public(document: dict[str, Any]) -> Exit:
+    print_document(document, lines(document | {"reasons": _reasons(document)}))
+    return Exit.OK if document["ready"] else Exit.CHECK_FAILED
+
+
+def _print_status(document: dict[str, Any]) -> None:
+    shown: dict[str, Any] = {name: _short(value) for name, value in document.items()}
+    shown["reasons"] = _reasons(document)
+    shown["warnings"] = _reasons(document, "warnings")
+    shown["rules"] = _rules(document["rules"])
+    shown["tables"] = _tables(document)
+    shown["disk"] = _disk(document.get("disk"))
+    if document.get("gateway"):
+        shown["gateway"] = document["gateway"] | {"failures": _failures(document["gateway"])}
+        if "database" in document["gateway"]:
+            shown["gateway"]["database"] = _database(document["gateway"]["database"])
+        if "keys" in document["gateway"]:
+            shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
+    print_document(document, lines(shown))
+
+
+@click.command()
+@connection_options
+@json_option
+def peers(options: ConnectionOptions) -> None:
+    """List the peers that a node is connected to, and since when."""
+    document = _get(options, "/v1/peers")
+    titles = (
+        "member",
+        "connected",
+        "since",
+        "heard",
+        "round trip",
+        "sent",
+        "received",
+        "disk",
+        "last error",
+    )
+    rows = [
+        (
+            peer["member"],
+            "cut" if peer["cut"] else _yes(value=peer["connected"]),
+            _seconds(peer["connected_s"]),
+            _seconds(peer["last_heard_s"]),
+            "-" if peer["round_trip_ms"] is None else f"{peer['round_trip_ms']} ms",
+            peer["bytes_out"],
+            peer["bytes_in"],
+            _disk(peer["disk"]),
+            peer["last_error"] or "-",
+        )
+        for peer in document["peers"]
+    ]
+    print_document(document, table(titles, rows))
+
+
+@click.command()
+@connection_options
+@json_option
+def evidence(options: ConnectionOptions) -> None:
+    """List the members that signed two votes where one is allowed. Such a member lies, or its node
+    runs on an old copy of its disk, or two nodes have its key."""
+    document = _get(options, "/v1/evidence")
+    rows = [
+        [each[name] for name in ("member", "kind", "height", "view")]
+        + [vote["block_hash"][:16] for vote in each["votes"]]
+        for each in document["evidence"]
+    ]
+    titles = ("member", "vote", "height", "view", "for block", "and for")
+    print_document(document, table(titles, rows, none="no member is known to have done so"))
+
+
+@click.command("why-stalled")
+@connection_options
+@json_option
+def why_stalled(options: ConnectionOptions) -> None:
+    """Explain why nothing commits: which votes are missing, and what happens next."""
+    document = _get(options, "/v1/why-stalled")
+    print_document(document, "\n".join([*_reasons(document), *document["explanation"]]))
+
+
+def _get(options: ConnectionOptions, path: str) -> dict[str, Any]:
+    endpoint = resolve(options)
+    return asyncio.run(_get_as(endpoint.address, endpoint.unlocked.wallet, path))
+
+
+async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]:
+    async with address.connect(wallet) as (api, _):
+        return await api.get_document(path)
+
+
+def _short(value: object) -> object:
+    """Lists as one line of comma-separated names."""
+    return ", ".join(map(str, value)) or "-" if isinstance(value, list) else value
+
+
+def _reasons(document: dict[str, Any], name: str = "reasons") -> list[str]:
+    """A line for each reason for which the node cannot do its work, or for each warning."""
+    return [f"{each['code']}: {each['cause']}; {each['fix']}" for each in document[name]]
+
+
+def _rules(found: dict[str, Any]) -> list[str]:
+    """The active version, and a line for each node whose release is known."""
+    nodes = [
+        "{member}: Medlock {release}, rules up to version {rules_version}".format_map(each)
+        for each in found["nodes"]
+        if each["release"] is not None
+    ]
+    return [summary(found), *nodes]
+
+
+def _tables(document: dict[str, Any]) -> list[str]:
+    """How full those tables are that others can fill, where they hold anything."""
+    return [
+        f"{each['name']}: {each['held']} of {each['limit']}"
+        for each in document["tables"]
+        if each["held"]
+    ]
+
+
+def _keys(keys: dict[str, Any]) -> str:
+    """Whether the gateway has its keys, and how far the replacement of the organisation's is."""
+    if not keys["has_service_key"]:
+        return "the ledger refuses the service's key: run `medlock principal rotate-key --gateway`"
+    if not keys["has_organization_key"]:
+        return (
+            "the organisation's key is missing: restore the newest service wallet, or run "
+            "`medlock organization rotate-key`"
+        )
+    if keys["replaced_ms"] is None:
+        return "in order; the organisation's key was never replaced"
+    begun = f"the organisation's key was replaced at {moment(keys['replaced_ms'])}"
+    until = moment(keys["overlap_until_ms"])
+    if keys["overlap"]:
+        return f"{begun}; earlier epochs have ended, those of the overlap end at {until}"
+    return f"{begun}; complete: the old key opens nothing that was written since {until}"
+
+
+def _database(report: dict[str, Any]) -> str:
+    problem = report["problem"]
+    state = "ok" if problem is None else "[{code}] {cause}: {fix}".format_map(problem)
+    return f"{report['engine']}, {state}"
+
+
+def _failures(gateway: dict[str, Any]) -> list[str]:
+    """A line for each action on the chain that the gateway could not process yet."""
+    failures = gateway["failures"]
+    found = [
+        f"{each['consumer']} at height {each['height']}"
+        + ("" if each["transaction"] is None else f", transaction {each['transaction']}")
+        + ("" if each["action"] is None else f", action {each['action']}")
+        + f": {each['error']}, attempts: {each['attempts']}"
+        for each in failures["first"]
+    ]
+    more = failures["count"] - len(found)
+    return [*found, f"and {more} more"] if more else found
+
+
+def _disk(report: dict[str, Any] | None) -> str:
+    if report is None:
+        return "-"
+    days = "" if report["days_left"] is None else f", {report['days_left']} d left"
+    warning = "" if report["room"] == "enough" else f" ({report['room']})"
+    return f"{report['free_percent']} % free{days}{warning}"
+
+
+def _yes(*, value: bool) -> str:
+    return "yes" if value else "no"
+
+
+def _seconds(value: float | None) -> str:
+    return "-" if value is None else f"{value:.1f} s"

@@ -1,0 +1,1 @@
+"""Commands for patient records and access to them."""

@@ -1,0 +1,144 @@
+"""Opens records: a patient's own at once, all others after the access is logged on the chain.
+
+The order matters: decide, commit the access, and only then open. The author's node releases the key
+to the reader's organisation once the access is committed. So clinicians, whose wallets have no key
+of their organisation, read through its gateway.
+"""
+
+import asyncio
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cli.output import say
+from cli.session import Session
+from client.api import ExplainedDecision, ListedRecord
+from client.builder import AccessClaim
+from client.errors import ApiError, NotForUs
+from client.reading import RecordReader, category_name
+from ledger.access.decision import Considered
+from ledger.ids import owner_of
+from ledger.schema.fields import Purpose
+from node.operator.errors import OperatorError
+
+POLL_S: Final = 0.05
+POLL_S_MAX: Final = 0.5
+RELEASE_S: Final = 30.0
+"""How long to wait for the release of another author's key by default."""
+DENIED: Final = "access.denied"
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """The reader, the purpose, and the time limit for the release of another author's key."""
+
+    actor: bytes
+    purpose: Purpose
+    wait_s: float
+
+
+async def open_record(session: Session, record: bytes, version: int | None, claim: Claim) -> bytes:
+    """The content of version `version` of `record`, the current one where that is None.
+
+    Raises `OperatorError`: E032 with the decision's explanation where nothing permits it, E036
+    where the node does not open records for the wallet's owner, E044 where the author's node does
+    not release its key in time; and what `RecordReader.open` raises.
+    """
+    if session.wallet.kind == "clinician":
+        return await _read_by_gateway(session, record, version, claim)
+    reader = session.reader()
+    listed = await reader.listed(record, version)
+    if not await _is_logged(session, listed):
+        return (await reader.open_listed(listed)).content
+    found = await session.api.record_decision(record, claim.actor, claim.purpose)
+    if not found.decision.permit:
+        raise _denied(record, found.explanation, found.decision.considered)
+    await _log(session, record, claim, found)
+    await _await_key(reader, listed, claim.wait_s)
+    return (await reader.open_listed(listed)).content
+
+
+async def _read_by_gateway(
+    session: Session, record: bytes, version: int | None, claim: Claim
+) -> bytes:
+    if claim.actor != session.wallet.principal:
+        raise OperatorError(
+            "E070", "a clinician reads for nobody else", fix="leave out --actor, or use its wallet"
+        )
+    try:
+        content = await session.api.content(record, version, claim.purpose)
+    except ApiError as error:
+        if error.code.startswith(DENIED):
+            raise _denied(record, error.cause) from None
+        if error.code == "key.not_released":
+            raise OperatorError("E044", error.cause) from None
+        if error.code in {"auth.scope", "http.no_such_path"}:
+            raise OperatorError("E036") from None
+        raise
+    say(f"The access is logged, by the gateway of {session.wallet.organization}.")
+    return content
+
+
+async def _is_logged(session: Session, listed: ListedRecord) -> bool:
+    """True for a patient's record, unless the patient reads it. It makes no difference that the
+    reader's organisation wrote it: the patient may have denied it to them."""
+    if listed.entry.content is None or owner_of(listed.id) == session.wallet.principal:
+        return False
+    return owner_of(listed.id) not in await session.names()
+
+
+def _denied(
+    record: bytes, explanation: str, considered: Sequence[Considered] = ()
+) -> OperatorError:
+    against = [each.consent.hex() for each in considered if each.effect == "deny"]
+    named = f" Denied by consent {', '.join(against)}." if against else ""
+    return OperatorError(
+        "E032",
+        f"key.not_sealed_to_us: {explanation}{named}",
+        why="a record opens for its patient and its author; for others where a consent or an "
+        "emergency permits it",
+        fix=f"medlock consent explain {record.hex()} says more; medlock access request asks the "
+        "patient",
+    )
+
+
+async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDecision) -> None:
+    decision = found.decision
+    assert decision.basis is not None, "what is permitted has a basis"
+    builder = session.builder()
+    builder.log_access(
+        AccessClaim(
+            owner_of(record),
+            claim.actor,
+            claim.purpose,
+            decision.basis,
+            decision.cited,
+            records=(record,),
+        )
+    )
+    done = await session.commit(builder)
+    say(f"The access is logged at height {done.height}. {found.explanation}")
+
+
+async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
+    """Waits until the author's node has released the key of the record."""
+    content = listed.entry.content
+    assert content is not None, "the caller has checked"
+    name = category_name(listed.id, listed.entry, content)
+    deadline_s = time.monotonic() + wait_s
+    pause_s = POLL_S
+    while True:
+        try:
+            await reader.category_key(name)
+        except NotForUs:
+            if time.monotonic() + pause_s > deadline_s:
+                raise OperatorError(
+                    "E044",
+                    f"the key was not released within {wait_s:g} s by "
+                    f"{listed.entry.organization or 'the patient'}, who wrote the record",
+                ) from None
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_S_MAX)
+        else:
+            return

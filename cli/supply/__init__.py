@@ -1,0 +1,1 @@
+"""Commands for the drug supply chain."""

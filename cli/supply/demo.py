@@ -1,0 +1,479 @@
+"""`medlock testnet demo supply`: medicines from the manufacturer to a patient, on a running test
+network, with a temperature excursion, a counterfeit, a recall and attempted fraud.
+
+Every step is a command that a member would run. The goods are fictitious, and new in each run.
+"""
+
+import contextlib
+import json
+import os
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from cli.dev.demo_runner import DemoRunner, StepFailed, StepResult
+from cli.supply.formatting import totals_words
+from node.operator.errors import Exit
+from testnet.creation import ADMINISTRATOR
+from testnet.goods import events, names
+from testnet.state import Testnet
+
+MAKER: Final = "manufacturer"
+WHOLESALER: Final = "wholesaler"
+HOSPITAL: Final = "hospital-a"
+OTHER: Final = "hospital-b"
+PRODUCT: Final = names.gtin(10_101)
+BULK: Final = names.gtin(10_102)
+LOT: Final = "A2611"
+EXPIRED_LOT: Final = "E2610"
+PATIENT: Final = "our patient 4711"
+HOUR_MS: Final = 3_600_000
+
+
+def run_supply_demo(
+    network: Testnet, samples: Path, report: Callable[[StepResult], None]
+) -> list[StepResult]:
+    """Runs the demo. Returns the results of all steps up to the first that failed."""
+    with tempfile.TemporaryDirectory() as folder:
+        runner = DemoRunner(network, Path(folder), report)
+        with contextlib.suppress(StepFailed):
+            _SupplyDemo(runner, samples, _Goods.fresh()).run()
+        return runner.results
+
+
+@dataclass(frozen=True, slots=True)
+class _Goods:
+    """The identifiers of the goods of this run, which no earlier run has used."""
+
+    run: str
+    number: int
+
+    @staticmethod
+    def fresh() -> "_Goods":
+        run = os.urandom(4)
+        return _Goods(run.hex().upper(), int.from_bytes(run, "big") % 9_999_000)
+
+    def pack(self, number: int) -> str:
+        return names.pack(PRODUCT, f"{self.run}{number:04}")
+
+    def unit(self, number: int) -> str:
+        return names.sscc(self.number * 100 + number)
+
+    @property
+    def lot(self) -> str:
+        return names.lot(PRODUCT, LOT + self.run)
+
+    @property
+    def bulk(self) -> str:
+        return names.lot(BULK, LOT + self.run)
+
+    @property
+    def logger(self) -> str:
+        return names.asset(self.number)
+
+    def renamed(self, text: str) -> str:
+        """A sample, with the goods of this run."""
+        for number in range(1, 13):
+            old = names.link(names.pack(PRODUCT, f"S{number:04}"))
+            text = text.replace(f'"{old}"', f'"{names.link(self.pack(number))}"')
+        for number in (1, 2, 10):
+            text = text.replace(names.sscc(110_000 + number), self.unit(number))
+        return text.replace(f'"{LOT}"', f'"{LOT}{self.run}"')
+
+    def barcode(self, number: int, *, lot: str | None = None) -> str:
+        """The barcode on a pack; 310630 is the expiry date."""
+        found = lot or LOT + self.run
+        return f"(01){PRODUCT}(21){self.run}{number:04}(17)310630(10){found}"
+
+
+@dataclass(frozen=True, slots=True)
+class _SupplyDemo:
+    runner: DemoRunner
+    samples: Path
+    goods: _Goods
+
+    def run(self) -> None:
+        self._register()
+        self._make()
+        self._to_wholesaler()
+        self._to_hospital()
+        self._dispense()
+        self._cold_chain()
+        self._counterfeit()
+        self._expired()
+        self._quantity()
+        self._recall()
+        self._look_back()
+
+    # What the steps are made of.
+
+    def _sample(self, name: str) -> str:
+        text = (self.samples / f"{name}.json").read_text("utf-8")
+        return self.runner.file(f"{name}.json", self.goods.renamed(text))
+
+    def _event(self, name: str, *made: events.Event) -> str:
+        return self.runner.file(f"{name}.json", json.dumps(events.document(made, _now_ms())))
+
+    def _capture(self, description: str, file: str, member: str, *more: str) -> Any:
+        return self.runner.expect_success(
+            description,
+            *("supply", "capture", file, *more, "--as", member),
+            outcome=lambda made: f"{_count(made['events'])} at height {made['height']}",
+        )
+
+    def _try(
+        self, description: str, name: str, event: events.Event, member: str, code: str
+    ) -> None:
+        """An attempted fraud, which must be rejected with `code`."""
+        more = ("--patient", PATIENT) if event["bizStep"] == "dispensing" else ()
+        arguments = ("supply", "capture", self._event(name, event), *more, "--as", member)
+        self.runner.expect_error(description, *arguments, code=code)
+
+    # The steps.
+
+    def _register(self) -> None:
+        for member in (MAKER, WHOLESALER, HOSPITAL, OTHER):
+            number = names.gln(member)
+            if self._known("party", number, member):
+                continue
+            self.runner.expect_success(
+                f"{member} registers its Global Location Number.",
+                *("supply", "party", "register", number, "--as", member + ADMINISTRATOR),
+                outcome=lambda made: f"on the chain at height {made['height']}",
+            )
+        for product, limits in (
+            (PRODUCT, ("--temperature", "2", "8", "--excursion-hours", "0.5")),
+            (BULK, ()),
+        ):
+            if not self._known("product", product, MAKER):
+                self.runner.expect_success(
+                    "The manufacturer registers a product, with its limits.",
+                    *("supply", "product", "register", product, *limits),
+                    *("--as", MAKER + ADMINISTRATOR),
+                    outcome=lambda made: f"registered at height {made['height']}",
+                )
+
+    def _known(self, what: str, number: str, member: str) -> bool:
+        result = self.runner.run("supply", what, "show", number, "--as", member)
+        return result.exit_code == Exit.OK
+
+    def _make(self) -> None:
+        goods = self.goods
+        self._capture(
+            "The manufacturer commissions twelve packs of a lot.",
+            self._sample("commissioning"),
+            MAKER,
+        )
+        again = events.commissioning(
+            MAKER, [goods.pack(1)], LOT + goods.run, "2031-06-30", _now_ms()
+        )
+        self._try(
+            "A serial number cannot be commissioned twice, so a copied label is useless.",
+            "copied-label", again, MAKER, "supply.already_commissioned",
+        )  # fmt: skip
+        stranger = events.commissioning(
+            WHOLESALER, [goods.pack(99)], LOT + goods.run, "2031-06-30", _now_ms()
+        )
+        self._try(
+            "Only the manufacturer can commission it.",
+            "foreign-label", stranger, WHOLESALER, "supply.not_manufacturer",
+        )  # fmt: skip
+        self._capture(
+            "The manufacturer packs them into two cases, and these onto a pallet.",
+            self._sample("packing"),
+            MAKER,
+        )
+
+    def _to_wholesaler(self) -> None:
+        goods = self.goods
+        pallet = goods.unit(10)
+        stolen = events.shipping(OTHER, [pallet], WHOLESALER, _now_ms())
+        self._try(
+            "Hospital B cannot ship goods that it does not hold.",
+            "stolen", stolen, OTHER, "supply.not_custodian",
+        )  # fmt: skip
+        self._capture(
+            "The manufacturer ships the pallet, with everything on it.",
+            self._sample("shipping"),
+            MAKER,
+        )
+        diverted = events.receiving(OTHER, [pallet], _now_ms())
+        self._try(
+            "Only the named receiver can receive it.",
+            "diverted", diverted, OTHER, "supply.not_receiver",
+        )  # fmt: skip
+        self.runner.expect_success(
+            "Hospital B locates a pack on the pallet.",
+            *("supply", "locate", goods.barcode(1), "--as", OTHER),
+            outcome=lambda found: (
+                f"in transit to {found['shipment']['shipment']['receiver']}, "
+                f"{len(found['containers'])} containers around it"
+            ),
+        )
+        self._capture(
+            "The wholesaler receives the pallet and takes the cases off it.",
+            self._sample("receiving"),
+            WHOLESALER,
+        )
+
+    def _to_hospital(self) -> None:
+        goods = self.goods
+        name = f"logger-{goods.run.lower()}"
+        card = self.runner.expect_success(
+            "The wholesaler creates a wallet for a temperature logger.",
+            *("wallet", "new", name, "--demo", "--kind", "device", "--org", WHOLESALER),
+            *("--asset", goods.logger),
+            outcome=lambda made: f"the id is {made['card']['id']}",
+        )["card"]
+        file = self.runner.file(f"{name}.json", json.dumps(card))
+        self.runner.expect_success(
+            "The wholesaler's administrator enrols the logger.",
+            *("principal", "enrol", file, "--as", WHOLESALER + ADMINISTRATOR),
+            outcome=lambda made: f"on the chain at height {made['height']}",
+        )
+        since_ms = _now_ms() - 2 * HOUR_MS
+        attached = events.attaching(WHOLESALER, goods.unit(2), goods.logger, since_ms)
+        self._capture("The logger is attached to the second case.", self._event("logger", attached),
+                      WHOLESALER)  # fmt: skip
+        self._capture(
+            "The wholesaler ships both cases to the pharmacy of hospital A.",
+            self._sample("shipping-on"),
+            WHOLESALER,
+        )
+
+    def _dispense(self) -> None:
+        goods = self.goods
+        self._capture(
+            "Hospital A receives them, and opens the first case.",
+            self._sample("receiving-at-hospital"),
+            HOSPITAL,
+        )
+        sealed = events.dispensing(HOSPITAL, [goods.pack(7)], _now_ms())
+        self._try(
+            "A pack in an unopened case cannot be dispensed.",
+            "sealed-case", sealed, HOSPITAL, "supply.packed",
+        )  # fmt: skip
+        self.runner.expect_success(
+            "The pharmacist scans a pack before dispensing it.",
+            *("supply", "verify", goods.barcode(1), "--as", HOSPITAL),
+            outcome=lambda result: (
+                "it may be dispensed" if result["dispensable"] else "it may not be dispensed"
+            ),
+        )
+        self._capture(
+            "The pharmacist dispenses it. Only the pharmacy can identify the patient.",
+            self._sample("dispensing"),
+            HOSPITAL,
+            *("--patient", PATIENT),
+        )
+        twice = events.dispensing(HOSPITAL, [goods.pack(1)], _now_ms())
+        self._try("A pack cannot be dispensed twice.", "twice", twice, HOSPITAL, "supply.final")
+
+    def _cold_chain(self) -> None:
+        goods = self.goods
+        case = goods.unit(2)
+        now_ms = _now_ms()
+        warm = events.measuring(
+            WHOLESALER, case, goods.logger, ("6.5", "11.5"), (now_ms - HOUR_MS, now_ms)
+        )
+        self._capture(
+            "The logger's readings arrive: the second case was too warm for an hour.",
+            self._event("readings", warm),
+            WHOLESALER,
+        )
+        self._capture(
+            "Hospital A opens the second case.",
+            self._event("second-case", events.unpacking(HOSPITAL, case, _now_ms())),
+            HOSPITAL,
+        )
+        spoilt = events.dispensing(HOSPITAL, [goods.pack(7)], _now_ms())
+        self._try(
+            "Its packs cannot be dispensed unless the manufacturer releases them.",
+            "spoilt", spoilt, HOSPITAL, "supply.excursion",
+        )  # fmt: skip
+        self._refused_pack("A scan shows the reason.", goods.barcode(7), HOSPITAL, "excursion")
+        self.runner.expect_success(
+            "The manufacturer's quality unit reviews the readings, and has it destroyed.",
+            *("supply", "excursion", "dispose", goods.pack(7), "destroy"),
+            *("--as", MAKER + ADMINISTRATOR),
+            outcome=lambda made: f"{made['disposal']}, at height {made['height']}",
+        )
+
+    def _refused_pack(self, description: str, scanned: str, member: str, code: str) -> None:
+        result = self.runner.run("supply", "verify", scanned, "--as", member)
+        found = result.printed or {}
+        codes = [each["code"] for each in found.get("findings", ())]
+        self.runner.check(
+            f"{description} ($ medlock supply verify {scanned!r} --as {member})",
+            result.exit_code == Exit.CHECK_FAILED and code in codes,
+            f"exit {result.exit_code}: {', '.join(codes)}",
+            f"exit {result.exit_code}: {result.error or codes}",
+        )
+
+    def _counterfeit(self) -> None:
+        goods = self.goods
+        false = goods.barcode(666)
+        self._refused_pack("Hospital B is offered a counterfeit pack.", false, OTHER, "unknown")
+        invented = events.dispensing(OTHER, [goods.pack(666)], _now_ms())
+        self._try(
+            "Hospital B cannot dispense it.",
+            "invented", invented, OTHER, "supply.unknown_item",
+        )  # fmt: skip
+        self.runner.expect_success(
+            "Hospital B reports the pack.",
+            *("supply", "suspect", "report", false, "--reason", "counterfeit", "--as", OTHER),
+            outcome=lambda made: f"on the chain at height {made['height']}",
+        )
+        requested = self.runner.expect_success(
+            "Hospital B asks the manufacturer whether it is genuine.",
+            *("supply", "verification", "ask", false, "--as", OTHER),
+            outcome=lambda made: f"requested at height {made['height']}",
+        )
+        self.runner.expect_success(
+            "The manufacturer answers.",
+            *("supply", "verification", "answer", requested["verification"], "counterfeit"),
+            *("--as", MAKER),
+            outcome=lambda made: f"{made['verdict']}, at height {made['height']}",
+        )
+
+    def _expired(self) -> None:
+        goods = self.goods
+        pack = goods.pack(50)
+        yesterday = time.strftime("%Y-%m-%d", time.gmtime(_now_ms() / 1_000 - 86_400))
+        made = events.commissioning(MAKER, [pack], EXPIRED_LOT + goods.run, yesterday, _now_ms())
+        sent = events.shipping(MAKER, [pack], HOSPITAL, _now_ms()) | {"disposition": "disposed"}
+        self._capture(
+            "A pack that expired yesterday is sent to hospital A for destruction.",
+            self._event("expired", made, sent),
+            MAKER,
+        )
+        self._capture(
+            "Hospital A receives it.",
+            self._event("expired-arrives", events.receiving(HOSPITAL, [pack], _now_ms())),
+            HOSPITAL,
+        )
+        self._try(
+            "It cannot be dispensed to a patient.",
+            "expired-given", events.dispensing(HOSPITAL, [pack], _now_ms()), HOSPITAL,
+            "supply.expired",
+        )  # fmt: skip
+
+    def _quantity(self) -> None:
+        goods = self.goods
+        made = events.making(MAKER, goods.bulk, "100", "KGM", "2031-06-30", _now_ms())
+        self._capture(
+            "The manufacturer produces a hundred kilograms of a substance.",
+            self._event("bulk", made),
+            MAKER,
+        )
+        more = events.shipping_of_amount(MAKER, goods.bulk, "150", "KGM", WHOLESALER, _now_ms())
+        self._try(
+            "It cannot ship a hundred and fifty kilograms of it.",
+            "conjured", more, MAKER, "supply.not_enough",
+        )  # fmt: skip
+
+    def _recall(self) -> None:
+        goods = self.goods
+        opened = self.runner.expect_success(
+            "Months later the manufacturer recalls the lot.",
+            *("supply", "recall", "open", goods.lot, "--class", "I"),
+            *("--as", MAKER + ADMINISTRATOR),
+            outcome=lambda made: f"in force from height {made['height']} on",
+        )
+        late = events.dispensing(HOSPITAL, [goods.pack(2)], _now_ms())
+        self._try(
+            "From the next block on, no pack of the lot can be dispensed.",
+            "recalled", late, HOSPITAL, "supply.recalled",
+        )  # fmt: skip
+        recall = opened["recall"]
+        own = self.runner.file("patients.txt", f"our patient 4710\n{PATIENT}\n")
+        found = self.runner.expect_success(
+            "Hospital A finds the patients of the dispensed packs, with its own list of patients.",
+            *("supply", "recall", "patients", recall, "--patients", own, "--as", HOSPITAL),
+            outcome=lambda result: ", ".join(
+                f"{' and '.join(each['items'])} went to "
+                f"{each['patient'] or 'a patient who is not on the list'}"
+                for each in result["given"]
+            ),
+        )
+        counts = found["counts"]
+        self.runner.expect_success(
+            "Hospital A notifies the patient, and reports the numbers of packs and patients.",
+            *("supply", "recall", "acknowledge", recall, "--held", totals_words(counts["held"])),
+            *("--dispensed", totals_words(counts["dispensed"])),
+            *("--resolved", str(counts["resolved"])),
+            *("--notified", str(counts["resolved"]), "--as", HOSPITAL),
+            outcome=lambda made: f"acknowledged at height {made['height']}",
+        )
+        self.runner.expect_success(
+            "The regulator follows the progress of the recall.",
+            *("supply", "recall", "show", recall, "--as", "regulator"),
+            outcome=lambda shown: "; ".join(
+                f"{each['organization']} holds {totals_words(each['held'])}, "
+                f"dispensed {totals_words(each['dispensed'])}, "
+                + ("has acknowledged" if each["acknowledgement"] else "has not acknowledged")
+                for each in shown["progress"]
+            ),
+        )
+
+    def _look_back(self) -> None:
+        goods = self.goods
+        tried = {
+            "supply.already_commissioned",
+            "supply.not_manufacturer",
+            "supply.not_custodian",
+            "supply.not_receiver",
+            "supply.packed",
+            "supply.final",
+            "supply.excursion",
+            "supply.unknown_item",
+            "supply.expired",
+            "supply.not_enough",
+            "supply.recalled",
+        }
+
+        def summary(found: dict[str, Any]) -> str:
+            missing = tried - {each["code"] for each in found["attempts"]}
+            if missing:
+                return f"missing: {', '.join(sorted(missing))}"
+            return (
+                f"{len(found['attempts'])} attempts; "
+                f"the manufacturer has {len(found['alerts'])} alerts"
+            )
+
+        self.runner.wait_until(
+            "All attempts are on the chain, visible to every member.",
+            *("supply", "alerts", "--of", MAKER, "--as", "regulator"),
+            until=lambda found: tried <= {each["code"] for each in found["attempts"]},
+            outcome=summary,
+        )
+        traced = self.runner.expect_success(
+            "The regulator traces the dispensed pack, from the production line to the patient.",
+            *("supply", "trace", goods.barcode(1), "--documents", "--as", "regulator"),
+            outcome=lambda found: " → ".join(
+                each["event"]["step"] for each in found["trace"]["legs"][0]["steps"]
+            ),
+        )
+        transaction = traced["trace"]["legs"][0]["steps"][-1]["event"]["transaction"]
+        receipt = str(self.runner.folder / "receipt")
+        self.runner.expect_success(
+            "The regulator fetches the receipt of the last step.",
+            *("receipt", "get", transaction, "-o", receipt, "--as", "regulator"),
+            outcome=lambda _: "fetched",
+        )
+        self.runner.expect_success(
+            "Anybody can verify the receipt offline.",
+            *("receipt", "verify", receipt, "--genesis", str(self.runner.network.genesis)),
+            outcome=lambda found: f"valid, at height {found['height']}",
+        )
+
+
+def _count(found: list[Any]) -> str:
+    return f"{len(found)} event{'s' if len(found) > 1 else ''}"
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,126 @@
+"""Shows the documents of events that a wallet can open: places, temperatures, certificates."""
+
+from typing import Any, Final
+
+from chain.document import from_document
+from chain.errors import InvalidMessage
+from cli.options import one_line
+from cli.session import Session
+from client.crypto.hidden_serials import ProductKeys
+from client.epcis.document import parse_document
+from client.epcis.events import Event, SensorReport
+from client.epcis.facts import parties_named
+from client.epcis_reading import OpenedEvent, compare, document_name, open_document
+from client.errors import ApiError, NotForUs, Tampered
+from client.reading import RecordReader
+from ledger.schema.goods import EventEntry
+
+_GONE: Final = frozenset({404, 410})
+
+
+async def opened_steps(session: Session, trace: dict[str, Any]) -> None:
+    """Adds `document` to every step of a trace: its content, or null if this wallet cannot open
+    it."""
+    reader, parties, products = session.reader(), Parties(session), session.products()
+    for step in (each for leg in trace["legs"] for each in leg["steps"]):
+        entry: EventEntry = from_document(EventEntry, step["event"], "event")
+        step["document"] = await _opened(session, reader, parties, products, entry)
+
+
+class Parties:
+    """The owners of Global Location Numbers, looked up once each."""
+
+    def __init__(self, session: Session) -> None:
+        self._supply = session.supply
+        self._known: dict[str, str | None] = {}
+
+    async def of(self, event: Event) -> dict[str, str]:
+        """The members to whom the numbers in `event` belong."""
+        for gln in parties_named(event):
+            if gln not in self._known:
+                try:
+                    self._known[gln] = await self._supply.party(gln)
+                except ApiError as error:
+                    if error.code != "party.unknown":
+                        raise
+                    self._known[gln] = None
+        found = {gln: self._known[gln] for gln in parties_named(event)}
+        return {gln: member for gln, member in found.items() if member is not None}
+
+
+async def _opened(
+    session: Session,
+    reader: RecordReader,
+    parties: Parties,
+    products: ProductKeys,
+    entry: EventEntry,
+) -> dict[str, Any] | None:
+    try:
+        key = await reader.category_key(document_name(entry))
+        attachment = await session.api.attachment(entry.content.ciphertext)
+        raw = open_document(attachment, entry, key, session.network.chain_id)
+        (event,) = parse_document(raw).events
+        hidden = await products.readable(event)
+        opened = compare(raw, entry, key, await parties.of(event), hidden)
+    except NotForUs:
+        return None
+    except (Tampered, InvalidMessage) as error:
+        return {"differs": [error.code], "lines": [f"DOCUMENT IS INVALID: {error.code}"]}
+    except ApiError as error:
+        if error.status in _GONE:
+            return None
+        raise
+    return {
+        "id": opened.event.event_id,
+        "differs": list(opened.differs),
+        "unjudged": list(opened.unverifiable),
+        "read_point": _text(event.read_point),
+        "biz_location": _text(event.biz_location),
+        "certifications": list(event.certifications),
+        "measured": [_measured(each) for each in event.sensor_reports],
+        "lines": _lines(opened),
+    }
+
+
+def _lines(opened: OpenedEvent) -> list[str]:
+    event = opened.event
+    lines = []
+    if opened.differs:
+        lines.append(f"DIFFERS FROM THE CHAIN: {', '.join(opened.differs)}")
+    if opened.unverifiable:
+        lines.append(
+            f"hidden serial numbers that were not compared: {', '.join(opened.unverifiable)}"
+        )
+    if event.read_point is not None:
+        lines.append(f"read at {one_line(event.read_point.text)}")
+    if event.biz_location is not None:
+        lines.append(f"then at {one_line(event.biz_location.text)}")
+    lines += [
+        one_line(f"{each['type']}: {_range(each)} {each['uom']}".rstrip())
+        for each in map(_measured, event.sensor_reports)
+    ]
+    lines += [one_line(f"certificate {each}") for each in event.certifications]
+    return lines
+
+
+def _measured(report: SensorReport) -> dict[str, Any]:
+    """A sensor report, with its numbers exactly as sent."""
+    low = report.minimum if report.minimum is not None else report.value
+    high = report.maximum if report.maximum is not None else report.value
+    return {
+        "type": report.type or report.exception,
+        "min": None if low is None else f"{low:f}",
+        "max": None if high is None else f"{high:f}",
+        "uom": report.uom,
+    }
+
+
+def _range(measured: dict[str, Any]) -> str:
+    low, high = measured["min"], measured["max"]
+    if low is None and high is None:
+        return "reported"
+    return str(low) if low == high else f"{low or '?'} to {high or '?'}"
+
+
+def _text(found: Any) -> str | None:
+    return None if found is None else found.text

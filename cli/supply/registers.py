@@ -1,0 +1,229 @@
+"""`medlock supply product|party`: registers products (GTINs) and locations (GLNs)."""
+
+from typing import Any, Final
+
+import click
+
+from chain.errors import InvalidMessage
+from cli.output import print_document
+from cli.session import Invocation, Session, administrator_command, member_command
+from cli.supply.formatting import scanned
+from client.crypto.category import Recipient
+from client.scanned import scan
+from client.submission import organization_recipient
+from client.wallets.wallet import recipient
+from ledger.schema.goods import PartyRegister, ProductRegister
+from node.operator.errors import OperatorError
+
+HOUR_MS: Final = 3_600_000
+DAY_MS: Final = 24 * HOUR_MS
+MILLI: Final = 1_000
+GLN_DIGITS: Final = 13
+
+
+@click.group()
+def product() -> None:
+    """Register and show products."""
+
+
+@product.command()
+@click.argument("gtin")
+@click.option(
+    "--temperature",
+    nargs=2,
+    type=float,
+    metavar="MIN MAX",
+    help="The permitted temperature range in degrees Celsius.",
+)
+@click.option(
+    "--excursion-hours",
+    type=click.FloatRange(0, 8_760),
+    default=0.0,
+    show_default=True,
+    help="How many hours in total an item may be outside the range.",
+)
+@click.option(
+    "--gap-hours",
+    type=click.FloatRange(0, 8_760),
+    help="How many hours may pass between two measurements.",
+)
+@click.option(
+    "--shelf-life-days",
+    type=click.IntRange(1, 36_500),
+    help="How many days ahead a lot's expiry may be.",
+)
+@click.option(
+    "--no-expiry",
+    is_flag=True,
+    help="Packs may have serial numbers without a lot and an expiry date, as those of some "
+    "devices. Medicines need both.",
+)
+@click.option(
+    "--hidden",
+    is_flag=True,
+    help="Keep serial numbers off the chain: only members with the product's "
+    "key can follow a pack.",
+)
+@member_command
+def register(  # noqa: PLR0913 - one for each option
+    *,
+    invocation: Invocation,
+    gtin: str,
+    temperature: tuple[float, float] | None,
+    excursion_hours: float,
+    gap_hours: float | None,
+    shelf_life_days: int | None,
+    no_expiry: bool,
+    hidden: bool,
+) -> None:
+    """Register a GTIN as your product, as a manufacturer. This cannot be changed later."""
+    wanted = _gtin(gtin)
+    action = ProductRegister(
+        wanted,
+        None if temperature is None else _range(temperature),
+        round(excursion_hours * HOUR_MS),
+        None if gap_hours is None else round(gap_hours * HOUR_MS),
+        not no_expiry,
+        None if shelf_life_days is None else shelf_life_days * DAY_MS,
+        None,
+    )
+
+    async def act(session: Session) -> dict[str, Any]:
+        builder = session.builder()
+        if hidden:
+            builder.register_product(action, await _own_readers(session))
+        else:
+            builder.add(action)
+        made = {"product": wanted, "manufacturer": session.wallet.organization, "hidden": hidden}
+        return await session.enact(builder, made)
+
+    made = invocation.run(act)
+    print_document(
+        made, f"{made['product']} belongs to {made['manufacturer']} from height {made['height']} on"
+    )
+
+
+async def _own_readers(session: Session) -> tuple[Recipient, ...]:
+    """The wallet's organisation, and the wallet itself if it is not the organisation's service."""
+    members = await session.api.members()
+    found = [
+        organization_recipient(each) for each in members if each.id == session.wallet.organization
+    ]
+    return (*found, *(() if session.wallet.organization_keys else (recipient(session.wallet),)))
+
+
+@product.command()
+@click.argument("gtin")
+@click.argument("member")
+@member_command
+def share(invocation: Invocation, gtin: str, member: str) -> None:
+    """Give MEMBER the key of a product's hidden serial numbers, as its manufacturer. This cannot be
+    revoked: with the key, the member can identify all present and future packs that they see."""
+    wanted = _gtin(gtin)
+
+    async def act(session: Session) -> dict[str, Any]:
+        await session.organization(member)
+        registered = await session.supply.product(wanted)
+        maker = registered["product"]["manufacturer"]
+        if maker != session.wallet.organization:
+            raise OperatorError(
+                "E070", f"{wanted} is a product of {maker}; only its manufacturer can share its key"
+            )
+        secret = await session.products().key(wanted)
+        if secret is None:
+            raise OperatorError(
+                "E070",
+                f"the serial numbers of {wanted} are not hidden: there is no key to share",
+                fix="to hide serial numbers, register another GTIN with --hidden",
+            )
+        (reader,) = (each for each in await session.api.members() if each.id == member)
+        builder = session.builder()
+        builder.share_product(wanted, secret, member, organization_recipient(reader))
+        return await session.enact(builder, {"product": wanted, "shared_with": member})
+
+    made = invocation.run(act)
+    print_document(
+        made,
+        f"{made['shared_with']} has the key of {made['product']} from height {made['height']} on",
+    )
+
+
+@product.command("show")
+@click.argument("gtin")
+@member_command
+def show_product(invocation: Invocation, gtin: str) -> None:
+    """Show a product: manufacturer, limits, recalls, and who has the key of its serial numbers."""
+    wanted = _gtin(gtin)
+
+    async def act(session: Session) -> dict[str, Any]:
+        return await session.supply.product(wanted)
+
+    print_document(invocation.run(act))
+
+
+@click.group()
+def party() -> None:
+    """Register Global Location Numbers, and look up their owners."""
+
+
+@party.command("register")
+@click.argument("gln")
+@administrator_command
+def register_party(invocation: Invocation, gln: str) -> None:
+    """Register a Global Location Number of your organisation, as its administrator."""
+    wanted = _gln(gln)
+
+    async def act(session: Session) -> dict[str, Any]:
+        builder = session.builder()
+        builder.add(PartyRegister(wanted))
+        return await session.enact(
+            builder, {"party": wanted, "organization": session.wallet.organization}
+        )
+
+    made = invocation.run(act)
+    print_document(
+        made, f"{made['party']} belongs to {made['organization']} from height {made['height']} on"
+    )
+
+
+@party.command("show")
+@click.argument("gln")
+@member_command
+def show_party(invocation: Invocation, gln: str) -> None:
+    """Show the organisation to which a Global Location Number belongs."""
+    wanted = _gln(gln)
+
+    async def act(session: Session) -> dict[str, Any]:
+        return {"party": wanted, "organization": await session.supply.party(wanted)}
+
+    print_document(invocation.run(act))
+
+
+def _gtin(text: str) -> str:
+    """The 14 digits of a GTIN that is given with 8 to 14 digits, or as a scanned barcode."""
+    bare = text.isascii() and text.isdigit() and len(text) <= 14
+    found = scanned(f"01/{text}" if bare else text, "GTIN").identifier.gtin
+    if not found:
+        raise OperatorError("E070", "GTIN is invalid: it does not identify a product")
+    return found
+
+
+def _gln(text: str) -> str:
+    """The 13 digits of a GLN that is given as digits, or as a scanned barcode."""
+    bare = text.isascii() and text.isdigit() and len(text) == GLN_DIGITS
+    try:
+        found = scan(f"417/{text}" if bare else text, 2000).identifier.gln
+    except InvalidMessage as refusal:
+        raise OperatorError("E070", f"GLN is invalid: {refusal.code}: {refusal.cause}") from None
+    if not found:
+        raise OperatorError("E070", "GLN is invalid: it does not identify a party or a location")
+    return found
+
+
+def _range(temperature: tuple[float, float]) -> tuple[int, int]:
+    low, high = (round(each * MILLI) for each in temperature)
+    if not -273_150 <= low < high <= 1_000_000:
+        raise OperatorError(
+            "E070", "--temperature must be two temperatures in degrees Celsius, the lower one first"
+        )
+    return low, high

@@ -1,0 +1,279 @@
+"""`medlock supply simulate`: sends realistic volumes of goods through a running test network, and
+measures the rates."""
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import msgspec
+
+from cli.connection import ConnectionOptions, Endpoint, resolve
+from cli.error_mapping import refused
+from cli.output import Bar, json_option, print_document
+from cli.records.bundle_submission import now_ms, validity_end_ms
+from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, load_context
+from client.api import Api
+from client.builder import Network, TransactionBuilder
+from client.crypto.category import CategoryKey
+from client.epcis.document import parse_document
+from client.errors import ApiError
+from client.supply_api import SupplyApi
+from client.wallets.wallet import Wallet, update_wallet
+from ledger.schema.goods import PartyRegister, ProductRegister
+from node.operator.errors import OperatorError
+from testnet.creation import ADMINISTRATOR
+from testnet.goods import events, names
+from testnet.goods.volumes import Capture, Round, Route, Volumes, rounds
+from testnet.state import DEFAULT_DIRECTORY, Testnet, load_testnet
+
+PRODUCT_NUMBER: Final = 20_000
+"""The number of the fictitious product."""
+TIMEOUT_S: Final = 120.0
+TOGETHER_MAX: Final = 256
+
+
+@dataclass(slots=True)
+class Tally:
+    """The number of events and the duration of one step, over all rounds."""
+
+    events: int = 0
+    packs: int = 0
+    seconds: float = 0.0
+
+    def document(self, step: str) -> dict[str, Any]:
+        """As `--json` prints it."""
+        return {
+            "step": step,
+            "events": self.events,
+            "packs": self.packs,
+            "seconds": self.seconds,
+            "events_per_s": self.events / self.seconds,
+            "packs_per_s": self.packs / self.seconds,
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """An organisation that captures: its wallet, at its node."""
+
+    endpoint: Endpoint
+    api: Api
+    network: Network
+    key: CategoryKey
+
+    @property
+    def wallet(self) -> Wallet:
+        """Who signs."""
+        return self.endpoint.unlocked.wallet
+
+    def builder(self) -> TransactionBuilder:
+        """An empty transaction."""
+        return TransactionBuilder(self.network, self.wallet, os.urandom)
+
+
+@click.command()
+@click.option(
+    "--dir",
+    "path",
+    type=click.Path(path_type=Path),
+    envvar="MEDLOCK_TESTNET",
+    default=DEFAULT_DIRECTORY,
+    show_default=True,
+    help="The running test network.",
+)
+@click.option(
+    "--lots", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Number of lots."
+)
+@click.option(
+    "--pallets",
+    type=click.IntRange(1, 1_000),
+    default=2,
+    show_default=True,
+    help="Pallets per lot.",
+)
+@click.option(
+    "--cases", type=click.IntRange(1, 500), default=10, show_default=True, help="Cases per pallet."
+)
+@click.option(
+    "--packs", type=click.IntRange(1, 500), default=20, show_default=True, help="Packs per case."
+)
+@click.option(
+    "--dispense",
+    type=click.IntRange(0, 250_000),
+    default=5,
+    show_default=True,
+    help="Packs per pallet that are dispensed to patients.",
+)
+@click.option("--seed", type=click.IntRange(0, 2**32 - 1), help="Generate the same goods again.")
+@click.option(
+    "--together",
+    type=click.IntRange(1, TOGETHER_MAX),
+    default=16,
+    show_default=True,
+    help="Transactions submitted at the same time.",
+)
+@json_option
+def simulate(  # noqa: PLR0913 - one a flag, called by click
+    *,
+    path: Path,
+    lots: int,
+    pallets: int,
+    cases: int,
+    packs: int,
+    dispense: int,
+    seed: int | None,
+    together: int,
+) -> None:
+    """Simulate goods on a running test network: commission, pack, ship, receive, unpack and
+    dispense them."""
+    chosen = int.from_bytes(os.urandom(4), "big") if seed is None else seed
+    volumes = Volumes(lots, pallets, cases, packs, min(dispense, cases * packs))
+    done = asyncio.run(run_simulation(load_testnet(path), volumes, chosen, together))
+    head = (
+        f"{done['packs']} packs, seed {chosen}: {done['events']} events in "
+        f"{done['transactions']} transactions, {done['seconds']:.1f} s"
+    )
+    lines = [head]
+    lines += [
+        f"  {each['step']:<18} {each['events']:>7} events  {each['events_per_s']:>9.1f}/s  "
+        f"{each['packs_per_s']:>11.1f} packs/s"
+        for each in done["steps"]
+    ]
+    print_document(done, "\n".join(lines))
+
+
+async def run_simulation(
+    testnet: Testnet, volumes: Volumes, seed: int, together: int
+) -> dict[str, Any]:
+    """Runs all rounds; what they took."""
+    product = names.gtin(PRODUCT_NUMBER)
+    route = Route()
+    tallies: dict[str, Tally] = {}
+    transactions = 0
+    async with AsyncExitStack() as stack:
+        context = await _registered(testnet, product, route, stack)
+        members = {
+            each: await stack.enter_async_context(_member(testnet, each, context))
+            for each in (route.maker, route.wholesaler, route.hospital)
+        }
+        started_s = time.monotonic()
+        with Bar("Simulating", volumes.all_packs) as bar:
+            for each in rounds(volumes, product, seed, now_ms, route):
+                begun_s = time.monotonic()
+                await _run_round(each, members, context, together)
+                tally = tallies.setdefault(each.step, Tally())
+                tally.events += sum(len(capture.events) for capture in each.captures)
+                tally.packs += sum(capture.packs for capture in each.captures)
+                tally.seconds += time.monotonic() - begun_s
+                transactions += len(each.captures)
+                bar.to(tallies["commissioning"].packs, each.step)
+    return {
+        "seed": seed,
+        "product": product,
+        "packs": volumes.all_packs,
+        "events": sum(each.events for each in tallies.values()),
+        "transactions": transactions,
+        "seconds": time.monotonic() - started_s,
+        "steps": [each.document(step) for step, each in tallies.items()],
+    }
+
+
+async def _run_round(
+    each: Round, members: dict[str, Member], context: LedgerContext, together: int
+) -> None:
+    slots = asyncio.Semaphore(together)
+
+    async def perform(capture: Capture) -> None:
+        async with slots:
+            await _perform(members[capture.member], capture, context)
+
+    async with asyncio.TaskGroup() as group:
+        for capture in each.captures:
+            group.create_task(perform(capture))
+
+
+async def _perform(member: Member, capture: Capture, context: LedgerContext) -> None:
+    builder = member.builder()
+    capture_options = CaptureOptions(
+        patient="simulated" if capture.events[0]["bizStep"] == "dispensing" else None
+    )
+    raw = msgspec.json.encode(events.document(capture.events, now_ms()))
+    for event in parse_document(raw).events:
+        add_capture(builder, event, member.key, capture_options, context)
+    await _commit(member.api, builder)
+
+
+async def _commit(api: Api, builder: TransactionBuilder) -> None:
+    built = builder.sign(await validity_end_ms(api))
+    submitted = await api.submit(built.raw, built.attachments)
+    if submitted.result is None:
+        raise OperatorError("E040", f"transaction {built.id.hex()} is not committed in time")
+    if not submitted.result.ok:
+        raise refused(submitted.result.code, submitted.result.field)
+
+
+async def _registered(
+    testnet: Testnet, product: str, route: Route, stack: AsyncExitStack
+) -> LedgerContext:
+    """Registers the parties and the product, unless they are registered."""
+    members = (route.maker, route.wholesaler, route.hospital)
+    for member in members:
+        endpoint = _endpoint(testnet, member + ADMINISTRATOR)
+        api, _ = await stack.enter_async_context(endpoint.connect())
+        supply = SupplyApi(api)
+        builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
+        if not await _is_known(supply.party(names.gln(member))):
+            builder.add(PartyRegister(names.gln(member)))
+            await _commit(api, builder)
+        if member == route.maker and not await _is_known(supply.product(product)):
+            builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
+            builder.add(ProductRegister(product, None, 0, None, True, None, None))
+            await _commit(api, builder)
+    async with _endpoint(testnet, route.maker).connect() as (api, _):
+        context = await load_context(api, ())
+    return replace(context, parties={names.gln(each): each for each in members})
+
+
+async def _is_known(options: Any) -> bool:
+    try:
+        await options
+    except ApiError as error:
+        if error.code not in {"party.unknown", "product.unknown"}:
+            raise
+        return False
+    return True
+
+
+@asynccontextmanager
+async def _member(testnet: Testnet, member: str, context: LedgerContext) -> AsyncIterator[Member]:
+    """A member's session at its own node, with the key for its events."""
+    endpoint = _endpoint(testnet, member)
+    network = _network(testnet)
+    async with endpoint.connect() as (api, _):
+        builder = TransactionBuilder(network, endpoint.unlocked.wallet, os.urandom)
+        keys = EventKeys(api, endpoint.unlocked.wallet, network, "consortium", context)
+        key, opened = await keys.shared_key(builder)
+        if opened:
+            await _commit(api, builder)
+        await asyncio.to_thread(
+            update_wallet,
+            endpoint.unlocked.path,
+            endpoint.unlocked.passphrase,
+            os.urandom,
+            lambda kept: kept.with_category_key(key),
+        )
+        yield Member(endpoint, api, network, key)
+
+
+def _endpoint(testnet: Testnet, wallet: str) -> Endpoint:
+    return resolve(ConnectionOptions(None, None, testnet.path, wallet, None, TIMEOUT_S))
+
+
+def _network(testnet: Testnet) -> Network:
+    return Network(testnet.chain_id, bytes.fromhex(testnet.genesis_hash))

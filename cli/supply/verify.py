@@ -1,0 +1,39 @@
+"""`medlock supply verify`: what a pharmacist is told about the pack in their hand."""
+
+import sys
+from typing import Any
+
+import click
+
+from cli.output import print_document
+from cli.session import Invocation, Session, member_command
+from cli.supply.formatting import ledger_name, revealed, scanned
+from node.operator.errors import Exit
+
+
+@click.command()
+@click.argument("item")
+@member_command
+def verify(invocation: Invocation, item: str) -> None:
+    """Check whether a pack, or something of a lot without serial numbers, may be dispensed; exit
+    with code 1 if it may not."""
+    label = scanned(item, "ITEM")
+
+    async def act(session: Session) -> dict[str, Any]:
+        name = await ledger_name(session, label)
+        verdict = await session.supply.verdict(name, label.lot, label.expires_ms)
+        return revealed(verdict, name, label.name)
+
+    result = invocation.run(act)
+    lines = [f"{result['item']} {'may' if result['dispensable'] else 'must NOT'} be dispensed"]
+    lines += [f"  {each['says']} ({each['code']})" for each in result["findings"]]
+    if not result["dispensable"]:
+        lines.append(f"  next: {result['next_step']['says']}")
+    elif result["not_compared"]:
+        missing = " and ".join(result["not_compared"])
+        lines.append(f"  not compared with the label: {missing}; scan the full barcode to compare")
+    if not result["current"]:
+        lines.append("  this node is cut off or catching up: it may not know of a recent recall")
+    print_document(result, "\n".join(lines))
+    if not result["dispensable"]:
+        sys.exit(Exit.CHECK_FAILED)

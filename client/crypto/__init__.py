@@ -1,0 +1,1 @@
+"""Encryption of records, keys, notes and serial numbers."""

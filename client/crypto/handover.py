@@ -1,0 +1,64 @@
+"""The private encryption keys of a leaving member, sealed to its successor (docs/adr/0049)."""
+
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from chain.codec import Codec, Record
+from chain.keys import EncryptionKey
+from chain.types import ChainId, MemberId
+from client.crypto.sealing import PrivateKey, check_private_key, open_sealed, seal
+from client.errors import Tampered
+from client.redacted import Redacted
+from client.wallets.wallet import PRIVATE_KEYS_MAX
+
+
+class _Keys(Redacted, frozen=True):
+    keys: Annotated[tuple[PrivateKey, ...], Meta(max_length=PRIVATE_KEYS_MAX)]
+
+
+class _Context(Record, frozen=True):
+    """HPKE's `info`: a handover is only valid for this member."""
+
+    purpose: str
+    chain_id: ChainId
+    member: MemberId
+
+
+_KEYS: Final = Codec[_Keys](_Keys, name="handover", bytes_max=8_192)
+_CONTEXT: Final = Codec[_Context](_Context, name="handover_context", bytes_max=512)
+
+
+def seal_handover(
+    keys: Sequence[PrivateKey], chain_id: str, member: str, successor: EncryptionKey
+) -> bytes:
+    """The attachment that seals the `keys` of `member` to its successor."""
+    return seal(_KEYS.encode(_Keys(tuple(keys))), successor, _context(chain_id, member))
+
+
+def open_handover(
+    attachment: bytes, chain_id: str, member: str, successors: Sequence[PrivateKey]
+) -> tuple[PrivateKey, ...]:
+    """The keys of `member`, opened with one of the keys that its successor has or had.
+
+    Raises `Tampered` if none opens the attachment, `InvalidMessage` if there are no keys in it.
+    """
+    for key in successors:
+        try:
+            opened = open_sealed(attachment, key, _context(chain_id, member))
+        except Tampered:
+            continue
+        keys = _KEYS.decode(opened).keys
+        for index, each in enumerate(keys):
+            check_private_key(each, f"keys[{index}]")
+        return keys
+    raise Tampered(
+        "sealing.does_not_open",
+        f"the keys of {member} were changed, or are not sealed to its successor",
+        f"ask {member} to hand them over again",
+    )
+
+
+def _context(chain_id: str, member: str) -> bytes:
+    return _CONTEXT.encode(_Context("medlock handover", chain_id, member))

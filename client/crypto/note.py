@@ -1,0 +1,130 @@
+"""Sealed notes: a reason or an answer in words, about one patient, for those concerned.
+
+The chain has the hash of the attachment only. A note is written once, for few readers, and has no
+category: a new key encrypts the text and is sealed to each reader. Sizes are padded.
+"""
+
+from collections.abc import Sequence
+from typing import Annotated, Final, Literal
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from msgspec import Meta
+
+from chain.codec import Codec, Record
+from chain.errors import InvalidMessage
+from chain.types import ChainId, PrincipalId
+from client.crypto.category import (
+    Recipient,
+    SealedAttachment,
+    SealedKey,
+    Seals,
+    check_seals,
+    seal_to_each,
+)
+from client.crypto.content import padded_size
+from client.crypto.sealing import PrivateKey, Random, open_sealed
+from client.errors import NotForUs, Tampered
+
+NOTE_BYTES_MAX: Final = 16_384
+RECIPIENTS_MAX: Final = 32
+
+_KEY_BYTES: Final = 32
+_NONCE_BYTES: Final = 12
+_LENGTH_BYTES: Final = 4
+
+
+class _NoteContext(Record, frozen=True):
+    """What a note is bound to: it cannot be opened for another patient or on another chain."""
+
+    purpose: str
+    chain_id: ChainId
+    patient: PrincipalId
+
+
+class _SealContext(Record, frozen=True):
+    """HPKE's `info` of the seal for one reader."""
+
+    context: _NoteContext
+    recipient: PrincipalId
+
+
+class Note(Record, frozen=True):
+    """The attachment. `text` is nonce ‖ AES-256-GCM of length ‖ words ‖ zeros."""
+
+    suite: Literal[1]
+    seals: Annotated[tuple[SealedKey, ...], Meta(min_length=1, max_length=RECIPIENTS_MAX)]
+    text: Annotated[bytes, Meta(min_length=_NONCE_BYTES, max_length=2 * NOTE_BYTES_MAX)]
+
+
+NOTE: Final = Codec[Note](Note, name="note", bytes_max=256 * 1_024)
+_NOTE_CONTEXT: Final = Codec[_NoteContext](_NoteContext, name="note_place", bytes_max=512)
+_SEAL_CONTEXT: Final = Codec[_SealContext](_SealContext, name="seal_place", bytes_max=512)
+
+
+def seal_note(
+    words: str, chain_id: str, patient: bytes, recipients: Sequence[Recipient], random: Random
+) -> SealedAttachment:
+    """The attachment with `words` about `patient`, sealed to `recipients`.
+
+    Raises `InvalidMessage` for too many words, repeated recipients, and if nobody has a usable key.
+    """
+    raw = words.encode()
+    if not 1 <= len(raw) <= NOTE_BYTES_MAX:
+        raise InvalidMessage("note.size", "note", f"between 1 and {NOTE_BYTES_MAX} bytes")
+    ordered = sorted(recipients, key=lambda each: each.id)
+    if not 1 <= len(ordered) <= RECIPIENTS_MAX:
+        raise InvalidMessage("note.recipients", "recipients", f"between 1 and {RECIPIENTS_MAX}")
+    context, secret = _NoteContext("medlock note", chain_id, patient), random(_KEY_BYTES)
+    seals, left_out = seal_to_each(secret, ordered, lambda recipient: _info(context, recipient))
+    check_seals(Seals(seals))
+    nonce = random(_NONCE_BYTES)
+    plain = len(raw).to_bytes(_LENGTH_BYTES, "big") + raw
+    plain = plain.ljust(padded_size(len(plain)), b"\0")
+    text = nonce + AESGCM(secret).encrypt(nonce, plain, _NOTE_CONTEXT.encode(context))
+    return SealedAttachment(NOTE.encode(Note(1, seals, text)), left_out)
+
+
+def open_note(
+    attachment: bytes, chain_id: str, patient: bytes, keyring: Sequence[tuple[bytes, PrivateKey]]
+) -> str:
+    """The words, for a reader whose keyring (recipient id, key) opens one of the seals.
+
+    Raises `NotForUs`, `Tampered`, or `InvalidMessage` if it is not a note.
+    """
+    note = NOTE.decode(attachment)
+    context = _NoteContext("medlock note", chain_id, patient)
+    ours = [
+        (sealed, key)
+        for recipient, key in keyring
+        for sealed in note.seals
+        if (sealed.recipient, sealed.suite) == (recipient, key.suite)
+    ]
+    if not ours:
+        raise NotForUs("note.not_sealed_to_us", "the note is sealed to others", "ask who wrote it")
+    for sealed, key in ours:
+        try:
+            secret = open_sealed(sealed.sealed, key, _info(context, sealed.recipient))
+            nonce, cipher = note.text[:_NONCE_BYTES], note.text[_NONCE_BYTES:]
+            plain = AESGCM(secret).decrypt(nonce, cipher, _NOTE_CONTEXT.encode(context))
+            return _words(plain)
+        except (Tampered, InvalidTag, ValueError):
+            continue
+    raise Tampered(
+        "note.does_not_open",
+        "the note was changed, moved, or sealed to a key that is no longer ours",
+        "fetch it again from another node",
+    )
+
+
+def _words(plain: bytes) -> str:
+    """Raises `ValueError` if the padding is not what `seal_note` writes."""
+    length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
+    raw = plain[_LENGTH_BYTES : _LENGTH_BYTES + length]
+    if len(raw) != length or len(plain) != padded_size(_LENGTH_BYTES + length):
+        raise ValueError("wrong padding")
+    return raw.decode()
+
+
+def _info(context: _NoteContext, recipient: bytes) -> bytes:
+    return _SEAL_CONTEXT.encode(_SealContext(context, recipient))

@@ -1,0 +1,1 @@
+"""Wallet files, passphrases and key recovery."""

@@ -1,0 +1,58 @@
+"""The code on a recovery sheet: the keys of a patient or proxy, to be printed and typed in again.
+
+Base32 of: kind (0 patient, 1 proxy), id, signing seed, suite and seed of each encryption key (the
+newest first), and three bytes of SHA-256 of all that. `web/static/lib/sheet.js` is the same.
+"""
+
+import base64
+import re
+from hashlib import sha256
+from textwrap import wrap
+from typing import Final
+
+from chain.errors import InvalidMessage
+from client.crypto.sealing import PrivateKey, check_private_key
+from client.errors import WalletError
+from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
+from ledger.identity.proxies import PROXY_KINDS
+
+_HEAD_BYTES: Final = 1 + 16 + 32
+_KEY_BYTES: Final = 1 + 32
+_CHECK_BYTES: Final = 3
+_LOOK_ALIKE: Final = str.maketrans("018", "OIB")
+
+
+def sheet_code(wallet: Wallet) -> str:
+    """The code for the newest keys of a patient's or proxy's wallet, in groups of four."""
+    key = wallet.encryption_keys[0]
+    kind = bytes([PROXY_KINDS.index(wallet.kind)])
+    raw = kind + wallet.principal + wallet.signing_seed + bytes([key.suite]) + key.secret
+    return " ".join(wrap(base64.b32encode(raw + _check(raw)).decode().rstrip("="), 4))
+
+
+def wallet_of_sheet(code: str) -> Wallet:
+    """The wallet in a code, however it is spaced. Raises `WalletError` for a mistyped one."""
+    text = re.sub(r"[\s-]", "", code).upper().translate(_LOOK_ALIKE)
+    try:
+        return _wallet(base64.b32decode(text + "=" * (-len(text) % 8)))
+    except (ValueError, InvalidMessage):
+        raise WalletError(
+            "sheet.mistyped",
+            "this is not the code of a recovery sheet",
+            "compare it with the sheet, group by group",
+        ) from None
+
+
+def _wallet(decoded: bytes) -> Wallet:
+    raw, check = decoded[:-_CHECK_BYTES], decoded[-_CHECK_BYTES:]
+    starts = range(_HEAD_BYTES, len(raw), _KEY_BYTES)
+    if check != _check(raw) or not 1 <= len(starts) <= PRIVATE_KEYS_MAX or raw[0] > 1:
+        raise ValueError("not a recovery sheet")
+    keys = tuple(PrivateKey(raw[at], raw[at + 1 : at + _KEY_BYTES]) for at in starts)
+    for key in keys:
+        check_private_key(key, "sheet")
+    return Wallet(None, raw[1:17], PROXY_KINDS[raw[0]], raw[17:_HEAD_BYTES], keys)
+
+
+def _check(raw: bytes) -> bytes:
+    return sha256(raw).digest()[:_CHECK_BYTES]

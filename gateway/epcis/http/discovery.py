@@ -1,0 +1,35 @@
+"""OPTIONS: the versions, extensions and formats that a resource supports (EPCIS 2.0 §12.2)."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from aiohttp import web
+
+from gateway.epcis.http.captures import LIMIT_HEADERS
+from gateway.epcis.http.exchange import VERSION, VERSION_HEADERS, Exchange
+from gateway.epcis.http.lists import Work
+
+_SUPPORTED: Final = {
+    **VERSION_HEADERS,
+    "GS1-EPCIS-Min": VERSION,
+    "GS1-EPCIS-Max": VERSION,
+    "GS1-CBV-Min": VERSION,
+    "GS1-CBV-Max": VERSION,
+    "GS1-EPC-Format": "No_Preference",
+    "GS1-CBV-XML-Format": "Never_Translates",
+}
+"""For a server that supports every format of an EPC, the standard's value is `No_Preference`."""
+_CAPTURE: Final = {**LIMIT_HEADERS, "GS1-Capture-Error-Behaviour": "all"}
+
+
+def options(path: str, methods: Sequence[str]) -> Work:
+    """`OPTIONS` of the resource at `path`."""
+    headers = {"Allow": ", ".join(methods), **_SUPPORTED}
+    if path in {"", "/", "/capture"}:
+        headers |= _CAPTURE
+
+    async def respond(exchange: Exchange) -> web.Response:
+        vendor = {"GS1-Vendor-Version": f"medlock-{exchange.call.backend.version}"}
+        return web.Response(status=204, headers=headers | vendor)
+
+    return respond

@@ -1,0 +1,276 @@
+"""Turns EPCIS documents into ledger actions: parses and checks events, and derives their facts.
+
+Takes time: call it in a thread. Must not know HTTP or when events are captured.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from chain.errors import InvalidMessage
+from client.builder import TransactionBuilder
+from client.committed_events import Recapture
+from client.crypto.category import CategoryKey
+from client.crypto.product_key import not_shared
+from client.dispensing import tags_of
+from client.epcis.document import parse_document
+from client.epcis.events import Event
+from client.epcis.facts import capture_of, parties_named, products_named
+from client.epcis.faults import Fault, InvalidDocument
+from client.epcis.sameness import event_identity, is_same
+from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
+from client.event_capture import (
+    CapturedEvent,
+    EventToCapture,
+    Visibility,
+    add_event,
+    readers_category,
+    readers_of,
+    standalone,
+)
+from client.fhir_json import canonical
+from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.service.jobs import DOCUMENTS_BYTES_MAX, EVENTS_MAX, EventToDo
+from gateway.epcis.service.product_keys import ProductKeys
+from gateway.records.writing import Destination
+from gateway.submitter import Submitter
+from ledger.ids import event_category
+from ledger.rules import weight_of
+from ledger.schema.goods import PARTY, PRODUCT, EventContent, SupplyCapture, party_key, product_key
+from ledger.schema.supply_fields import NAMES_MAX
+from ledger.state import StateReader, decoded
+
+_NO_KEY: Final = bytes(32)
+_NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
+
+
+@dataclass(frozen=True, slots=True)
+class CaptureOptions:
+    """How events are to be captured: who can open their documents, and, for a dispense, the site's
+    own name for the `patient`."""
+
+    visibility: Visibility
+    patient: str | None = None
+
+
+class Composer:
+    """`binding` is the node's policy: whether captured events change custody or are only
+    recorded."""
+
+    def __init__(self, submitter: Submitter, products: ProductKeys, *, binding: bool) -> None:
+        self._submitter = submitter
+        self._products = products
+        self.binding = binding
+
+    def read(
+        self, raw: bytes, options: CaptureOptions, *, single: bool = False
+    ) -> tuple[EventToDo, ...]:
+        """The distinct events in `raw` with their ids, to be captured with `options`.
+
+        Raises `EpcisProblem`: 400 with every fault and its pointer, 413.
+        """
+        events = _parsed(raw)
+        if single and len(events) != 1:
+            raise invalid((Fault("epcis.one_event", "", "one event, on its own"),))
+        if not events:
+            raise invalid((Fault("epcis.no_event", "/epcisBody/eventList", "at least one event"),))
+        if len(events) > EVENTS_MAX:
+            raise too_many(EVENTS_MAX)
+        found: dict[tuple[str, bytes], EventToDo] = {}
+        size = 0
+        for index, event in enumerate(events):
+            event_id, document = standalone(event)
+            size += len(document)
+            if size > DOCUMENTS_BYTES_MAX:  # one large context becomes as many as there are events
+                raise _too_large_together()
+            tags = None if options.patient is None else self._tags(options.patient, event_id)
+            declaration = canonical(event.raw.get("errorDeclaration"))
+            each = EventToDo(index, event_id, document, tags, options.visibility)
+            if not is_same(found.setdefault((event_id, declaration), each).document, document):
+                raise invalid((_repeated(index),))
+        return tuple(found.values())
+
+    def check_fits(self, events: Sequence[EventToDo]) -> None:
+        """Raises `EpcisProblem` (413) if one of `events` is too large for the ledger, or if they do
+        not fit into one transaction, and what `facts` raises."""
+        if len(events) > TRANSACTION_EVENTS_MAX:
+            raise too_many(TRANSACTION_EVENTS_MAX)
+        weights = [self._weight(each) for each in events]
+        most = self._submitter.parameters().transaction_weight_max
+        for each, weight in zip(events, weights, strict=True):
+            if weight > most:
+                raise _too_large(each, "the event changes more than one transaction may")
+        if sum(weights) > most:
+            raise EpcisProblem(
+                413,
+                "CaptureLimitExceededException",
+                "epcis.too_heavy",
+                f"the events change more than one transaction may: their weight is {sum(weights)}, "
+                f"and transaction_weight_max is {most}",
+                field="/epcisBody/eventList",
+                fix="send fewer at once, or with GS1-Capture-Error-Behaviour: proceed",
+            )
+
+    def _weight(self, event: EventToDo) -> int:
+        try:
+            return weight_of(self.facts(event, _NO_KEY, _NO_CONTENT))
+        except InvalidMessage as refusal:
+            if refusal.code == "facts.too_many":
+                raise _too_large(event, refusal.cause) from None
+            # The job reports it, like refusals by the ledger.
+            return 0
+
+    def destination(self, event: EventToDo) -> Destination:
+        """Where the document of `event` is written."""
+        owner = self._submitter.owner
+        if event.visibility == "consortium":
+            return Destination(owner, event_category())
+        (parsed,) = _parsed(event.document)
+        state = self._submitter.backend.store.state
+        makers = makers_of(state, parsed)
+        readers = readers_of(parsed, self._submitter.member, parties_of(state, parsed), makers)
+        return Destination(owner, readers_category(event.visibility, readers), readers)
+
+    def add(
+        self,
+        builder: TransactionBuilder,
+        events: Sequence[tuple[EventToDo, CategoryKey]],
+        corrected: Mapping[EventToDo, bytes],
+    ) -> list[CapturedEvent]:
+        """Adds the capture of `events` to the transaction of `builder`, with each document sealed
+        under its key; `corrected` has `EventToCapture.corrects` of error declarations. Raises
+        `InvalidMessage` with a field like the ledger's: `actions[2].items`."""
+        captured = []
+        for index, (each, key) in enumerate(events):
+
+            def facts(named: bytes, content: EventContent, each: EventToDo = each) -> SupplyCapture:
+                return self.facts(each, named, content)
+
+            try:
+                event = EventToCapture(each.id, each.document, facts, corrected.get(each))
+                captured.append(add_event(builder, event, key))
+            except InvalidMessage as refusal:
+                field = f"actions[{index}].{refusal.field}"
+                raise InvalidMessage(refusal.code, field, refusal.cause) from None
+        return captured
+
+    def facts(self, event: EventToDo, named: bytes, content: EventContent) -> SupplyCapture:
+        """The action that tells the ledger about the event. Raises `EpcisProblem` (422) if the
+        event names packs with hidden serial numbers and the organisation does not have the key."""
+        (parsed,) = _parsed(event.document)
+        parties = parties_of(self._submitter.backend.store.state, parsed)
+        hidden: dict[str, bytes] = {}
+        for gtin, secret in self._products.hidden_in(parsed).items():
+            if secret is None:
+                raise _key_not_ours(event.index, gtin)
+            hidden[gtin] = secret
+        return capture_of(
+            parsed,
+            named,
+            content,
+            parties,
+            binding=self.binding,
+            tag=event.tags[0] if event.tags else None,
+            hidden=hidden,
+        )
+
+    def recapture(self, event: EventToDo) -> Recapture:
+        """What decides whether the event is captured already."""
+        return Recapture(event_identity(event.document), self.binding, event.tags)
+
+    def _tags(self, patient: str, event_id: str) -> tuple[bytes, ...]:
+        return tags_of(self._submitter.wallet, patient, event_id)
+
+
+def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
+    """The organisations that own the Global Location Numbers in `event`, as far as the ledger knows
+    them."""
+    view = decoded(state)
+    found = {gln: view.read(party_key(gln), PARTY) for gln in parties_named(event)}
+    return {gln: entry.organization for gln, entry in found.items() if entry is not None}
+
+
+def makers_of(state: StateReader, event: Event) -> Mapping[str, str]:
+    """The manufacturers of the products in `event`, as far as the ledger knows them."""
+    view = decoded(state)
+    found = {gtin: view.read(product_key(gtin), PRODUCT) for gtin in products_named(event)}
+    return {gtin: entry.manufacturer for gtin, entry in found.items() if entry is not None}
+
+
+def _parsed(raw: bytes) -> tuple[Event, ...]:
+    try:
+        return parse_document(raw).events
+    except InvalidDocument as refusal:
+        raise invalid(refusal.faults) from None
+
+
+def _repeated(index: int) -> Fault:
+    return Fault(
+        "epcis.repeated_event_id",
+        f"/epcisBody/eventList/{index}/eventID",
+        "another event of the document has the same id",
+    )
+
+
+def _key_not_ours(index: int, gtin: str) -> EpcisProblem:
+    refusal = not_shared(gtin)
+    return EpcisProblem(
+        422,
+        "ValidationException",
+        refusal.code,
+        refusal.cause,
+        field=f"/epcisBody/eventList/{index}",
+        fix=refusal.fix,
+    )
+
+
+def invalid(faults: Sequence[Fault]) -> EpcisProblem:
+    """A document that is not valid; nothing of it is captured."""
+    first = faults[0]
+    return EpcisProblem(
+        400,
+        "ValidationException",
+        first.code,
+        first.cause,
+        field=first.pointer,
+        extra={
+            "errors": [
+                {"code": each.code, "field": each.pointer, "detail": each.cause} for each in faults
+            ]
+        },
+    )
+
+
+def _too_large(event: EventToDo, detail: str) -> EpcisProblem:
+    return EpcisProblem(
+        413,
+        "CaptureLimitExceededException",
+        "epcis.event_too_large",
+        detail,
+        field=f"/epcisBody/eventList/{event.index}",
+        fix=f"divide the event into several, each with at most {NAMES_MAX:,} single items",
+    )
+
+
+def _too_large_together() -> EpcisProblem:
+    return EpcisProblem(
+        413,
+        "CaptureLimitExceededException",
+        "epcis.events_too_large",
+        f"at most {DOCUMENTS_BYTES_MAX >> 20} MiB of events at once, where each counts with the "
+        "@context that applies to it",
+        field="/epcisBody/eventList",
+        fix="send fewer at once, or declare less in @context",
+    )
+
+
+def too_many(most: int) -> EpcisProblem:
+    """More events than can be captured at once."""
+    return EpcisProblem(
+        413,
+        "CaptureLimitExceededException",
+        "epcis.too_many_events",
+        f"at most {most} events at once",
+        field="/epcisBody/eventList",
+        fix="send less at once, or with GS1-Capture-Error-Behaviour: proceed",
+    )

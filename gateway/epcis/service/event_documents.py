@@ -1,0 +1,124 @@
+"""Opens the documents of events by their numbers on the chain. Must not know the index."""
+
+import logging
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from chain.errors import InvalidMessage
+from client.crypto.category import CategoryKey, CategoryName
+from client.epcis_reading import document_name
+from client.errors import Tampered
+from client.fhir_json import Value, parse
+from gateway.epcis.model.documents import Shown
+from gateway.errors import ReadRefused, Unavailable
+from gateway.keys.keyring import Keyring
+from gateway.records.contents import Contents
+from gateway.submitter import Submitter
+from ledger.queries import principal
+from ledger.schema.goods import EVENT, EventEntry, event_key
+from ledger.state import DecodedState, decoded
+from ledger.supply.queries.items import event_number
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+EVENT_BYTES_MAX: Final = 8 << 20
+"""Size of an event's document; larger ones are ignored."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Opened:
+    """An event in plaintext, with its entry in the ledger."""
+
+    number: int
+    entry: EventEntry
+    key: CategoryKey
+    document: bytes
+    event: dict[str, Value]
+
+    def shown(self, *, differs: bool) -> Shown:
+        """The event for a response."""
+        return Shown(self.event, self.entry.recorded_ms, differs)
+
+
+class Committed(NamedTuple):
+    """A committed event: `sender` signed its transaction, `key` is its own key in the ledger."""
+
+    sender: bytes
+    key: bytes
+    binding: bool
+
+
+class Missing(NamedTuple):
+    """An event whose block, document or sealed key this node has yet to fetch."""
+
+    number: int
+
+
+class EventDocuments:
+    """Reads the node's own store."""
+
+    def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
+        self._backend = submitter.backend
+        self._keyring = keyring
+        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
+
+    def numbers(self, committed: Iterable[Committed]) -> list[int]:
+        """The numbers of those events that are on the chain. Blocks."""
+        with self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            found = []
+            for each in committed:
+                sender = principal(state, each.sender)
+                assert sender is not None, "a committed transaction has a known sender"
+                member = sender.organization
+                found.append(event_number(state, each.key, member, binding=each.binding))
+        return [number for number in found if number is not None]
+
+    async def open(self, numbers: Iterable[int]) -> Iterator[Opened | Missing]:
+        """Finds the keys. The iterator decrypts one event at a time, so use it in a thread. It
+        leaves out events that are sealed to others, or that are not events at all."""
+        entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
+        keys: dict[CategoryName, CategoryKey | None] = {}
+        for name, is_here in sealed.items():
+            key = await self._key(name)
+            if key is not None or is_here:
+                keys[name] = key
+
+        def opened() -> Iterator[Opened | Missing]:
+            for number, entry in entries.items():
+                if entry is None or (name := document_name(entry)) not in keys:
+                    yield Missing(number)
+                elif (key := keys[name]) is not None and (one := self._open(number, entry, key)):
+                    yield one
+
+        return opened()
+
+    def _entries(
+        self, numbers: Iterable[int]
+    ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
+        """The ledger's entries, and for each of their keys whether its seals have been fetched."""
+        with self._backend.store.snapshot() as snapshot:
+            state = decoded(snapshot)
+            entries = {number: state.read(event_key(number), EVENT) for number in numbers}
+        names = {document_name(each) for each in entries.values() if each is not None}
+        return entries, {name: self._keyring.is_fetched(name) for name in names}
+
+    async def _key(self, name: CategoryName) -> CategoryKey | None:
+        try:
+            return await self._keyring.find(name)
+        except Tampered as refusal:
+            _LOG.warning("events cannot be opened, their sealed key is damaged: %s", refusal.code)
+            return None
+
+    def _open(self, number: int, entry: EventEntry, key: CategoryKey) -> Opened | Missing | None:
+        try:
+            raw = self._contents.open_event(entry, key, EVENT_BYTES_MAX)
+            event = parse(raw)
+        except Unavailable:
+            return Missing(number)
+        except (ReadRefused, InvalidMessage) as refusal:
+            _LOG.info("an event cannot be read: %s", refusal.code)
+            return None
+        if isinstance(event, dict) and isinstance(event.get("type"), str):
+            return Opened(number, entry, key, raw, event)
+        return None

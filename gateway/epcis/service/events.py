@@ -1,0 +1,264 @@
+"""Answers queries about events: the index finds candidates, and their opened documents decide.
+
+An event is in the index because its key is sealed to the organisation, so no further permission is
+needed, unless the organisation is suspended. Must not know HTTP.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from decimal import Decimal
+from functools import partial
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+from client.crypto.category import CategoryKey
+from client.event_capture import event_key as named_under
+from gateway.epcis.model.criteria import OneOf
+from gateway.epcis.model.documents import Shown
+from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of
+from gateway.epcis.model.names import thing
+from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.model.query import Query
+from gateway.epcis.service.event_documents import Committed, EventDocuments, Opened
+from gateway.epcis.service.event_index import Candidate, EventIndex, Position
+from gateway.fair_executor import Turns
+from gateway.submitter import Submitter
+from ledger.authority import is_organization_suspended
+from ledger.state import decoded
+from node.backend import Busy
+
+OPENED_AT_ONCE: Final = 64
+LOOKED_AT_MAX: Final = 10_000
+"""Events that one request opens at most."""
+RETRY_S: Final = 1.0
+
+
+class Page(NamedTuple):
+    """Some of the matching events; `next` is None on the last page."""
+
+    events: tuple[Shown, ...]
+    next: Position | None
+
+
+class Events:
+    """One per gateway. Coroutines raise `DatabaseProblem` and `TooCostly`; they search when it
+    is the turn of `caller`."""
+
+    def __init__(
+        self, submitter: Submitter, documents: EventDocuments, index: EventIndex, turns: Turns
+    ) -> None:
+        self._turns = turns
+        self._submitter = submitter
+        self._backend = submitter.backend
+        self._documents = documents
+        self._index = index
+
+    async def is_suspended(self) -> bool:
+        """True while the other members have suspended the organisation, which then gets no
+        answers to queries."""
+        store, member = self._backend.store, self._submitter.member
+        return await self._backend.in_thread(
+            lambda: is_organization_suspended(decoded(store.state), member)
+        )
+
+    async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
+        """The events and error declarations on the chain with that eventID that can be opened.
+        Finds the organisation's own ones that all members may read, or that are under `key`, even
+        if the index is behind."""
+        names = [sha256(event_id.encode()).digest()]
+        if key is not None:
+            names.append(named_under(event_id, key))
+        ours = self._submitter.wallet.principal
+        behind = [Committed(ours, name, binding) for name in names for binding in (True, False)]
+
+        def look() -> list[int]:
+            wanted = Query((OneOf(("eventID",), frozenset({thing(event_id)})),))
+            found = self._index.find(wanted, None, None, LOOKED_AT_MAX, timed=False)
+            return [each.position.number for each in found] + self._documents.numbers(behind)
+
+        numbers = await self._backend.in_thread(look)
+        return await self.open(list(dict.fromkeys(numbers)))
+
+    async def page(
+        self,
+        caller: bytes,
+        query: Query,
+        position: Position | None,
+        bound: int | None,
+        events_max: int,
+        *,
+        complete: bool = False,
+    ) -> Page:
+        """Up to `events_max` matching events after `position`, with numbers up to `bound`. If too
+        many have to be opened, returns fewer, with a next page.
+
+        An event that this node cannot open yet is left out. A `complete` page raises `Busy`
+        instead, and has no time limit.
+        """
+        found: list[Shown] = []
+        last = position
+        # Most candidates match, so the first few usually fill the page.
+        few = min(max(events_max + 1, OPENED_AT_ONCE), LOOKED_AT_MAX)
+        for most in (few, LOOKED_AT_MAX - few):
+            find = partial(self._index.find, query, position, bound, most + 1, timed=not complete)
+            candidates = await self._turns.run(caller, find)
+            for start in range(0, min(len(candidates), most), OPENED_AT_ONCE):
+                part = candidates[start : min(start + OPENED_AT_ONCE, most)]
+                for candidate, opened in await self._wanted(query, part, complete=complete):
+                    if len(found) == events_max:
+                        return Page(tuple(found), last)
+                    found.append(opened.shown(differs=candidate.differs))
+                    last = candidate.position
+                position = part[-1].position
+            if len(candidates) <= most:
+                return Page(tuple(found), None)
+        return Page(tuple(found), position)
+
+    async def news(
+        self, caller: bytes, query: Query, sent: int, bound: int, events_max: int
+    ) -> Page:
+        """A subscriber's next page after the event `sent`, in the order of the chain. Skips
+        nothing: it waits for the database, for events that this node has to fetch again, and for
+        the end of a suspension."""
+        # A stretch of the chain bounds the work: a time limit could fail at every attempt.
+        end = min(bound, sent + LOOKED_AT_MAX)
+        query = replace(query, order_by=None)
+        # A caller's own requests do not queue behind their subscriptions.
+        turn = b"subscriber " + caller
+        while True:
+            if await self.is_suspended():
+                await asyncio.sleep(RETRY_S)
+                continue
+            try:
+                page = await self.page(
+                    turn, query, Position(0, sent), end, events_max, complete=True
+                )
+            except Busy:
+                await asyncio.sleep(RETRY_S)
+            else:
+                return Page(page.events, page.next or (Position(0, end) if end < bound else None))
+
+    async def ordered(self, caller: bytes, query: Query, events_max: int) -> tuple[Shown, ...]:
+        """All matching events, up to `events_max`, in the order of one of their own fields.
+
+        Raises `EpcisProblem` if more events may match than are opened for one request.
+        """
+        assert query.order_by is not None, "the caller looked"
+        facet = query.order_by
+        candidates = await self._find(caller, query, None)
+        if len(candidates) > LOOKED_AT_MAX:
+            raise too_complex()
+        found: list[tuple[Facets, Shown]] = []
+        for start in range(0, len(candidates), OPENED_AT_ONCE):
+            part = candidates[start : start + OPENED_AT_ONCE]
+            for candidate, opened in await self._wanted(query, part):
+                facets = facets_of(opened.event)
+                found.append((facets, opened.shown(differs=candidate.differs)))
+        found.sort(key=lambda each: _rank(each[0], facet), reverse=query.descending)
+        return tuple(shown for _, shown in found[:events_max])
+
+    async def check_count(self, caller: bytes, query: Query, most: int) -> None:
+        """Raises `EpcisProblem` if more than `most` events match (`maxEventCount`)."""
+        page = await self.page(caller, query, None, None, most)
+        if page.next is None:
+            return
+        if len(page.events) < most:
+            raise too_complex()
+        raise EpcisProblem(
+            413,
+            "QueryTooLargeException",
+            "epcis.too_many_events",
+            "more events than maxEventCount allows",
+            field="maxEventCount",
+        )
+
+    async def epcs(self, caller: bytes, after: tuple[int, int], names_max: int) -> "EpcPage":
+        """The distinct items in all events, each as it was first written; after `after`, the number
+        of an event and how many of its items came before."""
+        number, skipped = after
+        candidates = await self._find(caller, Query(()), Position(0, number - 1))
+        numbers = [each.position.number for each in candidates]
+        found: list[str] = []
+        for start in range(0, min(len(numbers), LOOKED_AT_MAX), OPENED_AT_ONCE):
+            part = numbers[start : min(start + OPENED_AT_ONCE, LOOKED_AT_MAX)]
+            for each in await self.open(part):
+                new = await self._backend.in_thread(partial(self._first_here, each))
+                for at, written in enumerate(new):
+                    if each.number == number and at < skipped:
+                        continue
+                    if len(found) == names_max:
+                        return EpcPage(tuple(found), (each.number, at))
+                    found.append(written)
+        if len(numbers) > LOOKED_AT_MAX:
+            return EpcPage(tuple(found), (numbers[LOOKED_AT_MAX], 0))
+        return EpcPage(tuple(found), None)
+
+    def _first_here(self, opened: Opened) -> list[str]:
+        items = list(epcs_of(opened.event))
+        earlier = self._index.known(ANY_EPC, (name for name, _ in items), opened.number - 1)
+        return [written for name, written in items if name not in earlier]
+
+    async def _find(
+        self, caller: bytes, query: Query, position: Position | None
+    ) -> list[Candidate]:
+        find = partial(self._index.find, query, position, None, LOOKED_AT_MAX + 1)
+        return await self._turns.run(caller, find)
+
+    async def _wanted(
+        self, query: Query, candidates: Sequence[Candidate], *, complete: bool = False
+    ) -> list[tuple[Candidate, Opened]]:
+        """Opens `candidates`, and returns those that match `query`."""
+        by_number = {each.position.number: each for each in candidates}
+        opened = await self.open(list(by_number), complete=complete)
+        criteria = query.criteria
+
+        def look() -> list[tuple[Candidate, Opened]]:
+            found = []
+            for each in opened:
+                facets = facets_of(each.event) if criteria else None
+                if facets is None or all(criterion.met(facets) for criterion in criteria):
+                    found.append((by_number[each.number], each))
+            return found
+
+        return await self._backend.in_thread(look)
+
+    async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
+        """Opens these events, as far as possible. For `complete`, see `page`."""
+        events = await self._documents.open(numbers)
+        found = await self._backend.in_thread(lambda: list(events))
+        opened = [each for each in found if isinstance(each, Opened)]
+        if complete and len(opened) < len(found):
+            raise Busy("epcis.not_readable_yet", "this node has not fetched an event yet")
+        return opened
+
+
+class EpcPage(NamedTuple):
+    """Some items; `next` is None on the last page."""
+
+    names: tuple[str, ...]
+    next: tuple[int, int] | None
+
+
+def too_complex(
+    why: str = f"more than {LOOKED_AT_MAX} events would have to be opened to answer this",
+) -> EpcisProblem:
+    """Answering the query would take too long."""
+    return EpcisProblem(
+        413,
+        "QueryTooComplexException",
+        "epcis.too_complex",
+        why,
+        fix="ask for less: by time, by item, by step",
+    )
+
+
+def _rank(facets: Facets, facet: str) -> tuple[int, Decimal, str]:
+    """The sort key of an event for a field: events without it first, then numbers and times, then
+    texts."""
+    if numbers := facets.numbers.get(facet):
+        return 1, min(numbers), ""
+    if times := facets.times.get(facet):
+        return 1, Decimal(min(times)), ""
+    texts = facets.texts.get(facet)
+    return (2, Decimal(0), min(texts)) if texts else (0, Decimal(0), "")

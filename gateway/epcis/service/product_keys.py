@@ -1,0 +1,100 @@
+"""The keys for products' hidden serial numbers, as far as the organisation can open them.
+
+Cached in memory only. Blocks: call it in a thread.
+"""
+
+import logging
+from collections import OrderedDict
+from collections.abc import Collection
+from threading import Lock
+from typing import Final
+
+from chain.errors import InvalidMessage
+from client.crypto.product_key import open_product_key
+from client.epcis.events import Event
+from client.epcis.facts import serials_named
+from client.errors import NotForUs, Tampered
+from gateway.submitter import Submitter
+from ledger.schema.goods import PRODUCT, SHARE, product_key, product_share_key
+from ledger.state import decoded
+from node.backend import Busy
+from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+KEYS_MAX: Final = 65_536
+"""Products whose keys are cached, the most recently used."""
+
+
+class ProductKeys:
+    """One per gateway; any number of threads."""
+
+    def __init__(self, submitter: Submitter) -> None:
+        self._submitter = submitter
+        self._known: OrderedDict[tuple[str, bytes], bytes] = OrderedDict()
+        self._lock = Lock()
+
+    def hidden_in(self, event: Event) -> dict[str, bytes | None]:
+        """The keys of the products in `event` whose serial numbers are hidden, by GTIN; None for
+        keys that are sealed to others or cannot be opened.
+
+        Raises `Busy` if a sealed key is not on this node yet.
+        """
+        return self._hidden(serials_named(event))
+
+    def readable(self, event: Event) -> dict[str, bytes | None]:
+        """The same for a reader, for whom a key that is not on this node yet counts as None."""
+        found: dict[str, bytes | None] = {}
+        for gtin in serials_named(event):
+            try:
+                found |= self._hidden((gtin,))
+            except Busy:
+                found[gtin] = None
+        return found
+
+    def key(self, gtin: str) -> bytes | None:
+        """The key of one product; None if it has none, or we cannot open it. Raises `Busy`."""
+        return self._hidden((gtin,)).get(gtin)
+
+    def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:
+        state = decoded(self._submitter.backend.store.state)
+        found: dict[str, bytes | None] = {}
+        for gtin in gtins:
+            product = state.read(product_key(gtin), PRODUCT)
+            if product is None or product.seals is None:
+                continue
+            digest: bytes | None = product.seals
+            if product.manufacturer != self._submitter.member:
+                share = state.read(product_share_key(gtin, self._submitter.owner), SHARE)
+                digest = None if share is None else share.sealed
+            found[gtin] = None if digest is None else self._opened(gtin, digest)
+        return found
+
+    def _opened(self, gtin: str, digest: bytes) -> bytes | None:
+        with self._lock:
+            secret = self._known.get((gtin, digest))
+            if secret is not None:
+                self._known.move_to_end((gtin, digest))
+                return secret
+        secret = self._open(gtin, digest)
+        if secret is not None:
+            with self._lock:
+                self._known[gtin, digest] = secret
+                if len(self._known) > KEYS_MAX:
+                    self._known.popitem(last=False)
+        return secret
+
+    def _open(self, gtin: str, digest: bytes) -> bytes | None:
+        try:
+            attachment = self._submitter.backend.attachments.read(digest)
+        except AttachmentMissing:
+            raise Busy(
+                "product.key_missing", "this node has not fetched a product's sealed key yet"
+            ) from None
+        except (AttachmentErased, AttachmentDamaged):
+            return None
+        try:
+            chain_id = self._submitter.network.chain_id
+            return open_product_key(attachment, gtin, chain_id, self._submitter.wallet.keyring())
+        except (NotForUs, Tampered, InvalidMessage) as refusal:
+            _LOG.warning("the sealed key of a product cannot be opened: %s", refusal.code)
+            return None

@@ -1,0 +1,128 @@
+"""Named queries: stored until they are deleted (EPCIS 2.0 §12.7)."""
+
+import asyncio
+import re
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Final
+
+from client.fhir_json import Value, canonical
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.epcis.model.problem import EpcisProblem, no_such
+from gateway.epcis.model.query import Query, QueryContext, from_document
+from gateway.epcis.service.stored_queries import (
+    NAME,
+    NAMED_QUERY,
+    QUERY_BYTES_MAX,
+    RESERVED,
+    NamedQuery,
+)
+from gateway.submitter import Submitter
+from limits.budget import FairBudget
+from limits.occupancy import Filler, Occupancy
+
+QUERIES_MAX: Final = 1_000
+
+
+class Queries:
+    """One per gateway."""
+
+    def __init__(self, submitter: Submitter, storage: EncryptedMap) -> None:
+        self._submitter = submitter
+        self._storage = storage
+        self._queries: dict[str, NamedQuery] = {}
+        self._changing = asyncio.Lock()
+
+    async def load(self) -> None:
+        """Reads the stored queries; call it before anything else."""
+        stored = await self._submitter.backend.in_thread(
+            lambda: [NAMED_QUERY.decode(raw) for _, raw in self._storage.items()]
+        )
+        self._queries = {each.name: each for each in stored}
+
+    def occupancy(self) -> Occupancy:
+        """How many there are."""
+        return self._places().occupancy("named queries", Filler.CALLERS)
+
+    def _places(self) -> FairBudget:
+        return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))
+
+    async def create(self, caller: bytes, document: Mapping[str, Value]) -> NamedQuery:
+        """Creates a query from `{"name": …, "query": {…}}`, durable at return. Raises
+        `EpcisProblem`."""
+        name, definition = document.get("name"), document.get("query")
+        if not isinstance(name, str) or not re.match(NAME, name) or name in RESERVED:
+            raise _invalid("a name of 1 to 64 letters, digits and ._~-", "name")
+        if not isinstance(definition, dict):
+            raise _invalid("a query: an object of parameters", "query")
+        if not set(document) <= {"name", "query", "@context"}:
+            raise _invalid("name and query, and nothing else", "body")
+        if "@context" in document and "@context" not in definition:
+            definition = {"@context": document["@context"], **definition}
+        from_document(definition, QueryContext(self.this_year()))
+        raw = canonical(definition)
+        if len(raw) > QUERY_BYTES_MAX:
+            raise _invalid(f"a query of at most {QUERY_BYTES_MAX} bytes", "query")
+        query = NamedQuery(name, caller, self._submitter.clock.wall_ms(), raw)
+        async with self._changing:
+            self._check_capacity(query)
+            await self._submitter.backend.in_thread(
+                lambda: self._storage.put(name.encode(), NAMED_QUERY.encode(query))
+            )
+            self._queries[name] = query
+        return query
+
+    def _check_capacity(self, query: NamedQuery) -> None:
+        if query.name in self._queries:
+            raise EpcisProblem(
+                409,
+                "ResourceAlreadyExistsException",
+                "epcis.query_exists",
+                "a query of that name exists",
+                field="name",
+                fix="choose another name, or delete that query first",
+            )
+        if self._places().room((query.caller,)) < 1:
+            raise EpcisProblem(
+                429,
+                "ImplementationException",
+                "epcis.too_many_queries",
+                f"this gateway keeps {QUERIES_MAX}, and you have your share of them",
+                fix="delete one first",
+            )
+
+    def get(self, name: str) -> NamedQuery:
+        """The query of that name; raises `EpcisProblem` (404) if there is none."""
+        found = self._queries.get(name)
+        if found is None:
+            raise no_such("query", "path.queryName")
+        return found
+
+    def find(self, name: str) -> NamedQuery | None:
+        """The query of that name; None if there is none."""
+        return self._queries.get(name)
+
+    def understood(self, name: str) -> Query:
+        """The parsed query of that name."""
+        return self.get(name).query(self.this_year())
+
+    def all(self) -> list[NamedQuery]:
+        """All queries, by name."""
+        return [self._queries[name] for name in sorted(self._queries)]
+
+    async def delete(self, name: str) -> None:
+        """Deletes the query, durable at return."""
+        async with self._changing:
+            self.get(name)
+            await self._submitter.backend.in_thread(lambda: self._storage.remove(name.encode()))
+            del self._queries[name]
+
+    def this_year(self) -> int:
+        """The current year, by the wall clock."""
+        return datetime.fromtimestamp(self._submitter.clock.wall_ms() / 1_000, UTC).year
+
+
+def _invalid(expected: str, where: str) -> EpcisProblem:
+    return EpcisProblem(
+        400, "ValidationException", "epcis.wrong_query", f"expected: {expected}", field=where
+    )

@@ -1,0 +1,425 @@
+"""Subscriptions: new results of a named query are sent to a webhook, at once or on a schedule.
+
+Events are sent in the order of the chain, each at least once: the progress of a subscription is
+stored after its receiver has confirmed. A failed delivery is retried with increasing pauses until
+the subscription is deleted; the API shows the last error. Must not know the HTTP API.
+"""
+
+import asyncio
+import base64
+import hmac
+import logging
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
+from typing import Final
+
+import aiohttp
+
+from chain.errors import InvalidMessage
+from client.fhir_json import Number, Value, canonical
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.retry import patiently
+from gateway.epcis.model.documents import EpcFormat, Shown, instant, query_document
+from gateway.epcis.model.facets import time_ms
+from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.model.schedule import refused, schedule_of
+from gateway.epcis.service.events import Events
+from gateway.epcis.service.indexing import EventIndexer
+from gateway.epcis.service.queries import Queries
+from gateway.epcis.service.stored_queries import (
+    SUBSCRIPTION,
+    SUBSCRIPTION_ID_BYTES,
+    TOKEN_CHARACTERS_MAX,
+    Subscription,
+)
+from gateway.epcis.service.targets import check_target
+from gateway.submitter import Submitter
+from ledger import queries as ledger_queries
+from limits.budget import FairBudget
+from limits.occupancy import Filler, Occupancy
+from node.clock import Clock
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+SUBSCRIPTIONS_MAX: Final = 256
+SENT_EVENTS_MAX: Final = 100
+"""Events in one request to a receiver."""
+CONNECTIONS_MAX: Final = 32
+"""To all receivers together, with a fair share for each subscriber."""
+ANSWER_S_MAX: Final = 10.0
+RETRY_S_MIN: Final = 1.0
+RETRY_S_MAX: Final = 600.0
+WAIT_S_MAX: Final = 1.0
+"""How long a schedule sleeps before it checks the clock again, which may jump."""
+SIGNATURE: Final = "GS1-Signature"
+_FIELDS: Final = frozenset(
+    {"dest", "signatureToken", "reportIfEmpty", "initialRecordTime", "schedule", "stream"}
+)
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryError:
+    """Why the last attempts failed: `code` and a sentence; `next_ms` is the time of the next
+    attempt."""
+
+    code: str
+    detail: str
+    attempts: int
+    since_ms: int
+    next_ms: int
+
+    def shown(self) -> dict[str, Value]:
+        """The error for responses."""
+        return {
+            "code": self.code,
+            "detail": self.detail,
+            "attempts": Number(str(self.attempts)),
+            "since": instant(self.since_ms),
+            "nextAttemptAt": instant(self.next_ms),
+        }
+
+
+class Subscriptions:
+    """One per gateway. Coroutines, in the event loop."""
+
+    def __init__(
+        self,
+        submitter: Submitter,
+        events: Events,
+        indexer: EventIndexer,
+        queries: Queries,
+        storage: EncryptedMap,
+        *,
+        hosts: Collection[str],
+    ) -> None:
+        """Subscriptions may send to `hosts` only."""
+        self._submitter = submitter
+        self._backend = submitter.backend
+        self._events = events
+        self._queries = queries
+        self._storage = storage
+        self._hosts = hosts
+        self._indexer = indexer
+        self._kept: dict[bytes, Subscription] = {}
+        self._changing = asyncio.Lock()
+        self._delivery_errors: dict[bytes, DeliveryError] = {}
+        self._tasks: dict[bytes, asyncio.Task[None]] = {}
+        self._begun: asyncio.Queue[bytes] = asyncio.Queue()
+        self._connections = FairBudget(CONNECTIONS_MAX)
+        self._disconnected = asyncio.Condition()
+
+    async def load(self) -> None:
+        """Reads the stored subscriptions, which `run` resumes. Call it once, after the queries are
+        loaded and before anything else."""
+        stored = await self._backend.in_thread(self._storage.items)
+        subscriptions = [SUBSCRIPTION.decode(raw) for _, raw in stored]
+        for each in subscriptions:
+            # A write that was reported as failed may have been committed, and outlived its query.
+            if self._queries.find(each.query) is None:
+                await self.delete(each)
+        for each in subscriptions:
+            if self._queries.find(each.query) is not None:
+                self._kept[each.id] = each
+                self._begun.put_nowait(each.id)
+
+    def __len__(self) -> int:
+        return len(self._kept)
+
+    def occupancy(self) -> Occupancy:
+        """How many there are."""
+        return self._places().occupancy("subscriptions", Filler.CALLERS)
+
+    def _places(self) -> FairBudget:
+        return FairBudget.among(SUBSCRIPTIONS_MAX, (each.caller for each in self._kept.values()))
+
+    def failing(self) -> int:
+        """How many subscriptions cannot deliver at present."""
+        return len(self._delivery_errors)
+
+    # Requests.
+
+    async def create(
+        self, caller: bytes, query: str, document: Mapping[str, Value], epc_format: EpcFormat
+    ) -> Subscription:
+        """Subscribes to the named query, durable at return. Raises `EpcisProblem`, and
+        `InvalidMessage` for a target that is not allowed."""
+        async with self._changing:
+            self._queries.get(query)
+            subscription = self._read(caller, query, document, epc_format)
+            self._check_capacity(caller)
+            raw = SUBSCRIPTION.encode(subscription)
+            await self._backend.in_thread(lambda: self._storage.put(subscription.id, raw))
+            self._kept[subscription.id] = subscription
+        self._begun.put_nowait(subscription.id)
+        return subscription
+
+    def _check_capacity(self, caller: bytes) -> None:
+        if self._places().room((caller,)) < 1:
+            raise EpcisProblem(
+                429,
+                "ImplementationException",
+                "epcis.too_many_subscriptions",
+                f"this gateway keeps {SUBSCRIPTIONS_MAX}, and you have your share of them",
+                fix="delete one first",
+            )
+
+    def _read(
+        self, caller: bytes, query: str, document: Mapping[str, Value], epc_format: EpcFormat
+    ) -> Subscription:
+        unknown = set(document) - _FIELDS
+        if unknown:
+            raise refused(f"only {', '.join(sorted(_FIELDS))}", "body")
+        target = document.get("dest")
+        if not isinstance(target, str):
+            raise refused("the URL to send to", "dest")
+        check_target(target, self._hosts)
+        token = document.get("signatureToken", "")
+        if not isinstance(token, str) or len(token) > TOKEN_CHARACTERS_MAX:
+            raise refused(f"a text of up to {TOKEN_CHARACTERS_MAX} characters", "signatureToken")
+        report_if_empty = document.get("reportIfEmpty", False)
+        if not isinstance(report_if_empty, bool):
+            raise refused("true or false", "reportIfEmpty")
+        now_ms = self._submitter.clock.wall_ms()
+        initial_ms = _initial(document.get("initialRecordTime"), now_ms)
+        return Subscription(
+            self._submitter.random(SUBSCRIPTION_ID_BYTES),
+            query,
+            caller,
+            now_ms,
+            target,
+            token,
+            report_if_empty,
+            controls(document),
+            initial_ms,
+            epc_format,
+            # Earlier events are only searched if the client asks for them.
+            self._indexer.progress.settled if "initialRecordTime" not in document else 0,
+            None,
+        )
+
+    def get(self, query: str, name: bytes) -> Subscription:
+        """A subscription to `query`; raises `EpcisProblem` (404) if there is none of that id."""
+        found = self._kept.get(name)
+        if found is None or found.query != query:
+            raise EpcisProblem(
+                404,
+                "NoSuchNameException",
+                "epcis.no_such_subscription",
+                "there is no such subscription here",
+                field="path.subscriptionID",
+            )
+        return found
+
+    def of_query(self, query: str) -> list[Subscription]:
+        """All subscriptions to a query, the oldest first."""
+        return [each for each in self._kept.values() if each.query == query]
+
+    def shown(self, subscription: Subscription) -> dict[str, Value]:
+        """The subscription for responses, with the last error if it cannot deliver."""
+        delivery_error = self._delivery_errors.get(subscription.id)
+        error: dict[str, Value] = (
+            {} if delivery_error is None else {"deliveryError": delivery_error.shown()}
+        )
+        return {**subscription.shown(), **error}
+
+    async def delete(self, subscription: Subscription) -> None:
+        """Deletes the subscription, durable at return; nothing more is sent."""
+        await self._backend.in_thread(lambda: self._storage.remove(subscription.id))
+        self._kept.pop(subscription.id, None)
+        self._delivery_errors.pop(subscription.id, None)
+        task = self._tasks.pop(subscription.id, None)
+        if task is not None:
+            task.cancel()
+
+    async def delete_query(self, name: str) -> None:
+        """Deletes the named query and all subscriptions to it."""
+        async with self._changing:
+            for each in self.of_query(name):
+                await self.delete(each)
+            await self._queries.delete(name)
+
+    # Delivery.
+
+    async def run(self) -> None:
+        """Delivers events until cancelled."""
+        session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX),
+            timeout=aiohttp.ClientTimeout(total=ANSWER_S_MAX),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            trust_env=False,
+        )
+        async with session, asyncio.TaskGroup() as tasks:
+            while True:
+                name = await self._begun.get()
+                if name in self._kept:
+                    task = tasks.create_task(self._serve(session, name), name="subscription")
+                    self._tasks[name] = task
+
+    async def _serve(self, session: aiohttp.ClientSession, name: bytes) -> None:
+        schedule = self._kept[name].times()
+        due_ms = self._submitter.clock.wall_ms()
+        while name in self._kept:
+            if schedule is None:
+                await self._indexer.settled_beyond(self._kept[name].sent)
+            else:
+                following = schedule.after(due_ms)
+                if following is None:
+                    return
+                due_ms = following
+                await until(self._submitter.clock, due_ms)
+            try:
+                await self._send_new(session, name)
+            except Exception as error:  # noqa: BLE001 - one subscription does not end the node
+                kind = type(error).__name__
+                _LOG.error("a subscription failed because of a defect: %s", kind)
+                await asyncio.sleep(RETRY_S_MAX)
+
+    async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
+        """Sends everything that the query finds after the last event that was sent."""
+        empty, most = True, SENT_EVENTS_MAX
+        while (subscription := self._kept.get(name)) is not None:
+            query = self._queries.find(subscription.query)
+            if query is None:
+                return
+            wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
+            bound = self._indexer.progress.settled
+            page = await self._events.news(
+                subscription.caller, wanted, subscription.sent, bound, most
+            )
+            report = empty and page.next is None and subscription.report_if_empty
+            tell = bool(page.events) or (report and bool(subscription.schedule))
+            notified_ms = subscription.notified_ms
+            if tell:
+                if not await self._sent(session, subscription, page.events):
+                    most = max(1, most // 2)
+                    continue
+                empty, notified_ms = False, self._submitter.clock.wall_ms()
+            upto = bound if page.next is None else page.next.number
+            done = subscription.after(upto, notified_ms)
+            if name not in self._kept:
+                return
+            self._kept[name] = done
+            if tell:
+                keep = partial(self._storage.update, name, SUBSCRIPTION.encode(done))
+                await patiently(self._backend, keep)
+            if page.next is None:
+                return
+
+    async def _sent(
+        self,
+        session: aiohttp.ClientSession,
+        subscription: Subscription,
+        events: tuple[Shown, ...],
+    ) -> bool:
+        """Retries until the receiver has confirmed; False if it asks for fewer events at once."""
+        document = query_document(
+            events,
+            self._submitter.clock.wall_ms(),
+            subscription.epc_format,
+            query=subscription.query,
+            subscription=subscription.id.hex(),
+        )
+        body = await self._backend.in_thread(lambda: canonical(document))
+        pause_s, attempts, since_ms = RETRY_S_MIN, 0, self._submitter.clock.wall_ms()
+        while True:
+            code, detail = await self._attempt(session, subscription, body)
+            if not code:
+                self._delivery_errors.pop(subscription.id, None)
+                return True
+            if code == "epcis.receiver_413" and len(events) > 1:
+                return False
+            attempts += 1
+            next_ms = self._submitter.clock.wall_ms() + int(pause_s * 1_000)
+            self._delivery_errors[subscription.id] = DeliveryError(
+                code, detail, attempts, since_ms, next_ms
+            )
+            _LOG.info("a subscription cannot deliver, and is retried: %s", code)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, RETRY_S_MAX)
+
+    async def _attempt(
+        self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
+    ) -> tuple[str, str]:
+        """A code and a sentence about what went wrong; two empty strings if nothing did."""
+        if not await self._backend.in_thread(lambda: self._stands(subscription.caller)):
+            return "epcis.caller_ended", "the subscriber has no valid key on the ledger any more"
+        headers = {"Content-Type": "application/json"}
+        if subscription.signature_token:
+            headers[SIGNATURE] = signature(subscription.signature_token, body)
+        try:
+            check_target(subscription.target, self._hosts)
+            async with (
+                self._connection(subscription.caller),
+                session.post(
+                    subscription.target, data=body, headers=headers, allow_redirects=False
+                ) as response,
+            ):
+                if 200 <= response.status < 300:
+                    return "", ""
+                return (
+                    f"epcis.receiver_{response.status}",
+                    f"the receiver answered {response.status}; redirects are not followed",
+                )
+        except InvalidMessage:
+            return "epcis.target", "the target is not allowed by this node's configuration"
+        except TimeoutError:
+            return "epcis.receiver_slow", f"no answer within {ANSWER_S_MAX:g} s"
+        except (aiohttp.ClientError, OSError, ValueError):
+            return "epcis.receiver_unreachable", "no connection, or it was lost"
+
+    @asynccontextmanager
+    async def _connection(self, caller: bytes) -> AsyncIterator[None]:
+        """Waits until `caller` may have one more connection, which ends with the block. The slow
+        receivers of one caller delay nobody else's."""
+        path = (caller,)
+        async with self._disconnected:
+            await self._disconnected.wait_for(lambda: self._connections.room(path) > 0)
+            self._connections.take(path, 1)
+        try:
+            yield
+        finally:
+            self._connections.give_back(path, 1)
+            async with self._disconnected:
+                self._disconnected.notify_all()
+
+    def _stands(self, caller: bytes) -> bool:
+        state = self._backend.store.state
+        return bool(ledger_queries.sender_keys(state, caller, self._submitter.next_block_ms()))
+
+
+async def until(clock: Clock, at_ms: int) -> None:
+    """Sleeps until the wall clock shows `at_ms`."""
+    while (left_s := (at_ms - clock.wall_ms()) / 1_000) > 0:  # noqa: ASYNC110 - a clock may jump
+        await asyncio.sleep(min(left_s, WAIT_S_MAX))
+
+
+def signature(token: str, body: bytes) -> str:
+    """`GS1-Signature`: HMAC-SHA-256 of the body under the token, in base64."""
+    return base64.b64encode(hmac.new(token.encode(), body, sha256).digest()).decode()
+
+
+def controls(document: Mapping[str, Value]) -> dict[str, str]:
+    """The requested schedule; empty for a stream. Raises `EpcisProblem`."""
+    schedule, stream = document.get("schedule"), document.get("stream")
+    if (schedule is None) == (stream is None):
+        raise refused("a schedule, or stream: true", "schedule")
+    if schedule is None:
+        if stream is not True:
+            raise refused("true", "stream")
+        return {}
+    if not isinstance(schedule, dict):
+        raise refused("an object", "schedule")
+    if schedule_of(schedule, "schedule").after(0) is None:
+        raise refused("a time that ever comes", "schedule")
+    return {name: str(value) for name, value in schedule.items()}
+
+
+def _initial(value: Value, now_ms: int) -> int:
+    if value is None:
+        return now_ms
+    at_ms = time_ms(value) if isinstance(value, str) else None
+    if at_ms is None or at_ms < 0:
+        raise refused("a time with its zone", "initialRecordTime")
+    return at_ms

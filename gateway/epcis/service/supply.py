@@ -1,0 +1,136 @@
+"""The gateway's part for goods: creates its components and runs their background tasks."""
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from chain.errors import InvalidMessage
+from client.crypto.category import CategoryKey
+from client.epcis.document import parse_document
+from client.epcis_reading import compare
+from client.event_capture import Visibility
+from gateway.database import DatabaseProblem
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.retry import RETRY_S_MAX
+from gateway.epcis.service.captures import Captures
+from gateway.epcis.service.composing import Composer, parties_of
+from gateway.epcis.service.event_documents import EventDocuments
+from gateway.epcis.service.event_index import EventIndex
+from gateway.epcis.service.events import Events
+from gateway.epcis.service.indexing import EventIndexer
+from gateway.epcis.service.job_store import JobStore
+from gateway.epcis.service.product_keys import ProductKeys
+from gateway.epcis.service.queries import Queries
+from gateway.epcis.service.subscriptions import Subscriptions
+from gateway.fair_executor import Turns
+from gateway.keys.keyring import Keyring
+from gateway.keys.vault import Vault
+from gateway.records.writing import RecordWriter
+from gateway.submitter import Submitter
+from ledger.schema.goods import EventEntry
+from limits.occupancy import Occupancy
+
+QUERIES_SHELF: Final = "queries"
+SUBSCRIPTIONS_SHELF: Final = "subscriptions"
+_TOKENS_KEY: Final = b"epcis tokens"
+
+
+@dataclass(frozen=True, slots=True)
+class EpcisSettings:
+    """The operator's settings. `binding`: captured events change custody, instead of only being
+    recorded; `hosts`: where subscriptions may send events to;
+    `visibility`: who can open captured events, unless a client asks for something else."""
+
+    binding: bool = True
+    hosts: tuple[str, ...] = ()
+    visibility: Visibility = "consortium"
+
+
+DEFAULTS: Final = EpcisSettings()
+
+
+class Supply:
+    """One per gateway."""
+
+    def __init__(
+        self,
+        submitter: Submitter,
+        vault: Vault,
+        keyring: Keyring,
+        writer: RecordWriter,
+        turns: Turns,
+        settings: EpcisSettings,
+    ) -> None:
+        self._submitter = submitter
+        self.products = ProductKeys(submitter)
+        self.visibility = settings.visibility
+        self.token_key = vault.derive(_TOKENS_KEY)
+        database, documents = vault.database, EventDocuments(submitter, keyring)
+        self.index = EventIndex(database)
+        self.events = Events(submitter, documents, self.index, turns)
+        self.indexer = EventIndexer(submitter.backend, documents, self.index, self._differs)
+        composer = Composer(submitter, self.products, binding=settings.binding)
+        self.jobs = JobStore(database)
+        self.captures = Captures(submitter, writer, self.events, composer, self.jobs, self.indexer)
+        self.queries = Queries(submitter, EncryptedMap(database, QUERIES_SHELF))
+        self.subscriptions = Subscriptions(
+            submitter,
+            self.events,
+            self.indexer,
+            self.queries,
+            EncryptedMap(database, SUBSCRIPTIONS_SHELF),
+            hosts=settings.hosts,
+        )
+        self._loading = asyncio.Lock()
+        self._loaded = False
+
+    async def load(self) -> None:
+        """Reads named queries, subscriptions and unfinished jobs, unless that has been done. Raises
+        `DatabaseProblem`: a node starts even if its database is down."""
+        async with self._loading:
+            if self._loaded:
+                return
+            await self.indexer.load()
+            await self.queries.load()
+            unfinished = await self._submitter.backend.in_thread(self.jobs.running)
+            await self.subscriptions.load()
+            self.captures.resume(unfinished)
+            self._loaded = True
+
+    async def run(self) -> None:
+        """Runs the background tasks until cancelled."""
+        while not self._loaded:
+            try:
+                await self.load()
+            except DatabaseProblem:
+                await asyncio.sleep(RETRY_S_MAX)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.indexer.run(), name="awaited events")
+            tasks.create_task(self.captures.run(), name="capture jobs")
+            tasks.create_task(self.subscriptions.run(), name="subscriptions")
+
+    def occupancy(self) -> Iterator[Occupancy]:
+        """How full the tables are that callers can fill."""
+        for table in (self.captures, self.queries, self.subscriptions):
+            yield table.occupancy()
+
+    def document(self) -> dict[str, Any]:
+        """For `status`."""
+        seen, settled, indexed = self.indexer.progress
+        return {
+            "events": indexed,
+            "awaited_event": settled + 1 if settled < seen else None,
+            "subscriptions": len(self.subscriptions),
+            "failing_subscriptions": self.subscriptions.failing(),
+        }
+
+    def _differs(self, document: bytes, entry: EventEntry, key: CategoryKey) -> bool:
+        """True also if the document is not an event at all."""
+        try:
+            (event,) = parse_document(document).events
+            parties = parties_of(self._submitter.backend.store.state, event)
+            hidden = self.products.readable(event)
+            return bool(compare(document, entry, key, parties, hidden).differs)
+        except (InvalidMessage, ValueError):
+            return True

@@ -1,0 +1,322 @@
+"""Binary (FHIR R4 §2.16): as a resource, or as raw bytes, streamed both ways in bounded memory.
+
+The canonical JSON of the Binary is sealed, built and parsed while it is streamed, so `record get`
+and other gateways read it like every other record.
+"""
+
+import asyncio
+import base64
+import re
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Final
+
+from aiohttp import web
+
+from client.crypto.category import CategoryKey
+from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
+from client.crypto.label import encode_label
+from client.fhir_json import canonical
+from gateway.fhir.http.binary_parts import BinaryParts, head_and_tail
+from gateway.fhir.http.composing import Composer
+from gateway.fhir.http.context import Exchange, Resource, answer, version_headers
+from gateway.fhir.http.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
+from gateway.fhir.http.negotiation import (
+    CONTENT_TYPE,
+    JSON_TYPES,
+    if_none_match,
+    wants_resource,
+)
+from gateway.fhir.http.own_ids import resolve_references
+from gateway.fhir.http.reads import record_named, version_named
+from gateway.fhir.http.writes import check_query, check_valid
+from gateway.fhir.model.bundles import Request, SingleWrite, location
+from gateway.fhir.model.identity import record_id
+from gateway.fhir.model.meta import with_server_elements, without_server_elements
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.references import relative
+from gateway.records.record_index import CatalogueItem
+from gateway.records.writing import Destination, Draft
+from ledger.ids import new_record_id
+from node.api.server.bodies import too_slow
+from node.api.server.body_memory import HELD
+from node.api.server.limits import STREAM_BYTES
+from node.backend import Busy
+from node.blocks.admission import NO_ROOM
+from storage.attachments import AttachmentWriter
+from storage.errors import QuotaExceeded
+
+SECURITY_CONTEXT: Final = "X-Security-Context"
+"""The patient of a Binary that is sent as raw bytes: "Patient/…" (FHIR R4 §2.16.2)."""
+COMMIT_S: Final = 60.0
+"""How long it may take until a quorum has a large attachment."""
+_MEDIA_TYPE: Final = re.compile(
+    r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
+)
+_INERT: Final = {
+    "Content-Disposition": "attachment",
+    "Content-Security-Policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
+}
+"""Any member can write HTML or SVG, and it is served from the origin of the node's pages."""
+_GROUP: Final = 3 << 14
+"""A multiple of three, so that the base64 of a group needs no padding."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Uploaded:
+    """A sealed content in the node's attachments, with what the transaction says about it."""
+
+    data_key: DataKey
+    key: CategoryKey
+    digest: bytes
+    size: int
+
+
+async def create(exchange: Exchange) -> web.Response:
+    """`POST Binary`."""
+    check_query(exchange)
+    media_type = exchange.request.headers.get("Content-Type", "").strip()
+    if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
+        return await _create_resource(exchange)
+    return await _create_raw(exchange, media_type)
+
+
+async def _create_resource(exchange: Exchange) -> web.Response:
+    resource = await exchange.resource("Binary")
+    await check_valid(exchange, resource)
+    resource = await _resolved(exchange, resource)
+    destination = await _destination(exchange, resource)
+    owner = destination.owner
+    bare = without_server_elements(resource)
+    record = new_record_id(owner, exchange.gateway.submitter.random(16))
+    content = canonical(bare)
+    async with exchange.gateway.catalogue.being_written([record]):
+        written = await exchange.gateway.writer.write(
+            [destination], lambda draft: draft.put(destination, content, record)
+        )
+        key = await exchange.gateway.writer.key_for(owner, destination.category)
+        return await _created(exchange, record, written.committed.height, key, bare)
+
+
+async def _create_raw(exchange: Exchange, media_type: str) -> web.Response:
+    if not _MEDIA_TYPE.match(media_type):
+        raise problem(
+            415, "http.media_type", "the media type of the bytes expected", "http.content-type"
+        )
+    if exchange.request.headers.get("Content-Encoding", "identity").lower() != "identity":
+        raise problem(
+            415,
+            "http.compressed_body",
+            "compressed bodies are not supported",
+            "http.content-encoding",
+        )
+    exchange.request[HELD].hold(STREAM_BYTES)
+    exchange.call.api.refuse_writes()
+    context = exchange.request.headers.get(SECURITY_CONTEXT, "")
+    local = relative(context, exchange.base)
+    if local is None:
+        raise _no_owner(422 if context else 400)
+    rest: Resource = {
+        "resourceType": "Binary",
+        "securityContext": {"reference": f"{local[0]}/{local[1]}"},
+    }
+    rest = await _resolved(exchange, rest)
+    try:
+        destination = await _destination(exchange, rest)
+    except FhirProblem:
+        raise _no_owner(422) from None
+    owner = destination.owner
+    size = await _announced(exchange)
+    head, tail = head_and_tail(media_type, rest)
+    record = new_record_id(owner, exchange.gateway.submitter.random(16))
+    key = await exchange.gateway.writer.key_for(owner, destination.category)
+    uploaded = await _upload(exchange, record, key, (head, size, tail))
+
+    def compose(draft: Draft) -> None:
+        if draft.key(destination).name != key.name:
+            raise Busy("category.rotated", "the key was rotated meanwhile: send it again")
+        draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
+
+    async with exchange.gateway.catalogue.being_written([record]):
+        written = await exchange.gateway.writer.write([destination], compose, timeout_s=COMMIT_S)
+        described: Resource = {"contentType": media_type, **rest}
+        return await _created(exchange, record, written.committed.height, key, described)
+
+
+async def _announced(exchange: Exchange) -> int:
+    size = exchange.request.content_length
+    if not size:
+        raise problem(
+            411,
+            "http.length_required",
+            "the size of the body must be declared",
+            "http.content-length",
+            fix="send Content-Length, and no chunked body",
+        )
+    parameters = await exchange.in_thread(exchange.gateway.submitter.parameters)
+    whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
+    if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
+        raise problem(
+            413, "http.body_too_large", "larger than a Binary may be", "http.content-length"
+        )
+    return size
+
+
+async def _resolved(exchange: Exchange, resource: Resource) -> Resource:
+    """With the ledger's ids in place of those that clients chose."""
+    entry = SingleWrite(0, None, resource, None)
+    (resolved,) = await exchange.in_thread(lambda: resolve_references(exchange, [entry]))
+    return resolved.resource or resource
+
+
+async def _destination(exchange: Exchange, resource: Resource) -> Destination:
+    """The patient and category of a Binary, by the same rules as in a transaction."""
+    entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
+    return await Composer(exchange, [entry]).destination()
+
+
+def _no_owner(status: int) -> FhirProblem:
+    return problem(
+        status,
+        "binary.no_owner",
+        "a reference to a Patient on this server, or to a resource about one, expected",
+        "http.x-security-context",
+        code="required",
+    )
+
+
+# Upload
+
+
+async def _upload(
+    exchange: Exchange, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
+) -> _Uploaded:
+    """Seals the body while it is received, into the node's attachments."""
+    submitter, backend = exchange.gateway.submitter, exchange.call.backend
+    head, body_size, tail = parts
+    content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
+    data_key = DataKey(
+        content_id_of(key, submitter.network.chain_id, record, 1),
+        submitter.random(DEK_BYTES),
+        encode_label("Binary"),
+    )
+    sealer = ContentSealer(content_size, data_key, key, submitter.random)
+    size = sealed_size(content_size)
+    try:
+        writer = await exchange.in_thread(
+            lambda: backend.attachments.writer(None, size, submitter.account)
+        )
+    except QuotaExceeded:
+        raise Busy("attachment.quota", NO_ROOM) from None
+    try:
+        await exchange.in_thread(lambda: writer.write(sealer.update(head)))
+        await _pump(exchange, sealer, writer, body_size)
+        digest = await exchange.in_thread(lambda: _finished(sealer, writer, tail))
+    finally:
+        await exchange.in_thread(writer.close)
+    backend.uploaded(digest, size)
+    return _Uploaded(data_key, key, digest, size)
+
+
+async def _pump(
+    exchange: Exchange, sealer: ContentSealer, writer: AttachmentWriter, size: int
+) -> None:
+    content, kept, seen = exchange.request.content, bytearray(), 0
+
+    def step(raw: bytes) -> None:
+        writer.write(sealer.update(base64.b64encode(raw)))
+
+    while not content.at_eof():
+        try:
+            async with asyncio.timeout(CHUNK_S_MAX):
+                piece = await content.readany()
+        except TimeoutError:
+            raise too_slow() from None
+        kept += piece
+        seen += len(piece)
+        if seen > size:
+            raise _cut()
+        whole = len(kept) // _GROUP * _GROUP
+        if whole:
+            ready = bytes(kept[:whole])
+            del kept[:whole]
+            await exchange.in_thread(lambda ready=ready: step(ready))  # type: ignore[misc]
+    if seen != size:
+        raise _cut()
+    await exchange.in_thread(lambda: step(bytes(kept)))
+
+
+def _cut() -> FhirProblem:
+    return problem(
+        400, "http.cut_body", "the size of the body differs from the declared one", "http.body"
+    )
+
+
+def _finished(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes) -> bytes:
+    writer.write(sealer.update(tail))
+    for piece in sealer.finish():
+        writer.write(piece)
+    return writer.finish()
+
+
+async def _created(
+    exchange: Exchange, record: bytes, height: int, key: CategoryKey, described: Resource
+) -> web.Response:
+    block = await exchange.in_thread(lambda: exchange.call.backend.store.block(height))
+    assert block is not None, "a committed height has its block"
+    at_ms = block.header.timestamp_ms
+    shown = {name: value for name, value in described.items() if name != "data"}
+    name = key.name
+    learnt = CatalogueItem(record, 1, name.category, name.author, at_ms, shown)
+    await exchange.in_thread(lambda: exchange.gateway.catalogue.add([learnt]))
+    fhir_id = record_id(record)
+    headers = {
+        **version_headers(1, at_ms),
+        "Location": f"{exchange.base}/{location('Binary', fhir_id, 1)}",
+    }
+    if exchange.prefer.back == "minimal":
+        return web.Response(status=201, headers=headers)
+    return answer(with_server_elements(shown, fhir_id, 1, at_ms), 201, headers)
+
+
+# Download
+
+
+async def read(exchange: Exchange) -> web.StreamResponse:
+    """`GET Binary/id`, also of one version: as a resource if the client asks for FHIR."""
+    version = version_named(exchange)
+    record = await record_named(exchange, "Binary", str(exchange.call.arguments["id"]))
+    stream = await exchange.gateway.reader.stream(exchange.requester, record, version)
+    entry = stream.entry
+    headers = version_headers(entry.version, entry.timestamp_ms)
+    if entry.version in if_none_match(exchange.request):
+        return web.Response(status=304, headers=headers)
+    parts = BinaryParts(stream.pieces, exchange.call.backend)
+    await parts.open()
+    if wants_resource(exchange.request, parts.media_type):
+        pieces = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
+        return await _sent(exchange, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
+    headers |= {**_INERT, "Content-Type": parts.media_type}
+    return await _sent(exchange, headers, parts.as_bytes())
+
+
+async def _sent(
+    exchange: Exchange, headers: dict[str, str], pieces: AsyncIterator[bytes]
+) -> web.StreamResponse:
+    first = await anext(pieces, b"")
+    response = web.StreamResponse(headers=headers)
+    if exchange.request.method == "HEAD":
+        return response
+    await response.prepare(exchange.request)
+    try:
+        async with asyncio.timeout(CHUNK_S_MAX):
+            await response.write(first)
+        async for piece in pieces:
+            for start in range(0, len(piece), CHUNK_BYTES):
+                async with asyncio.timeout(CHUNK_S_MAX):
+                    await response.write(piece[start : start + CHUNK_BYTES])
+    except Exception as error:
+        # Resetting the connection tells the client that the response is incomplete.
+        raise ConnectionResetError("broken off") from error
+    await response.write_eof()
+    return response

@@ -1,0 +1,127 @@
+"""Splits a sealed Binary while it is streamed: its media type, its data, its other members.
+
+Members of canonical JSON are sorted, so a Binary nearly always begins with "contentType" and
+"data". Any other is read as a whole. Must not know HTTP.
+"""
+
+import base64
+import binascii
+import re
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import Final
+
+from chain.errors import InvalidMessage
+from client.fhir_json import Value, canonical, parse
+from gateway.errors import Unreadable
+from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX
+from gateway.fhir.model.meta import with_server_elements
+from node.backend import Backend
+
+_DATA: Final = b'"data":"'
+_HEAD: Final = re.compile(rb'\{"contentType":"([ !#-\[\]-~]{1,255})",' + _DATA)
+_WHITE_SPACE: Final = (b" ", b"\\n", b"\\r", b"\\t")
+"""What base64Binary permits between its characters, as canonical JSON spells it."""
+_MEDIA_TYPE: Final = re.compile(r"[ -~]{1,255}\Z")
+_FALLBACK: Final = "application/octet-stream"
+
+Resource = dict[str, Value]
+
+
+def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
+    """The canonical JSON of a Binary before and after its base64; `rest` are its members after
+    "data"."""
+    before, _, after = canonical({"contentType": media_type, "data": "", **rest}).partition(
+        _DATA + b'"'
+    )
+    return before + _DATA, b'"' + after
+
+
+class BinaryParts:
+    """One Binary. Call `open`, then `as_bytes` or `as_fhir`, once."""
+
+    def __init__(self, pieces: AsyncIterator[bytes], backend: Backend) -> None:
+        self._pieces = pieces
+        self._backend = backend
+        self._members: Resource = {}
+        """Those read so far; never the data that is streamed."""
+        self._begun: bytes | None = None
+        """The beginning of the data; None if the Binary was read as a whole."""
+
+    async def open(self) -> None:
+        """Reads what comes before the data. Raises `Unreadable` if it is not a Binary."""
+        first = await anext(self._pieces, b"")
+        head = _HEAD.match(first)
+        if head is None:
+            await self._read_members(first)
+        else:
+            self._members, self._begun = {"contentType": head[1].decode()}, first[head.end() :]
+
+    @property
+    def media_type(self) -> str:
+        """The media type of the data."""
+        named = self._members.get("contentType")
+        return named if isinstance(named, str) and _MEDIA_TYPE.match(named) else _FALLBACK
+
+    async def as_bytes(self) -> AsyncIterator[bytes]:
+        """The decoded data."""
+        kept = b""
+        async for text in self._data():
+            decoded, kept = await self._backend.in_thread(partial(_decoded, kept + text))
+            yield decoded
+        if kept:
+            raise Unreadable("fhir.not_base64")
+
+    async def as_fhir(self, fhir_id: str, version: int, at_ms: int) -> AsyncIterator[bytes]:
+        """The resource for a response, with its id on this server, its version and time."""
+        opening = b"{"
+        if self._begun is not None:
+            yield canonical(self._members)[:-1] + b"," + _DATA
+            async for text in self._data():
+                yield text
+            opening = b'",'
+        whole = with_server_elements(self._members, fhir_id, version, at_ms)
+        yield opening + (await self._backend.in_thread(lambda: canonical(whole)))[1:]
+
+    async def _data(self) -> AsyncIterator[bytes]:
+        """The base64 as JSON spells it; leaves what follows it in `_members`."""
+        piece = self._begun
+        if piece is None:
+            data = self._members.get("data")
+            yield canonical(data)[1:-1] if isinstance(data, str) else b""
+            return
+        while piece is not None:
+            text, quote, after = piece.partition(b'"')
+            yield text
+            if quote:
+                after = after or await anext(self._pieces, b"")
+                await self._read_members(b"{" + after.removeprefix(b","))
+                return
+            piece = await anext(self._pieces, None)
+        raise Unreadable("fhir.not_a_binary")
+
+    async def _read_members(self, beginning: bytes) -> None:
+        text = bytearray(beginning)
+        async for more in self._pieces:
+            text += more
+            if len(text) > DOCUMENT_BYTES_MAX:
+                raise Unreadable("fhir.not_a_binary")
+        try:
+            value = await self._backend.in_thread(lambda: parse(bytes(text)))
+        except InvalidMessage as error:
+            raise Unreadable(error.code) from None
+        if not isinstance(value, dict) or value.get("resourceType") != "Binary":
+            raise Unreadable("fhir.not_a_binary")
+        self._members = value
+
+
+def _decoded(text: bytes) -> tuple[bytes, bytes]:
+    """The bytes of the whole groups in `text`, and the rest, which may end inside an escape."""
+    for each in _WHITE_SPACE:
+        text = text.replace(each, b"")
+    text = text.replace(b"\\/", b"/")
+    size = len(text.removesuffix(b"\\")) // 4 * 4
+    try:
+        return base64.b64decode(text[:size], validate=True), text[size:]
+    except binascii.Error:
+        raise Unreadable("fhir.not_base64") from None

@@ -1,0 +1,203 @@
+"""Transactions and batches (FHIR R4 §3.1.0.11).
+
+A FHIR transaction is one transaction of the ledger: it is never split, and refused as a whole if it
+does not fit (413). Each entry of a batch has a transaction of its own.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from gateway.fhir.http import errors, reads
+from gateway.fhir.http.composing import StepResult
+from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.negotiation import version_in
+from gateway.fhir.http.readings import READINGS, Reading
+from gateway.fhir.http.writes import carry_out, check_query, representation
+from gateway.fhir.model.bundles import (
+    BundleRequest,
+    Entry,
+    EntryResponse,
+    location,
+    read_bundle,
+    response_bundle,
+)
+from gateway.fhir.model.outcome import FhirProblem, Issue, outcome, problem
+from gateway.fhir.model.supported import Interaction
+
+BATCH_AT_ONCE_MAX: Final = 8
+"""Entries of a batch that are processed concurrently."""
+_LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
+_INTERACTIONS: Final[dict[str, Interaction]] = {
+    "POST": "create",
+    "PUT": "update",
+    "PATCH": "patch",
+    "DELETE": "delete",
+}
+
+
+async def bundle(exchange: Exchange) -> Resource:
+    """`POST` to the base URL."""
+    check_query(exchange)
+    value = await exchange.resource("Bundle")
+    asked = await exchange.in_thread(lambda: read_bundle(value))
+    if asked.kind == "transaction":
+        responses = await _transaction(exchange, asked)
+    else:
+        responses = await _batch(exchange, asked)
+    return await exchange.in_thread(lambda: response_bundle(asked.kind, responses))
+
+
+async def _transaction(exchange: Exchange, asked: BundleRequest) -> list[EntryResponse]:
+    await exchange.in_thread(lambda: _check_allowed(exchange, asked.entries))
+    read_entries = [
+        each for each in asked.entries if each.request is not None and each.request.is_read
+    ]
+    if read_entries and len(read_entries) < len(asked.entries):
+        raise FhirProblem(
+            400,
+            *(
+                Issue(
+                    "not-supported",
+                    "bundle.mixed",
+                    "a transaction either writes or reads",
+                    (each.request_expression("method"),),
+                    "read in a batch",
+                )
+                for each in read_entries
+            ),
+        )
+    if read_entries:
+        return await _read_all(exchange, read_entries)
+    if not asked.entries:
+        return []
+    try:
+        done = await carry_out(exchange, asked.entries)
+    except FhirProblem:
+        raise
+    except Exception as error:
+        raise _whole(errors.of(error)) from error
+    return [_response(exchange, each) for each in done]
+
+
+def _whole(refusal: FhirProblem) -> FhirProblem:
+    """Refusals by the ledger or the network concern the whole bundle."""
+    issues = (replace(each, expression=("Bundle",)) for each in refusal.issues)
+    return FhirProblem(refusal.status, *issues, headers=refusal.headers)
+
+
+def _check_allowed(exchange: Exchange, entries: Sequence[Entry]) -> None:
+    for each in entries:
+        request = each.request
+        assert request is not None, "an entry without a request was refused"
+        if request.is_read:
+            _reading(exchange, each)
+        else:
+            _check_type(each)
+            exchange.require(_LETTERS[request.method], request.type, each.request_expression("url"))
+
+
+def _check_type(entry: Entry) -> None:
+    assert entry.request is not None
+    try:
+        reads.known_type(entry.request.type)
+        reads.check_interaction(entry.request.type, _INTERACTIONS[entry.request.method], "http.url")
+    except FhirProblem as refusal:
+        raise refusal.inside(entry.request_expression("url")) from None
+
+
+async def _batch(exchange: Exchange, asked: BundleRequest) -> list[EntryResponse]:
+    places = asyncio.Semaphore(BATCH_AT_ONCE_MAX)
+
+    async def one(entry: Entry) -> EntryResponse:
+        async with places:
+            return await _alone(exchange, entry)
+
+    return list(await asyncio.gather(*(one(each) for each in asked.entries)))
+
+
+async def _alone(exchange: Exchange, entry: Entry) -> EntryResponse:
+    """One entry of a batch; its refusal does not affect the others."""
+    try:
+        if entry.problem is not None:
+            raise entry.problem  # noqa: TRY301 - it is reported like every other refusal
+        assert entry.request is not None, "an entry without a request has a problem"
+        _check_allowed(exchange, [entry])
+        if entry.request.is_read:
+            return await _read(exchange, entry)
+        (done,) = await carry_out(exchange, [entry])
+        return _response(exchange, done)
+    except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
+        refusal = errors.of(error)
+        return EntryResponse(refusal.status, outcome=refusal.document())
+
+
+async def _read_all(exchange: Exchange, entries: Sequence[Entry]) -> list[EntryResponse]:
+    """Several at once, so that their log entries share blocks; raises the first refusal."""
+    responses = []
+    for start in range(0, len(entries), BATCH_AT_ONCE_MAX):
+        some = [_read(exchange, each) for each in entries[start : start + BATCH_AT_ONCE_MAX]]
+        for result in await asyncio.gather(*some, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            responses.append(result)
+    return responses
+
+
+async def _read(exchange: Exchange, entry: Entry) -> EntryResponse:
+    request = entry.request
+    assert request is not None, "an entry without a request was refused"
+    reading, arguments = _reading(exchange, entry)
+    found = await reading.work(exchange.of_entry(entry, arguments))
+    if isinstance(found, reads.FoundVersion):
+        response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
+        known, place = request.if_none_match, entry.request_expression("ifNoneMatch")
+        if known is not None and version_in(known, place) == found.version:
+            return replace(response, status=304, resource=None)
+    else:
+        response = EntryResponse(200, resource=found)
+    return replace(response, resource=None) if request.method == "HEAD" else response
+
+
+def _reading(exchange: Exchange, entry: Entry) -> tuple[Reading, Mapping[str, str]]:
+    """The interaction that the entry's URL names, if the token allows it, and its arguments."""
+    assert entry.request is not None, "an entry without a request was refused"
+    place, path = entry.request_expression("url"), entry.request.path
+    method = "POST" if entry.request.method == "POST" else "GET"
+    for reading in READINGS:
+        arguments = reading.arguments(path) if reading.method == method else None
+        if arguments is None:
+            continue
+        if reading.permissions:
+            resource_type = reading.resource_type or reads.known_type(arguments["type"], place)
+            exchange.require(reading.permissions, resource_type, place)
+        return reading, arguments
+    raise problem(
+        400,
+        "bundle.unsupported_read",
+        "not the URL of a read, search, history or operation, relative to the base",
+        place,
+        code="not-supported",
+    )
+
+
+def _response(exchange: Exchange, done: StepResult) -> EntryResponse:
+    written = done.version is not None and done.fhir_id is not None
+    place = None
+    if done.fhir_id is not None and done.version is not None:
+        place = location(done.step.type, done.fhir_id, done.version)
+    elif done.fhir_id is not None and done.status == 200:
+        place = f"{done.step.type}/{done.fhir_id}"
+    whole = exchange.prefer.back == "representation" and written and done.resource is not None
+    said = None
+    if exchange.prefer.back == "OperationOutcome":
+        said = outcome(())
+    return EntryResponse(
+        done.status,
+        place,
+        done.version,
+        done.updated_ms,
+        representation(done) if whole else None,
+        said,
+    )

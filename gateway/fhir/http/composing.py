@@ -1,0 +1,435 @@
+"""Turns the entries of a bundle, or a single write, into one transaction of the ledger.
+
+`fhir.planning` determines the steps; here they are checked against the state: ids and owners,
+authors, current versions, keys. Everything that can be refused is refused before anything is sent.
+"""
+
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from typing import Final
+
+from chain.errors import Rejected
+from client.fhir_json import canonical
+from gateway.fhir.http import ledger_resources, own_ids
+from gateway.fhir.http.conditions import matching
+from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.ledger_resources import LEDGER_TYPES
+from gateway.fhir.http.patient_entries import PatientEntries
+from gateway.fhir.http.unchanged import unchanged
+from gateway.fhir.model.bundles import Entry
+from gateway.fhir.model.careplans import without_ledger_extensions
+from gateway.fhir.model.categories import categories
+from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
+from gateway.fhir.model.outcome import Issue, problem, refuse
+from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
+from gateway.fhir.model.patient_links import without_links
+from gateway.fhir.model.planning import (
+    ExternalReference,
+    Lookup,
+    Plan,
+    Step,
+    lookups,
+    plan,
+)
+from gateway.records.record_index import CatalogueItem
+from gateway.records.writing import Destination, Draft
+from ledger import queries
+from ledger.access.decision import target_of
+from ledger.ids import new_record_id, owner_of
+from ledger.schema.consent import AccessRequest
+from ledger.schema.record import RecordEntry
+from ledger.state import DecodedState
+from node.backend import Busy
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+OVERTAKEN: Final = "record.version_out_of_order"
+"""The rejection of a write that another one has preceded."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class StepResult:
+    """The outcome of one step. `resource` is as it was sealed; None if nothing was written."""
+
+    step: Step
+    status: int
+    fhir_id: str | None
+    version: int | None = None
+    updated_ms: int | None = None
+    resource: Resource | None = None
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Change:
+    """A step that writes a record. `destination` is None for a retraction."""
+
+    step: Step
+    record: bytes
+    version: int
+    destination: Destination | None
+    content: bytes
+
+
+class Composer:
+    """Builds and commits one transaction."""
+
+    def __init__(self, exchange: Exchange, entries: Sequence[Entry]) -> None:
+        self._exchange = exchange
+        self._gateway = exchange.gateway
+        self._entries = tuple(map(_without_ours, entries))
+        self._patients = PatientEntries(exchange, self._entries)
+
+    async def destination(self) -> Destination:
+        """Where the resource belongs that the only entry creates, for a caller that writes it
+        itself. Raises `FhirProblem` as `carry_out` does."""
+        found = await matching(self._exchange, lookups(self._entries))
+        _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
+        assert change.destination is not None, "the entry creates a resource"
+        return change.destination
+
+    async def carry_out(self) -> list[StepResult]:
+        """Commits what the entries ask for; returns the results in the order of the bundle.
+
+        Raises `FhirProblem` if nothing was done, `Rejected`, `InvalidMessage`, `Busy`, `NoQuorum`.
+        """
+        conditions = await self._exchange.in_thread(lambda: lookups(self._entries))
+        names = any(each.request and each.request.new_name for each in self._entries)
+        async with AsyncExitStack() as held:
+            if conditions or names:
+                # The second of two concurrent conditional creates has to find what the first made.
+                await held.enter_async_context(self._gateway.catalogue.conditional)
+            await held.enter_async_context(
+                self._gateway.known_patients.claimed(self._patients.people)
+            )
+            if conditions or names or self._patients.people:
+                await self._gateway.readiness.resumed()
+            found = await matching(self._exchange, conditions)
+            steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
+            done = await self._without_effect(changes)
+            changes = [each for each in changes if each.step.entry.index not in done]
+            done |= await self._commit(changes, drafts)
+        return [
+            done.get(each.entry.index) or _unchanged(each)
+            for each in sorted(steps, key=lambda each: each.entry.index)
+        ]
+
+    async def _without_effect(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
+        """The results of the updates that need no new version."""
+        updates = [each for each in changes if each.step.action == "update"]
+        same = await unchanged(
+            self._exchange, {each.record: (each.step.type, each.content) for each in updates}
+        )
+        return {
+            each.step.entry.index: _done(replace(each, version=kept.version), kept.timestamp_ms)
+            for each in updates
+            if (kept := same.get(each.record)) is not None and kept.version == each.version - 1
+        }
+
+    # Checks before anything is sent.
+
+    def _compose(
+        self, found: Mapping[Lookup, Sequence[str]]
+    ) -> tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]:
+        for each in self._entries:
+            self._patients.check_references(each, found)
+        planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
+        with self._exchange.call.backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            self._check_external_references(state, planned)
+            return self._changes(state, planned.steps)
+
+    def _assign(self, entry: Entry, owner: Owner) -> str:
+        """The id of a new resource, which begins with its owner's."""
+        request, random = entry.request, self._gateway.submitter.random
+        if request is not None and request.new_name is not None:
+            name = (request.type, request.new_name)
+            return record_id(own_ids.new_record(self._gateway, self._owner(entry, owner), *name))
+        return record_id(new_record_id(self._owner(entry, owner), random(16)))
+
+    def _owner(self, entry: Entry, owner: Owner) -> bytes:
+        match owner:
+            case NewPatient():
+                if owner.index == entry.index:
+                    return self._patients.assign(entry)
+                return self._patients.pseudonym(owner.index)
+            case KnownPatient():
+                # The check of external references verifies that the patient exists.
+                return owner.patient
+            case OwnOrganization():
+                return self._gateway.submitter.owner
+
+    def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
+        issues = [
+            Issue(
+                "not-found",
+                "reference.unknown",
+                "the target of the reference does not exist on this server",
+                (each.expression,),
+            )
+            for each in planned.external
+            if not self._is_there(state, each)
+        ]
+        refusal = refuse(422, issues)
+        if refusal is not None:
+            raise refusal
+
+    def _is_there(self, state: DecodedState, external: ExternalReference) -> bool:
+        if external.type in LEDGER_TYPES:
+            return ledger_resources.is_there(state, external.type, external.id)
+        owner = to_pseudonym(external.id)
+        if owner is not None and external.type == "Patient":
+            found = queries.principal(state, owner)
+            return found is not None and found.kind == "patient"
+        record = to_record(external.id)
+        entry = None if record is None else queries.record(state, record)
+        if record is None or entry is None or entry.retracted:
+            return False
+        if external.version is not None and int(external.version) > entry.version:
+            return False
+        return self._gateway.catalogue.type_of(record) in {None, external.type}
+
+    def _changes(
+        self, state: DecodedState, steps: tuple[Step, ...]
+    ) -> tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]:
+        changes: list[_Change] = []
+        drafts: list[tuple[Step, AccessRequest]] = []
+        written = {
+            record: step
+            for step in steps
+            if step.resource is not None and (record := to_record(step.id or "")) is not None
+        }
+        chosen = categories(written, lambda record: _stored_category(state, record))
+        for step in steps:
+            self._check_put_creates(step)
+            if step.type in LEDGER_TYPES and step.action != "read":
+                drafts.append((step, ledger_resources.draft(self._exchange, step)))
+            elif step.action == "create":
+                changes.append(self._creation(step, chosen))
+            elif step.action == "keep":
+                self._patients.check_found(step)
+            elif step.action in {"update", "delete"} and step.id is not None:
+                change = self._revision(state, step)
+                if change is not None:
+                    changes.append(change)
+        return steps, changes, drafts
+
+    def _check_put_creates(self, step: Step) -> None:
+        """Checks a PUT that has found nothing to replace."""
+        request, place = step.entry.request, step.entry.request_expression
+        assert request is not None, "a step has a request"
+        if request.new_name is not None:
+            if own_ids.exists(self._gateway, step.type, request.new_name):
+                raise Rejected(OVERTAKEN, "record")
+            if step.action != "create":
+                raise problem(
+                    409,
+                    "patient.other_id",
+                    "a Patient with this number exists under another id",
+                    place("url"),
+                    fix="update that one: PUT Patient?identifier=system|value",
+                )
+        if step.action == "create" and request.if_match is not None:
+            raise problem(
+                412, "record.other_version", "there is no such resource", place("ifMatch")
+            )
+
+    def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
+        assert step.id is not None, "what is created got its id"
+        assert step.resource is not None, "and has a content"
+        record = bytes.fromhex(step.id)
+        destination = Destination(owner_of(record), chosen[record])
+        return _Change(step, record, 1, destination, canonical(step.resource))
+
+    def _revision(self, state: DecodedState, step: Step) -> _Change | None:
+        """An update or a retraction; None if the record is already retracted."""
+        record, entry = self._revised(state, step)
+        if entry.retracted:
+            if step.action == "update":
+                raise problem(
+                    410, "record.retracted", "it is deleted", step.entry.request_expression("url")
+                )
+            return None
+        request = step.entry.request
+        assert request is not None, "a step has a request"
+        if request.if_match is not None and request.if_match != entry.version:
+            raise problem(
+                412,
+                "record.other_version",
+                "the resource has been changed since that version",
+                step.entry.request_expression("ifMatch"),
+                fix="read it again, and apply your change to the current version",
+            )
+        if request.based_on not in {None, entry.version}:
+            raise Rejected(OVERTAKEN, "version")
+        if step.action == "delete":
+            return _Change(step, record, entry.version + 1, None, b"")
+        assert step.resource is not None, "an update has a content"
+        self._patients.check_update(step, record, entry.version)
+        target = target_of(state, record)
+        assert target is not None, "it stands in the state"
+        destination = Destination(owner_of(record), target.category)
+        return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
+
+    def _revised(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
+        """The existing record, if our organisation may change it."""
+        assert step.id is not None, "an update or a deletion names something"
+        record = self._record_of(step)
+        entry = None if record is None else queries.record(state, record)
+        if record is None or entry is None:
+            if step.action == "update":
+                raise problem(
+                    405,
+                    "fhir.update_as_create",
+                    "only the server assigns ids of 32 or 64 hex digits",
+                    step.entry.request_expression("url"),
+                    fix="create it with POST, or under an id of another form",
+                )
+            raise problem(
+                404,
+                "resource.unknown",
+                "no resource of this type has this id",
+                step.entry.request_expression("url"),
+            )
+        if self._gateway.catalogue.type_of(record) not in {None, step.type}:
+            raise problem(
+                404,
+                "resource.unknown",
+                "no resource of this type has this id",
+                step.entry.request_expression("url"),
+            )
+        if entry.organization != self._gateway.submitter.member:
+            raise problem(
+                403,
+                "record.not_author",
+                "only the organisation that wrote it may change it",
+                step.entry.request_expression("url"),
+            )
+        return record, entry
+
+    def _record_of(self, step: Step) -> bytes | None:
+        assert step.id is not None
+        owner = to_pseudonym(step.id)
+        if owner is None or step.type != "Patient":
+            return to_record(step.id)
+        with self._gateway.catalogue.view(self._exchange.requester) as view:
+            found = view.everything(owner, None, ("Patient",))
+        return found[0] if found else None
+
+    # The transaction.
+
+    async def _commit(
+        self, changes: Sequence[_Change], drafts: Sequence[tuple[Step, AccessRequest]]
+    ) -> dict[int, StepResult]:
+        if not changes and not drafts:
+            return {}
+        gateway = self._gateway
+        destinations = [
+            each.destination
+            for each in changes
+            if each.destination is not None and not self._patients.is_new(each.destination.owner)
+        ]
+
+        def compose(draft: Draft) -> None:
+            for each in changes:
+                _add(draft, each)
+            for _, request in drafts:
+                draft.builder.add(request)
+
+        async with gateway.catalogue.being_written([each.record for each in changes]):
+            written = await gateway.writer.write(destinations, compose, patients=self._patients.new)
+            updated_ms = await self._exchange.in_thread(
+                lambda: _time_of(self._exchange, written.committed.height)
+            )
+            await self._exchange.in_thread(lambda: self._keep(changes, updated_ms))
+        asked = {step.entry.index: await self._drafted(step, each) for step, each in drafts}
+        return {each.step.entry.index: _done(each, updated_ms) for each in changes} | asked
+
+    async def _drafted(self, step: Step, request: AccessRequest) -> StepResult:
+        kept = await self._exchange.in_thread(
+            lambda: ledger_resources.requested(self._exchange, request)
+        )
+        fhir_id = str(kept.resource["id"])
+        return StepResult(step, 201, fhir_id, kept.version, kept.updated_ms, kept.resource)
+
+    def _keep(self, changes: Sequence[_Change], updated_ms: int) -> None:
+        """Updates vault and catalogue. The transaction is committed, so failures here are only
+        logged: the data can be recovered from the chain."""
+        gateway = self._gateway
+        try:
+            deleted = [each.record for each in changes if each.step.action == "delete"]
+            gateway.catalogue.add(self._learnt(changes, updated_ms), deleted)
+        except (Busy, OSError) as failure:
+            gateway.readiness.missed()
+            _LOG.error(
+                "a write was committed, and will be indexed when the database works again",
+                extra={"exception": type(failure).__name__},
+            )
+
+    def _learnt(self, changes: Sequence[_Change], updated_ms: int) -> list[CatalogueItem]:
+        written = [each for each in changes if each.step.action != "delete"]
+        with self._exchange.call.backend.store.snapshot() as state:
+            targets = {each.record: target_of(DecodedState(state), each.record) for each in written}
+        learnt: list[CatalogueItem] = []
+        for each in written:
+            target, resource = targets[each.record], each.step.resource
+            assert target is not None, "it was committed"
+            assert resource is not None, "it has a content"
+            learnt.append(
+                CatalogueItem(
+                    each.record,
+                    each.version,
+                    target.category,
+                    target.author,
+                    updated_ms,
+                    resource,
+                )
+            )
+        return learnt
+
+
+def _without_ours(entry: Entry) -> Entry:
+    """Removes what the ledger says about a care plan or a patient, which a client may send back
+    after a read, and which must not be sealed."""
+    resource = entry.resource
+    if resource is not None and resource.get("resourceType") == "Patient":
+        return replace(entry, resource=without_links(resource))
+    if resource is None or resource.get("resourceType") not in {"CarePlan", "Goal"}:
+        return entry
+    return replace(entry, resource=without_ledger_extensions(resource))
+
+
+def _add(draft: Draft, change: _Change) -> None:
+    match change.step.action:
+        case "create":
+            assert change.destination is not None
+            draft.put(change.destination, change.content, change.record)
+        case "update":
+            assert change.destination is not None
+            draft.amend(change.destination, change.record, change.version, change.content)
+        case _:
+            draft.retract(change.record, change.version)
+
+
+def _time_of(exchange: Exchange, height: int) -> int:
+    block = exchange.call.backend.store.block(height)
+    assert block is not None, "a committed height has its block"
+    return block.header.timestamp_ms
+
+
+def _done(change: _Change, updated_ms: int) -> StepResult:
+    status = {"create": 201, "update": 200}.get(change.step.action, 204)
+    resource = None if change.step.action == "delete" else change.step.resource
+    fhir_id = record_id(change.record)
+    return StepResult(change.step, status, fhir_id, change.version, updated_ms, resource)
+
+
+def _unchanged(step: Step) -> StepResult:
+    """The result of a conditional create that found a match, of deleting what is deleted, and of a
+    read, which is carried out elsewhere."""
+    return StepResult(step, 204 if step.action == "delete" else 200, step.id)
+
+
+def _stored_category(state: DecodedState, record: bytes) -> bytes | None:
+    target = target_of(state, record)
+    return None if target is None else target.category

@@ -1,0 +1,187 @@
+"""`Patient/{id}/$everything`: all that the caller may see of a patient, logged, then opened.
+
+The first request logs one entry for each category and author. Further pages, and the filters, are
+answered from the catalogue, like a search.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from client.fhir_json import Number, Value
+from gateway.errors import Denied, TooLarge, Unavailable, Unknown
+from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.errors import unknown
+from gateway.fhir.http.finding import TRIES_MAX, index_opened, pseudonyms, read_page
+from gateway.fhir.http.inputs import Inputs
+from gateway.fhir.http.limits import EVERYTHING_RECORDS_MAX
+from gateway.fhir.http.own_ids import parse_search
+from gateway.fhir.http.reads import known_type, resolved_id
+from gateway.fhir.http.resources import presented
+from gateway.fhir.http.searches import remarks, searched
+from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.search.index import Position
+from gateway.fhir.model.search.parameters import parameters_of
+from gateway.fhir.model.search.query import COUNT_MAX, PAGE
+from gateway.fhir.model.supported import LASTING_TYPES, SUPPORTED
+from gateway.records.reading import Opened
+from gateway.records.record_index_view import View
+from ledger.identity.persons import same_person
+from ledger.ids import owner_of
+
+_PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
+_CARE_DATES: Final = (
+    "period",
+    "date",
+    "effective-time",
+    "started",
+    "whenhandedover",
+    "collected",
+    "authored",
+    "created",
+)
+"""The first of these parameters that a type has says when the care took place."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Parameters:
+    """`count` is 0 for all at once. `outside` is a search value for the dates that are left out."""
+
+    owner: bytes
+    since_ms: int | None
+    types: tuple[str, ...]
+    count: int
+    outside: str
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Page:
+    """One page: the opened records in `records`, of `total`."""
+
+    records: tuple[bytes, ...]
+    opened: Mapping[bytes, Opened]
+    total: int
+    following: Position | None
+
+
+async def everything(exchange: Exchange) -> Resource:
+    """`Patient/{id}/$everything`, by GET or POST."""
+    fhir_id = await resolved_id(exchange, "Patient", exchange.call.arguments["id"])
+    record = to_record(fhir_id)
+    owner = to_pseudonym(fhir_id) if record is None else owner_of(record)
+    if owner is None:
+        raise unknown()
+    inputs = await Inputs.of(exchange, _PARAMETERS)
+    values = inputs.values
+    ends = (("start", "eb"), ("end", "sa"))
+    asked = _Parameters(
+        owner,
+        inputs.instant("_since"),
+        tuple(map(known_type, values["_type"].split(","))) if "_type" in values else (),
+        inputs.count(COUNT_MAX) or 0,
+        ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
+    )
+    page = await _page(exchange, asked, inputs.position())
+    return await exchange.in_thread(lambda: _bundle(exchange, page, inputs.links(page.following)))
+
+
+async def _page(exchange: Exchange, asked: _Parameters, position: Position | None) -> _Page:
+    for _ in range(TRIES_MAX):
+        opened = await _opened(exchange, asked.owner) if position is None else {}
+        records = await exchange.in_turn(lambda: _records(exchange, asked))
+        page, following = _cut(records, asked.count, position)
+        read = await read_page(exchange, page, opened)
+        if read is not None:
+            page = tuple(each for each in page if each in read)
+            if not page:
+                exchange.left_out.refuse_if_unavailable()
+            return _Page(page, read, len(records), following)
+    raise Unavailable("access.unsettled", "the consents changed while it was read")
+
+
+async def _opened(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
+    """Opens all that the caller may see, with one log entry for each category and author, and adds
+    it to the catalogue. Of a person with several pseudonyms, what the caller may see of each."""
+    persons = await pseudonyms(exchange, [owner])
+    opened: list[Opened] = []
+    denied: list[Denied] = []
+    for each in persons:
+        try:
+            outcomes = await exchange.gateway.reader.open_groups(exchange.requester, each)
+            opened += exchange.left_out.sift(outcomes.items()).values()
+        except Unknown:
+            raise unknown() from None
+        except Denied as refusal:
+            denied.append(refusal)
+    if len(denied) == len(persons):
+        raise denied[0]
+    await index_opened(exchange, opened)
+    return {each.record: each for each in opened}
+
+
+def _records(exchange: Exchange, asked: _Parameters) -> tuple[bytes, ...]:
+    with exchange.view() as view:
+        found = [
+            record
+            for owner in same_person(view.state, asked.owner)
+            for record in view.everything(owner, asked.since_ms, asked.types)
+        ]
+        seen = tuple(each for each in found if _may_read(exchange, view.type_seen(each)))
+        if asked.outside:
+            outside = set(_outside(exchange, view, asked))
+            seen = tuple(each for each in seen if each not in outside)
+    if len(seen) > EVERYTHING_RECORDS_MAX:
+        raise TooLarge
+    return seen
+
+
+def _outside(exchange: Exchange, view: View, asked: _Parameters) -> Iterator[bytes]:
+    """The records of care that ended before `start` or began after `end`."""
+    for each in set(asked.types or SUPPORTED) - LASTING_TYPES:
+        known = parameters_of(each)
+        name = next((name for name in _CARE_DATES if name in known), None)
+        if name is not None and "patient" in known:
+            patient = ("patient", f"Patient/{asked.owner.hex()}")
+            query = parse_search(exchange, each, [patient, (name, asked.outside)])
+            query = replace(query, count=COUNT_MAX, total="none")
+            found = view.find(query)
+            yield from found.matches
+            while found.next is not None:
+                found = view.find(query, found.next)
+                yield from found.matches
+
+
+def _may_read(exchange: Exchange, resource_type: str | None) -> bool:
+    return resource_type is not None and exchange.may("r", resource_type)
+
+
+def _cut(
+    records: tuple[bytes, ...], count: int, position: Position | None
+) -> tuple[tuple[bytes, ...], Position | None]:
+    """The page of `count` records (0: all) after `position`."""
+    start = 0
+    if position is not None:
+        start = position.offset
+        if position.after in records:
+            start = records.index(position.after) + 1
+    if count == 0:
+        return records[start:], None
+    page = records[start : start + count]
+    end = start + len(page)
+    following = Position(0, end, page[-1]) if page and end < len(records) else None
+    return page, following
+
+
+def _bundle(exchange: Exchange, page: _Page, links: list[Value]) -> Resource:
+    bundle: Resource = {
+        "resourceType": "Bundle",
+        "type": "searchset",
+        "total": Number(str(page.total)),
+        "link": links,
+    }
+    entries: list[Value] = [
+        searched(exchange, presented(exchange.gateway, page.opened[each]), "match")
+        for each in page.records
+    ]
+    entries += remarks(exchange)
+    return {**bundle, "entry": entries} if entries else bundle

@@ -1,0 +1,200 @@
+"""The history of a resource, of a type and of all types, in pages (FHIR R4 §3.1.0.12).
+
+Every version that is returned is decided and logged. The history of many resources lists them, so
+it follows the rules of a search.
+"""
+
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from client.fhir_json import Number, Value
+from gateway.errors import ReadRefused, TooLarge, Unavailable, Unreadable
+from gateway.fhir.http import errors, patient_searches
+from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.inputs import Inputs
+from gateway.fhir.http.limits import HISTORY_VERSIONS_MAX
+from gateway.fhir.http.reads import (
+    check_interaction,
+    known_type,
+    named,
+    opened_resource,
+    record_named,
+)
+from gateway.fhir.http.resources import presented
+from gateway.fhir.http.searches import searchable_types
+from gateway.fhir.model.identity import etag, instant, record_id
+from gateway.fhir.model.outcome import outcome as operation_outcome
+from gateway.fhir.model.search.index import Position, Version
+from gateway.fhir.model.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
+from gateway.records.reading import Opened
+from ledger import queries
+from ledger.state import StateReader
+
+_PARAMETERS: Final = ("_at", "_count", "_since", "_page")
+
+
+@dataclass(frozen=True, slots=True)
+class _Wanted:
+    """`count` versions from `since_ms` on, which were current at some time during `at`."""
+
+    count: int
+    since_ms: int | None
+    at: DateRange
+
+    @staticmethod
+    def of(inputs: Inputs) -> "_Wanted":
+        return _Wanted(
+            inputs.count(HISTORY_VERSIONS_MAX) or HISTORY_VERSIONS_MAX,
+            inputs.instant("_since"),
+            inputs.date("_at") or DateRange(OPEN_LOW_MS, OPEN_HIGH_MS),
+        )
+
+    def numbers(self, state: StateReader, record: bytes) -> range:
+        """The wanted versions of `record`, oldest first. Their times never fall."""
+        current = queries.record(state, record)
+        every = range(1, 1 if current is None else current.version + 1)
+
+        def before(at_ms: int) -> int:
+            return bisect_left(every, at_ms, key=lambda each: _time(state, record, each))
+
+        first = max(before(self.since_ms or 0), before(self.at.low + 1) - 1)
+        return every[first : before(self.at.high)]
+
+
+async def of_resource(exchange: Exchange) -> Resource:
+    """`GET Type/id/_history`."""
+    resource_type, fhir_id = named(exchange)
+    check_interaction(resource_type, "history-instance", "http.type")
+    inputs = await Inputs.of(exchange, _PARAMETERS)
+    wanted, position = _Wanted.of(inputs), inputs.position()
+    record = await record_named(exchange, resource_type, fhir_id)
+    reader = exchange.gateway.reader
+
+    def look() -> tuple[range, int]:
+        with exchange.call.backend.store.snapshot() as state:
+            current = queries.record(state, record)
+            if current is None:
+                raise errors.unknown()
+            last_whole = current.version - 1 if current.retracted else current.version
+            return wanted.numbers(state, record), last_whole
+
+    numbers, last_whole = await exchange.in_thread(look)
+    rest = range(numbers.start, numbers.stop if position is None else position.offset)[::-1]
+    page = [
+        Version(record, each, resource_type, each > last_whole) for each in rest[: wanted.count]
+    ]
+    outcomes = await _opened(exchange, page)
+    if not outcomes:
+        # Only those who may read a version may learn that there is a history.
+        last = await reader.open_version(exchange.requester, record, last_whole)
+        await opened_resource(exchange, resource_type, last)
+    for each in outcomes.values():
+        if isinstance(each, ReadRefused):
+            raise each
+        await opened_resource(exchange, resource_type, each)
+    following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
+    bundle = await exchange.in_thread(lambda: _bundle(exchange, page, outcomes))
+    return {**bundle, "total": Number(str(len(numbers))), "link": inputs.links(following)}
+
+
+async def of_many(exchange: Exchange) -> Resource:
+    """`GET Type/_history` and `GET _history`."""
+    if "type" in exchange.call.arguments:
+        types: Sequence[str] = [known_type(exchange.call.arguments["type"])]
+        check_interaction(types[0], "history-type", "http.type")
+    else:
+        types = searchable_types(exchange)
+    patients = patient_searches.lists_patients(exchange, types)
+    inputs = await Inputs.of(exchange, _PARAMETERS)
+    wanted, position = _Wanted.of(inputs), inputs.position()
+
+    def look() -> tuple[list[Version], Position | None]:
+        with exchange.view() as view:
+            found = view.history(types, wanted.since_ms, wanted.count, position, patients=patients)
+        with exchange.call.backend.store.snapshot() as state:
+            page = [
+                each
+                for each in found.versions
+                if each.version in wanted.numbers(state, each.record)
+            ]
+        return page, found.next
+
+    page, following = await exchange.in_turn(look)
+    outcomes = await _opened(exchange, page)
+    bundle = await exchange.in_thread(lambda: _bundle(exchange, page, outcomes))
+    return {**bundle, "link": inputs.links(following)}
+
+
+async def _opened(
+    exchange: Exchange, page: Sequence[Version]
+) -> dict[Version, Opened | ReadRefused]:
+    whole = [each for each in page if not each.deleted]
+    asked = [(each.record, each.version) for each in whole]
+    return dict(
+        zip(whole, await exchange.gateway.reader.versions(exchange.requester, asked), strict=True)
+    )
+
+
+def _time(state: StateReader, record: bytes, version: int) -> int:
+    entry = queries.record_version(state, record, version)
+    assert entry is not None, "the ledger keeps every version"
+    return entry.timestamp_ms
+
+
+def _bundle(
+    exchange: Exchange, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadRefused]
+) -> Resource:
+    entries: list[Value] = [
+        entry for each in page if (entry := _entry(exchange, each, outcomes.get(each)))
+    ]
+    if warnings := list(exchange.left_out.warnings()):
+        # Every entry of a history has a request and a response (bdl-3, bdl-4).
+        request: Resource = {"method": "GET", "url": exchange.path[1:]}
+        entries.append(
+            {
+                "request": request,
+                "response": {"status": "200", "outcome": operation_outcome(warnings)},
+            }
+        )
+    bundle: Resource = {"resourceType": "Bundle", "type": "history"}
+    return {**bundle, "entry": entries} if entries else bundle
+
+
+def _entry(
+    exchange: Exchange, version: Version, outcome: Opened | ReadRefused | None
+) -> Resource | None:
+    """None if the caller may not see this version. One that does not open has the reason in
+    `response.outcome`, so that it neither hides the others nor goes unnoticed."""
+    url = f"{version.type}/{record_id(version.record)}"
+    method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
+    if version.deleted:
+        method, status = "DELETE", "204"
+    at_ms = _time(exchange.call.backend.store.state, version.record, version.version)
+    response: Resource = {
+        "status": status,
+        "etag": etag(version.version),
+        "lastModified": instant(at_ms),
+    }
+    entry: Resource = {
+        "fullUrl": f"{exchange.base}/{url}",
+        "request": {"method": method, "url": version.type if method == "POST" else url},
+        "response": response,
+    }
+    if isinstance(outcome, Opened):
+        try:
+            resource = presented(exchange.gateway, outcome)
+        except Unreadable as refusal:
+            outcome = refusal
+        else:
+            # Its author may have sealed another type then, for which the token need not be valid.
+            return (
+                {**entry, "resource": resource}
+                if resource["resourceType"] == version.type
+                else None
+            )
+    if isinstance(outcome, Unavailable | Unreadable | TooLarge):
+        response["outcome"] = errors.of(outcome).document()
+        return entry
+    return entry if version.deleted else None

@@ -1,0 +1,133 @@
+"""The parameters of an operation or a history, from the URL and from a Parameters resource, and the
+links to their pages."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from client.fhir_json import Number, Value, canonical
+from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.reads import unknown_parameter
+from gateway.fhir.http.searches import PAGE_KEY, requester_bytes
+from gateway.fhir.model.identity import to_milliseconds
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.search.index import Position
+from gateway.fhir.model.search.paging import open_position, seal_position
+from gateway.fhir.model.search.query import PAGE, PARAMETERS_MAX, QUERY_CHARACTERS_MAX
+from gateway.fhir.model.search.ranges import DateRange, parse_date
+
+_LISTS: Final = frozenset({"_type", "type", "profile"})
+"""These may be repeated, which means the same as commas."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Inputs:
+    """`values` are spelled as in a URL. Methods raise `FhirProblem` (400) for a wrong value."""
+
+    exchange: Exchange
+    values: Mapping[str, str]
+
+    @staticmethod
+    async def of(exchange: Exchange, known: Collection[str]) -> "Inputs":
+        """Reads them; names that are not `known` are refused."""
+        pairs = exchange.query
+        if exchange.has_body:
+            sent = (await exchange.resource("Parameters")).get("parameter", [])
+            if not isinstance(sent, list) or len(sent) > PARAMETERS_MAX:
+                raise _wrong_parameter(f"a list of at most {PARAMETERS_MAX} parameters expected")
+            pairs += await exchange.in_thread(lambda: [_pair(each) for each in sent])
+        if sum(len(value) for _, value in pairs) > QUERY_CHARACTERS_MAX:
+            raise _wrong_parameter(f"at most {QUERY_CHARACTERS_MAX} characters expected")
+        values: dict[str, str] = {}
+        for name, value in pairs:
+            if name not in known:
+                raise unknown_parameter()
+            if name in values and name not in _LISTS:
+                raise problem(400, "search.repeated", "given more than once", f"http.{name}")
+            values[name] = f"{values[name]},{value}" if name in values else value
+        return Inputs(exchange, values)
+
+    def instant(self, name: str) -> int | None:
+        """Milliseconds since 1970. A space is the plus of a zone that the client did not escape."""
+        if name not in self.values:
+            return None
+        at_ms = to_milliseconds(self.values[name].replace(" ", "+"))
+        if at_ms is None:
+            raise _wrong(name, "an instant with its zone expected")
+        return at_ms
+
+    def date(self, name: str) -> DateRange | None:
+        """A date of any precision; without a zone, in the operator's."""
+        if name not in self.values:
+            return None
+        found = parse_date(self.values[name], self.exchange.gateway.time_zone)
+        if found is None:
+            raise _wrong(name, "a date expected")
+        return found
+
+    def count(self, most: int) -> int | None:
+        """`_count`, up to `most`."""
+        text = self.values.get("_count")
+        if text is None:
+            return None
+        if not (text.isascii() and text.isdigit()) or len(text) > 9 or int(text) == 0:
+            raise _wrong("_count", "a number above 0 expected")
+        return min(int(text), most)
+
+    def position(self) -> Position | None:
+        """Where the page begins; None for the first one."""
+        return open_position(self.values[PAGE], *self._binding()) if PAGE in self.values else None
+
+    def links(self, following: Position | None) -> list[Value]:
+        """Bundle.link: this page, and the one at `following`."""
+        pages = {"self": self.values.get(PAGE)}
+        if following is not None:
+            pages["next"] = seal_position(following, *self._binding())
+        return [
+            {"relation": name, "url": self.exchange.base + self._url(page)}
+            for name, page in pages.items()
+        ]
+
+    def _url(self, page: str | None) -> str:
+        pairs = sorted(each for each in self.values.items() if each[0] != PAGE)
+        pairs += [] if page is None else [(PAGE, page)]
+        query = urlencode(pairs, quote_via=quote, safe=",:|/")
+        return f"{self.exchange.path}?{query}".removesuffix("?")
+
+    def _binding(self) -> tuple[bytes, bytes, int, bytes]:
+        gateway = self.exchange.gateway
+        digest = sha256(self._url(None).encode()).digest()[:16]
+        now_ms = gateway.submitter.clock.wall_ms()
+        return digest, gateway.vault.derive(PAGE_KEY), now_ms, requester_bytes(self.exchange)
+
+
+def _pair(parameter: Value) -> tuple[str, str]:
+    members = parameter if isinstance(parameter, dict) else {}
+    name = members.get("name")
+    values = [value for key, value in members.items() if key.startswith("value")]
+    if not isinstance(name, str) or len(values) != 1:
+        raise _wrong_parameter("each parameter has a name and one value")
+    return name, _spelled(values[0])
+
+
+def _spelled(value: Value) -> str:
+    match value:
+        case str(text) | {"reference": str(text)}:
+            return text
+        case Number() | bool():
+            return canonical(value).decode()
+        case {"system": str(system), "code": str(code)}:
+            return f"{system}|{code}"
+        case {"coding": list(codings)}:
+            return ",".join(map(_spelled, codings))
+    raise _wrong_parameter("a primitive value, a reference, or codes with their system expected")
+
+
+def _wrong_parameter(text: str) -> FhirProblem:
+    return problem(400, "fhir.wrong_parameter", text, "Parameters.parameter", code="structure")
+
+
+def _wrong(name: str, text: str) -> FhirProblem:
+    return problem(400, f"search.wrong_{name.lstrip('_')}", text, f"http.{name}", code="value")

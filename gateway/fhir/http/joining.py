@@ -1,0 +1,73 @@
+"""`_include` for resources that the ledger keeps: adds the records to which they refer.
+
+Only records that the requester may see, logged before they are opened, as everywhere.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.search.criteria import Include
+from gateway.fhir.model.search.extract import extract
+from gateway.fhir.model.search.index import INCLUDED_MAX
+from gateway.fhir.model.search.query import Query
+from gateway.records.reading import Opened
+from gateway.records.record_index_view import View
+
+_PATIENT: Final = "Patient"
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Joined:
+    """`truncated`: some included records were left out."""
+
+    opened: tuple[Opened, ...]
+    truncated: bool
+
+
+async def joined(exchange: Exchange, query: Query, resources: Sequence[Resource]) -> Joined:
+    """The records to which `resources`, one page of `query`, refer, as its includes select them.
+
+    Raises `Unavailable` if one of them cannot be opened now.
+    """
+    includes = [each for each in query.includes if each.source == query.type]
+    if not includes or not resources:
+        return Joined((), truncated=False)
+
+    def look() -> list[bytes]:
+        with exchange.view() as view:
+            named = dict.fromkeys(
+                record for each in resources for record in _named(exchange, view, includes, each)
+            )
+        return list(named)
+
+    records = await exchange.in_turn(look)
+    outcomes = await exchange.gateway.reader.outcomes(exchange.requester, records[:INCLUDED_MAX])
+    opened = tuple(exchange.left_out.sift(zip(records, outcomes, strict=False)).values())
+    return Joined(opened, truncated=len(records) > INCLUDED_MAX)
+
+
+def _named(
+    exchange: Exchange, view: View, includes: Sequence[Include], resource: Resource
+) -> Iterator[bytes]:
+    """The indexed records that the requester may see, and whose type the token permits."""
+    references = extract(resource).references
+    for include in includes:
+        names = references if include.parameter is None else (include.parameter.name,)
+        for name in names:
+            for kind, fhir_id in references.get(name, ()):
+                if include.target not in {"", kind} or not exchange.may("r", kind):
+                    continue
+                record = _record(view, kind, fhir_id)
+                if record is not None and view.type_seen(record) == kind:
+                    yield record
+
+
+def _record(view: View, kind: str, fhir_id: str) -> bytes | None:
+    """A Patient is identified by their record, or by their pseudonym."""
+    owner = to_pseudonym(fhir_id) if kind == _PATIENT else None
+    if owner is None:
+        return to_record(fhir_id)
+    return next(iter(view.everything(owner, None, (_PATIENT,))), None)

@@ -1,0 +1,601 @@
+"""Resources that are made from the ledger's entries: Consent, AuditEvent, Provenance.
+
+These are read without a log entry, by those who may know of the patient (`ledger.access.care_relationships`);
+for everybody else they do not exist. An organisation also sees what it has asked of a patient, and
+consents that name it. Only privacy officers search AuditEvents without naming a patient. A
+Provenance reveals the type of a record, so it requires permission to read the record. A search
+builds a small index for the request, and so follows the same rules as other searches.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final
+
+from gateway.errors import Denied, Erased, ReadRefused
+from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.errors import unknown
+from gateway.fhir.http.finding import Page, index_opened, open_missing, scope_of
+from gateway.fhir.http.limits import LEDGER_SCAN_MAX
+from gateway.fhir.http.parties import Parties
+from gateway.fhir.http.patient_searches import check_names_patient
+from gateway.fhir.http.resources import resource_of
+from gateway.fhir.index.search import find_among
+from gateway.fhir.model.audit import of_access
+from gateway.fhir.model.consents import of_consent, of_request, to_draft
+from gateway.fhir.model.identity import (
+    to_access,
+    to_case,
+    to_consent,
+    to_milliseconds,
+    to_provenance,
+    to_record,
+)
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.planning import Step
+from gateway.fhir.model.provenance import of_version
+from gateway.fhir.model.search.criteria import (
+    Chain,
+    Criterion,
+    DateOperand,
+    Filter,
+    Has,
+    ReferenceOperand,
+)
+from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.index import Found, Listing, Position
+from gateway.fhir.model.search.parameters import ID
+from gateway.fhir.model.search.query import Query
+from gateway.fhir.model.search.ranges import OPEN_HIGH_MS
+from gateway.records.reading import Opened
+from gateway.records.record_index_view import View
+from ledger import queries
+from ledger.access import patient_queries, task_queries
+from ledger.access.care_relationships import is_grantee, may_know_of
+from ledger.ids import grantee_of, new_case_id, owner_of
+from ledger.schema.consent import (
+    ACCESS,
+    ACCESS_REQUEST_PREFIX,
+    CONSENT,
+    CONSENT_PREFIX,
+    DISPUTE,
+    REQUEST,
+    AccessEntry,
+    AccessRequest,
+    ConsentEntry,
+    RequestEntry,
+    access_dispute_key,
+    access_key,
+    access_request_key,
+    consent_key,
+)
+from ledger.schema.record import RECORD, RecordEntry, record_key
+from ledger.state import DecodedState, EntryReader
+from node.api.auth.access import Scope
+
+LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent", "Provenance"})
+_NOBODY: Final = bytes(16)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class LedgerResource:
+    """A resource that was made from the ledger."""
+
+    resource: Resource
+    version: int
+    updated_ms: int
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class LedgerFound:
+    """A page of such resources."""
+
+    found: Found
+    resources: tuple[Resource, ...]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Candidate:
+    """A resource that a search may find: `key` begins with its patient."""
+
+    key: bytes
+    resource: Resource
+
+
+class _ResourceBuilder:
+    """Makes resources from one state."""
+
+    def __init__(self, exchange: Exchange, state: DecodedState, view: View | None = None) -> None:
+        self._state = state
+        self._view = view
+        self._at_ms = exchange.gateway.submitter.next_block_ms()
+        parties = Parties(state)
+        self.party, self.member = parties.party, parties.member
+        self.our_member = exchange.gateway.submitter.member
+        self._reader = exchange.requester.principal
+        self._is_auditing = exchange.call.may(Scope.LEDGER_AUDIT)
+        self._known: dict[bytes, bool] = {}
+
+    def may_know_of(self, patient: bytes) -> bool:
+        """True if the requester may know that there is anything about the patient."""
+        if patient not in self._known:
+            self._known[patient] = may_know_of(self._state, self._reader, patient, self._at_ms)
+        return self._known[patient]
+
+    def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
+        """True for accesses to patients of whom the requester may know, and for a privacy officer's
+        own staff."""
+        is_own = self._is_auditing and entry.organization == self.our_member
+        return is_own or self.may_know_of(owner_of(access))
+
+    def may_see_consent(self, consent: bytes) -> bool:
+        """True for consents of such patients, and for those that name the requester or their
+        organisation."""
+        is_named = is_grantee(consent, self._reader, self.our_member)
+        return is_named or self.may_know_of(owner_of(consent))
+
+    def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
+        """True for requests to such patients, and for those of the requester's organisation."""
+        return entry.organization == self.our_member or self.may_know_of(owner_of(request))
+
+    def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
+        grantee, granted_by = self.party(grantee_of(consent)), self.party(entry.granted_by)
+        return of_consent(consent, entry, grantee, granted_by, self._at_ms)
+
+    def request(self, request: bytes, entry: RequestEntry) -> Resource:
+        return of_request(request, entry, self.member(entry.organization))
+
+    def access(self, access: bytes, entry: AccessEntry) -> Resource:
+        observer = self.member(entry.organization or self.our_member)
+        return of_access(
+            access,
+            entry,
+            self.party(entry.actor),
+            observer,
+            signer=self.party(entry.signer),
+            dispute=self._state.read(access_dispute_key(access), DISPUTE),
+            type_of=self._type_of,
+        )
+
+    def provenance(
+        self, record: bytes, entry: RecordEntry, resource_type: str, receipt: bytes | None = None
+    ) -> Resource:
+        author = owner_of(record) if entry.organization is None else None
+        party = self.party(author) if author is not None else self.member(entry.organization or "")
+        signer = self.party(entry.signer)
+        return of_version(record, entry, resource_type, party, signer, receipt)
+
+    def _type_of(self, record: bytes) -> str | None:
+        return None if self._view is None else self._view.type_seen(record)
+
+
+# Reading.
+
+
+async def read(exchange: Exchange, resource_type: str, fhir_id: str) -> LedgerResource:
+    """The resource with this id; raises `FhirProblem` (404) if there is none."""
+    if resource_type == "Provenance":
+        return await _read_provenance(exchange, fhir_id)
+
+    def look() -> Resource | None:
+        with exchange.gateway.catalogue.view(exchange.requester) as view:
+            builder = _ResourceBuilder(exchange, view.state, view)
+            for each in _named(builder, view.state, resource_type, fhir_id):
+                return each.resource
+        return None
+
+    found = await exchange.in_turn(look)
+    if found is None:
+        raise unknown()
+    return _ledger_resource(found)
+
+
+def _named(
+    builder: _ResourceBuilder, state: EntryReader, resource_type: str, fhir_id: str
+) -> Iterator[_Candidate]:
+    """The Consent or AuditEvent with this id."""
+    if resource_type == "AuditEvent":
+        access = to_access(fhir_id)
+        logged = None if access is None else state.read(access_key(access), ACCESS)
+        if access is not None and logged is not None and builder.may_see_access(access, logged):
+            yield _Candidate(access, builder.access(access, logged))
+        return
+    consent, request = to_consent(fhir_id), to_case(fhir_id)
+    if consent is not None:
+        granted = state.read(consent_key(consent), CONSENT)
+        if granted is not None and builder.may_see_consent(consent):
+            yield _Candidate(consent, builder.consent(consent, granted))
+    if request is not None:
+        asked = state.read(access_request_key(request), REQUEST)
+        if asked is not None and builder.may_see_request(request, asked):
+            yield _Candidate(request, builder.request(request, asked))
+
+
+def _ledger_resource(resource: Resource) -> LedgerResource:
+    meta = resource["meta"]
+    assert isinstance(meta, dict), "resources made here have one"
+    updated_ms = to_milliseconds(str(meta["lastUpdated"]))
+    assert updated_ms is not None, "written by `instant`"
+    return LedgerResource(resource, int(str(meta["versionId"])), updated_ms)
+
+
+def is_there(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
+    """True if the target of a reference exists."""
+    match resource_type:
+        case "AuditEvent":
+            access = to_access(fhir_id)
+            return access is not None and state.read(access_key(access), ACCESS) is not None
+        case "Provenance":
+            named = to_provenance(fhir_id)
+            entry = None if named is None else state.read(record_key(named[0]), RECORD)
+            return named is not None and entry is not None and named[1] <= entry.version
+        case _:
+            consent, request = to_consent(fhir_id), to_case(fhir_id)
+            if consent is not None:
+                return state.read(consent_key(consent), CONSENT) is not None
+            return (
+                request is not None and state.read(access_request_key(request), REQUEST) is not None
+            )
+
+
+# A Consent that is posted becomes a request to the patient.
+
+
+def draft(exchange: Exchange, step: Step) -> AccessRequest:
+    """The request for access that a `proposed` Consent stands for. Raises `FhirProblem` for
+    everything else: AuditEvents and Provenances are made by the ledger, and only the patient can
+    grant consent."""
+    expression = step.entry.resource_expression
+    if step.type != "Consent" or step.action != "create" or step.resource is None:
+        raise problem(
+            405,
+            "fhir.ledger_only",
+            "the ledger makes these resources: they cannot be written or changed",
+            step.entry.request_expression("method"),
+            code="not-supported",
+        )
+    submitter = exchange.gateway.submitter
+    if step.resource.get("status") == "active":
+        raise problem(
+            403,
+            "consent.not_patient",
+            "only the patient can grant consent, with their own key",
+            f"{expression}.status",
+            fix="post it with the status proposed: this asks the patient",
+        )
+    try:
+        asked = to_draft(step.resource, submitter.member, exchange.gateway.time_zone)
+    except FhirProblem as refusal:
+        raise refusal.inside(expression) from None
+    return AccessRequest(
+        new_case_id(asked.patient, submitter.random(16)),
+        asked.purposes,
+        asked.categories,
+        asked.valid_until_ms,
+        None,
+    )
+
+
+def requested(exchange: Exchange, request: AccessRequest) -> LedgerResource:
+    """The Consent for a committed request. Blocks."""
+    with exchange.call.backend.store.snapshot() as snapshot:
+        state = DecodedState(snapshot)
+        entry = state.read(access_request_key(request.request), REQUEST)
+        assert entry is not None, "it was committed"
+        return _ledger_resource(_ResourceBuilder(exchange, state).request(request.request, entry))
+
+
+# Searching.
+
+
+async def find(exchange: Exchange, query: Query, position: Position | None) -> LedgerFound:
+    """The page of `query`."""
+    _check_simple(query)
+    _check_audit(exchange, query)
+    if query.type == "Provenance":
+        return await _find_provenance(exchange, query, position)
+
+    def look() -> LedgerFound:
+        with exchange.gateway.catalogue.view(exchange.requester) as view:
+            if query.type == "Consent":
+                check_names_patient(exchange, view, query)
+            builder = _ResourceBuilder(exchange, view.state, view)
+            candidates = list(islice(_candidates(builder, view, query), LEDGER_SCAN_MAX + 1))
+        _check_bounded(candidates)
+        return _page(candidates, query, position)
+
+    return await exchange.in_turn(look)
+
+
+def _check_simple(query: Query) -> None:
+    """Raises `FhirProblem` for joins that are not supported with ledger resources: see
+    `joining`."""
+    for name, refused in (
+        ("_include:iterate", any(each.iterate for each in query.includes)),
+        ("_revinclude", bool(query.revincludes)),
+    ):
+        if refused:
+            raise problem(
+                400,
+                "search.unsupported",
+                "only _include without :iterate is supported for this type",
+                f"http.{name}",
+                code="not-supported",
+            )
+    for each in query.criteria:
+        if isinstance(each, Chain | Has):
+            raise problem(
+                400,
+                "search.unsupported",
+                "chained and reverse chained parameters are not supported for this type",
+                f"http.{each.parameter.name}",
+                code="not-supported",
+            )
+
+
+def _check_bounded(candidates: Sequence[_Candidate]) -> None:
+    if len(candidates) > LEDGER_SCAN_MAX:
+        raise problem(
+            403,
+            "search.too_many",
+            f"the search would have to examine more than {LEDGER_SCAN_MAX} resources",
+            "http.patient",
+            code="too-costly",
+            fix="name the patient or, for AuditEvents, a shorter time",
+        )
+
+
+def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
+    names = [value for name, value in query.used if name == "_id"]
+    if names:
+        for fhir_id in dict.fromkeys(each for name in names for each in name.split(",")):
+            yield from _named(builder, view.state, query.type, fhir_id)
+        return
+    owners: tuple[bytes, ...] = scope_of(query).owners or (b"",)
+    if owners == (b"",) and query.type == "AuditEvent":
+        yield from _staff_accesses(builder, view, query)
+        return
+    for owner in owners:
+        if query.type == "AuditEvent":
+            found = patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX + 1)
+            for access, entry in found:
+                if builder.may_see_access(access, entry):
+                    yield _Candidate(access, builder.access(access, entry))
+        else:
+            yield from _consents(builder, view, owner)
+
+
+def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
+    """The consents of `owner` (empty: of everybody), and the requests for them."""
+    for key, raw in view.state.scan(CONSENT_PREFIX + owner):
+        consent = key.removeprefix(CONSENT_PREFIX)
+        if builder.may_see_consent(consent):
+            yield _Candidate(consent, builder.consent(consent, CONSENT.decode(raw)))
+    for key, raw in view.state.scan(ACCESS_REQUEST_PREFIX + owner):
+        request, asked = key.removeprefix(ACCESS_REQUEST_PREFIX), REQUEST.decode(raw)
+        if builder.may_see_request(request, asked):
+            yield _Candidate(request, builder.request(request, asked))
+
+
+def _check_audit(exchange: Exchange, query: Query) -> None:
+    """Raises `FhirProblem` if the query asks about all patients, and the caller is no privacy
+    officer."""
+    named = scope_of(query).owners or any(name == "_id" for name, _ in query.used)
+    if query.type != "AuditEvent" or named or exchange.call.may(Scope.LEDGER_AUDIT):
+        return
+    raise problem(
+        403,
+        "search.no_patient",
+        "only a privacy officer searches the accesses to all patients",
+        "http.patient",
+        code="required",
+        fix="name the patient",
+    )
+
+
+def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
+    """What the staff of the gateway's organisation has read in the time that the query names."""
+    from_ms, until_ms = _time_of(query)
+    following: int | None = 0
+    while following is not None:
+        page = task_queries.staff_accesses(
+            view.state,
+            builder.our_member,
+            LEDGER_SCAN_MAX,
+            from_ms=from_ms,
+            until_ms=until_ms,
+            first=following,
+        )
+        for access, entry in page.accesses:
+            yield _Candidate(access, builder.access(access, entry))
+        following = page.following
+
+
+def _time_of(query: Query) -> tuple[int, int | None]:
+    """Bounds of `AuditEvent.recorded` (UTC milliseconds, the second one excluded) outside of which
+    nothing fits the query."""
+    from_ms, until_ms = 0, OPEN_HIGH_MS
+    for each in query.criteria:
+        if not isinstance(each, Filter) or each.parameter.name != "date" or len(each.operands) > 1:
+            continue
+        for operand in each.operands:
+            assert isinstance(operand, DateOperand), "the parameter is a date"
+            if operand.prefix in {"eq", "ap", "ge", "gt", "sa"}:
+                from_ms = max(from_ms, operand.range.low)
+            if operand.prefix in {"eq", "ap", "le", "lt", "eb"}:
+                until_ms = min(until_ms, operand.range.high)
+    return from_ms, None if until_ms == OPEN_HIGH_MS else until_ms
+
+
+def _page(candidates: Sequence[_Candidate], query: Query, position: Position | None) -> LedgerFound:
+    # Ids are case-sensitive, unlike tokens, and were matched before.
+    rest = tuple(each for each in query.criteria if not _is_id(each))
+    query = replace(query, criteria=rest)
+    listings = []
+    by_key: dict[bytes, Resource] = {}
+    for each in candidates:
+        by_key[each.key] = each.resource
+        kept = _ledger_resource(each.resource)
+        listings.append(
+            Listing(
+                each.key,
+                kept.version,
+                _NOBODY,
+                _NOBODY,
+                kept.updated_ms,
+                extract_bytes(each.resource),
+                str(each.resource["id"]),
+            )
+        )
+    found = find_among(listings, query, position)
+    return LedgerFound(found, tuple(by_key[each] for each in found.matches))
+
+
+def _is_id(criterion: Criterion) -> bool:
+    return isinstance(criterion, Filter) and criterion.parameter is ID and not criterion.modifier
+
+
+# Provenance, of records that the requester may see.
+
+
+async def _read_provenance(exchange: Exchange, fhir_id: str) -> LedgerResource:
+    named = to_provenance(fhir_id)
+    if named is None:
+        raise unknown()
+    record, version = named
+    entries = await exchange.in_thread(lambda: _versions(exchange, [record]))
+    entry = next((each for _, each in entries if each.version == version), None)
+    if entry is None:
+        raise unknown()
+    resource_type = await _type_for(exchange, record)
+    receipt = await exchange.call.backend.receipt(entry.transaction)
+    made = await exchange.in_thread(
+        lambda: _build(
+            exchange, lambda builder: builder.provenance(record, entry, resource_type, receipt)
+        )
+    )
+    return _ledger_resource(made)
+
+
+async def _type_for(exchange: Exchange, record: bytes) -> str:
+    """The type of a record that the requester may see; if it is not known, the record is opened to
+    find out, which is logged. Raises as `AuditedReader.open`."""
+    decision = await exchange.gateway.reader.decision(exchange.requester, record)
+    if decision is not None and not decision.permit:
+        raise Erased if decision.why == "scope.erased" else Denied(decision)
+    catalogue = exchange.gateway.catalogue
+    known = await exchange.in_thread(lambda: catalogue.type_of(record))
+    if known is not None:
+        return known
+    await index_opened(exchange, await exchange.gateway.reader.open(exchange.requester, [record]))
+    found = await exchange.in_thread(lambda: catalogue.type_of(record))
+    if found is None:
+        raise unknown()
+    return found
+
+
+def _build(exchange: Exchange, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
+    with exchange.call.backend.store.snapshot() as snapshot:
+        return work(_ResourceBuilder(exchange, DecodedState(snapshot)))
+
+
+def _versions(exchange: Exchange, records: Sequence[bytes]) -> list[tuple[bytes, RecordEntry]]:
+    with exchange.call.backend.store.snapshot() as state:
+        return [
+            (record, entry)
+            for record in records
+            for entry in queries.record_versions(state, record, LEDGER_SCAN_MAX)
+        ]
+
+
+async def _find_provenance(
+    exchange: Exchange, query: Query, position: Position | None
+) -> LedgerFound:
+    records = await _targets(exchange, query)
+    candidates = await exchange.in_turn(lambda: _provenances(exchange, records))
+    ids = {each for name, value in query.used if name == "_id" for each in value.split(",")}
+    candidates = [each for each in candidates if not ids or each.resource["id"] in ids]
+    _check_bounded(candidates)
+    page = await exchange.in_turn(lambda: _page(candidates, query, position))
+    whole = [
+        (await _read_provenance(exchange, str(each["id"]))).resource for each in page.resources
+    ]
+    return LedgerFound(page.found, tuple(whole))
+
+
+async def _targets(exchange: Exchange, query: Query) -> list[bytes]:
+    """The records whose Provenance is requested; raises `FhirProblem` if none is named."""
+    named = [
+        found[0]
+        for name, value in query.used
+        if name == "_id"
+        for each in value.split(",")
+        if (found := to_provenance(each)) is not None
+    ]
+    for criterion in query.criteria:
+        if isinstance(criterion, Filter) and criterion.parameter.name == "target":
+            for operand in criterion.operands:
+                if isinstance(operand, ReferenceOperand):
+                    record = to_record(operand.name)
+                    named += [] if record is None else [record]
+    owners = scope_of(query).owners
+    if not owners and not any(
+        isinstance(each, Filter) and each.parameter.name in {"_id", "target"}
+        for each in query.criteria
+    ):
+        raise problem(
+            400,
+            "search.no_target",
+            "a search for Provenance needs a target",
+            "http.target",
+            code="required",
+            fix="name a target, a patient or an _id",
+        )
+    for owner in owners:
+        try:
+            await open_missing(exchange, owner)
+        except ReadRefused:
+            continue
+        named += await exchange.in_turn(lambda owner=owner: _seen_of(exchange, owner))  # type: ignore[misc]
+    return list(dict.fromkeys(named))
+
+
+def _seen_of(exchange: Exchange, owner: bytes) -> tuple[bytes, ...]:
+    with exchange.gateway.catalogue.view(exchange.requester) as view:
+        return view.everything(owner, None, ())
+
+
+def _provenances(exchange: Exchange, records: Sequence[bytes]) -> list[_Candidate]:
+    """For those of `records` that the requester may see and that are in the catalogue; without
+    receipts, which are only created for the results on a page."""
+    found: list[_Candidate] = []
+    with exchange.gateway.catalogue.view(exchange.requester) as view:
+        builder = _ResourceBuilder(exchange, view.state, view)
+        for record in records:
+            resource_type = view.type_seen(record)
+            if resource_type is None:
+                continue
+            for entry in queries.record_versions(view.state, record, LEDGER_SCAN_MAX):
+                key = record + entry.version.to_bytes(4, "big")
+                made = builder.provenance(record, entry, resource_type)
+                found.append(_Candidate(key, made))
+    return found
+
+
+async def provenance_of(exchange: Exchange, query: Query, page: Page) -> list[Resource]:
+    """What `_revinclude=Provenance:target` adds to a page: the Provenance of each version on it."""
+    wanted = any(each.source == "Provenance" for each in query.revincludes)
+    if not wanted or not exchange.may("r", "Provenance"):
+        return []
+    shown = (*page.found.matches, *page.found.included)
+    return [await _provenance_with_receipt(exchange, page.opened[each]) for each in shown]
+
+
+async def _provenance_with_receipt(exchange: Exchange, opened: Opened) -> Resource:
+    receipt = await exchange.call.backend.receipt(opened.entry.transaction)
+
+    def make(builder: _ResourceBuilder) -> Resource:
+        resource_type = str(resource_of(opened)["resourceType"])
+        return builder.provenance(opened.record, opened.entry, resource_type, receipt)
+
+    return await exchange.in_thread(lambda: _build(exchange, make))

@@ -1,0 +1,168 @@
+"""The headers of a FHIR request: format, preferences, expected versions, purpose of use.
+
+FHIR R4 §3.1.0.1.9 (content types), §3.1.0.1.11 (Prefer), §3.1.0.5 (version-aware updates). JSON
+only; other formats are refused before anything is done.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final, Literal, cast, get_args
+
+from aiohttp import web
+
+from gateway.fhir.model.identity import to_etag, to_version
+from gateway.fhir.model.outcome import FhirProblem, problem
+from ledger.schema.fields import Purpose
+
+FHIR_JSON: Final = "application/fhir+json"
+CONTENT_TYPE: Final = "application/fhir+json; charset=utf-8"
+JSON_TYPES: Final = (FHIR_JSON, "application/json")
+PURPOSE_HEADER: Final = "Purpose-Of-Use"
+DEFAULT_PURPOSE: Final[Purpose] = "TREAT"
+FORMATS: Final = frozenset({"json", "application/json", FHIR_JSON, "application/fhir json"})
+""""+" means a space in a query string, so many clients that mean the third value send the last
+one."""
+_ACCEPTED: Final = frozenset({*JSON_TYPES, "application/*", "*/*"})
+Back = Literal["minimal", "representation", "OperationOutcome"]
+
+
+@dataclass(frozen=True, slots=True)
+class Prefer:
+    """The `Prefer` header. `back` is None if the client does not say; `lenient`: unknown search
+    parameters are ignored; without `demo_wallet`, not even a test network makes patients' keys."""
+
+    back: Back | None
+    lenient: bool
+    demo_wallet: bool
+
+
+def check_format(request: web.Request) -> None:
+    """Raises `FhirProblem` (406) unless the client accepts JSON."""
+    asked = request.query.get("_format")
+    if asked is not None:
+        if asked.partition(";")[0].strip().lower() not in FORMATS:
+            raise _not_acceptable("http._format")
+        return
+    if not accepts(request, _ACCEPTED):
+        raise _not_acceptable("http.accept")
+
+
+def accepts(request: web.Request, media_types: frozenset[str]) -> bool:
+    """True if the client names one of `media_types`, or none at all."""
+    weights = _weights(request, "Accept")
+    return not weights or any(weights.get(each) for each in media_types)
+
+
+def accepts_gzip(request: web.Request) -> bool:
+    """True if the response may be compressed (RFC 9110 §12.5.3)."""
+    weights = _weights(request, "Accept-Encoding")
+    return weights.get("gzip", weights.get("*", 0)) > 0
+
+
+def check_binary_format(request: web.Request) -> None:
+    """As `check_format`, but every type that is not FHIR's asks for a Binary's content."""
+    named = _weights(request, "Accept")
+    if "_format" in request.query or all("fhir" in each for each in named):
+        check_format(request)
+
+
+def wants_resource(request: web.Request, media_type: str) -> bool:
+    """True if a Binary of `media_type` is asked for as a resource (FHIR R4, binary.html#rest)."""
+    weights = _weights(request, "Accept")
+    own = media_type.partition(";")[0].strip().lower()
+    weight = max(weights.get(each, 0) for each in JSON_TYPES if each == FHIR_JSON or each != own)
+    return "_format" in request.query or (weight > 0 and weight >= weights.get(own, 0))
+
+
+def _weights(request: web.Request, header: str) -> dict[str, float]:
+    """What the header lists, each with its weight (RFC 9110 §12.4.2)."""
+    weights: dict[str, float] = {}
+    for item in ",".join(request.headers.getall(header, [])).split(","):
+        name, *parameters = (part.strip().lower() for part in item.split(";"))
+        given = [each[2:] for each in parameters if re.fullmatch(r"q=[01](\.[0-9]*)?", each)]
+        if name:
+            weights[name] = max(weights.get(name, 0), float(given[0]) if given else 1)
+    return weights
+
+
+def prefer_of(request: web.Request) -> Prefer:
+    """The client's preferences. Unknown ones are ignored (RFC 7240)."""
+    named: dict[str, str] = {}
+    for line in request.headers.getall("Prefer", []):
+        for each in re.split("[,;]", line):
+            name, _, value = each.partition("=")
+            named.setdefault(name.strip().lower(), value.strip().strip('"'))
+    back = named.get("return")
+    known = {word.lower(): word for word in get_args(Back)}
+    chosen = None if back is None else known.get(back.lower())
+    return Prefer(
+        cast("Back | None", chosen),
+        named.get("handling", "").lower() == "lenient",
+        "no-demo-wallet" not in named,
+    )
+
+
+def purpose_of(request: web.Request) -> Purpose:
+    """The purpose of use; raises `FhirProblem` (400) for an unknown one."""
+    asked = request.headers.getall(PURPOSE_HEADER, [])
+    if not asked:
+        return DEFAULT_PURPOSE
+    purposes: Mapping[str, Purpose] = {each: each for each in get_args(Purpose)}
+    if len(asked) > 1 or asked[0].strip() not in purposes:
+        raise problem(
+            400,
+            "http.purpose",
+            "not a known purpose of use",
+            f"http.{PURPOSE_HEADER.lower()}",
+            code="value",
+            fix=f"one of {', '.join(purposes)}, once",
+        )
+    return purposes[asked[0].strip()]
+
+
+def if_match(request: web.Request) -> int | None:
+    """The version in `If-Match`; None without the header, and for "*"."""
+    found = _versions(request, "If-Match")
+    if found is None:
+        return None
+    if len(found) != 1:
+        raise _wrong_etag("http.if-match")
+    return found[0]
+
+
+def if_none_match(request: web.Request) -> tuple[int, ...]:
+    """The versions that the client has. fhirpy sends the bare number."""
+    bare = to_version(request.headers.get("If-None-Match", ""))
+    return (bare,) if bare else _versions(request, "If-None-Match") or ()
+
+
+def version_in(text: str, expression: str) -> int:
+    """The version in an ETag, which bundles carry as `ifMatch`; raises `FhirProblem` (400) for
+    another format."""
+    found = to_etag(text.strip())
+    if found is None:
+        raise _wrong_etag(expression)
+    return found
+
+
+def _versions(request: web.Request, header: str) -> tuple[int, ...] | None:
+    lines = request.headers.getall(header, [])
+    if not lines or [line.strip() for line in lines] == ["*"]:
+        return None
+    expression = f"http.{header.lower()}"
+    return tuple(version_in(each, expression) for line in lines for each in line.split(","))
+
+
+def _wrong_etag(expression: str) -> FhirProblem:
+    return problem(400, "http.etag", 'a version as W/"3" is expected', expression, code="value")
+
+
+def _not_acceptable(expression: str) -> FhirProblem:
+    return problem(
+        406,
+        "http.not_acceptable",
+        "only JSON is supported",
+        expression,
+        fix=f"accept {FHIR_JSON}",
+    )

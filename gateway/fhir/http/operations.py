@@ -1,0 +1,143 @@
+"""The capability statement, and validation of a resource without storing it."""
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final
+
+from aiohttp import web
+
+from client.fhir_json import Value, canonical
+from gateway.fhir.http.context import Exchange, Resource, base_of, compressed, raw_answer
+from gateway.fhir.http.negotiation import accepts_gzip, check_format
+from gateway.fhir.http.reads import known_type
+from gateway.fhir.model.capability import capability_statement
+from gateway.fhir.model.outcome import ISSUES_MAX, FhirProblem, Issue, outcome, problem
+from gateway.fhir.model.search.parameters import ID, LAST_UPDATED, TYPES, Parameter, parameters_of
+from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.model.validation import validate as fault_of
+from node.api.server.calls import Call
+
+STATEMENT_DATE: Final = "2026-12-25"
+"""When the statement last changed."""
+_MODES: Final = frozenset({"create", "update", "delete"})
+
+
+async def metadata(call: Call) -> web.Response:
+    """`GET metadata`, without a token."""
+    check_format(call.request)
+    base, endpoint = base_of(call), call.api.token_endpoint(call.request)
+    plain, packed = await call.backend.in_thread(
+        lambda: _statement(base, endpoint, call.backend.version, cors=bool(call.api.cors_origins))
+    )
+    if accepts_gzip(call.request):
+        return raw_answer(packed, headers={"Vary": "Accept-Encoding", "Content-Encoding": "gzip"})
+    return raw_answer(plain, headers={"Vary": "Accept-Encoding"})
+
+
+@lru_cache(maxsize=16)
+def _statement(base: str, token_endpoint: str, version: str, *, cors: bool) -> tuple[bytes, bytes]:
+    """Plain and compressed. Anybody may ask, so it is made once for each name of the node."""
+    parameters = {name: _parameters(name) for name in SUPPORTED}
+    includes = {
+        name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]
+        for name, found in parameters.items()
+    }
+    statement = capability_statement(
+        parameters,
+        base=base,
+        version=version,
+        token_endpoint=token_endpoint,
+        cors=cors,
+        date=STATEMENT_DATE,
+        includes=includes,
+    )
+    plain = canonical(statement)
+    return plain, compressed(plain)
+
+
+def _parameters(resource_type: str) -> Sequence[Parameter]:
+    own = parameters_of(resource_type) if resource_type in TYPES else {}
+    return [ID, LAST_UPDATED, *(own[name] for name in sorted(own))]
+
+
+async def validate(exchange: Exchange) -> Resource:
+    """`POST Type/$validate`: the issues of a resource are the response, not an error."""
+    resource_type = known_type(exchange.call.arguments["type"])
+    mode = _mode(exchange)
+    sent = await exchange.resource(resource_type, "Parameters")
+    resource = sent
+    if sent["resourceType"] == "Parameters" and resource_type != "Parameters":
+        resource, mode = _inside(sent, mode)
+    if resource.get("resourceType") != resource_type:
+        wrong = Issue(
+            "structure",
+            "fhir.wrong_type",
+            "the type differs from that in the path",
+            ("resourceType",),
+        )
+        return outcome([wrong])
+    refusal = await exchange.in_thread(lambda: fault_of(resource))
+    issues = list(refusal.issues) if refusal is not None else []
+    if mode == "update" and "id" not in resource:
+        issues.append(
+            Issue("required", "fhir.no_id", "an update has an id", (f"{resource_type}.id",))
+        )
+    return outcome(issues[:ISSUES_MAX])
+
+
+def _mode(exchange: Exchange) -> str:
+    mode = "create"
+    for name, value in exchange.query:
+        if name == "profile":
+            raise _unsupported_profile()
+        if name != "mode" or value not in _MODES:
+            raise problem(
+                400,
+                "fhir.wrong_mode",
+                "mode=create, update or delete expected",
+                "http.mode" if name == "mode" else "http.query",
+                code="value",
+            )
+        mode = value
+    return mode
+
+
+def _inside(parameters: Resource, mode: str) -> tuple[Resource, str]:
+    """The resource in the operation's Parameters."""
+    found: Value = None
+    members = parameters.get("parameter")
+    for index, each in enumerate(members if isinstance(members, list) else []):
+        match each:
+            case {"name": "resource", "resource": inner}:
+                found = inner
+            case {"name": "mode", "valueCode": str(code)} if code in _MODES:
+                mode = code
+            case {"name": "profile"}:
+                raise _unsupported_profile()
+            case _:
+                raise problem(
+                    400,
+                    "fhir.wrong_parameter",
+                    "resource, mode or profile expected",
+                    f"Parameters.parameter[{index}]",
+                    code="structure",
+                )
+    if not isinstance(found, dict):
+        raise problem(
+            400,
+            "fhir.no_resource",
+            "the parameter resource is missing",
+            "Parameters.parameter",
+            code="required",
+        )
+    return found, mode
+
+
+def _unsupported_profile() -> FhirProblem:
+    return problem(
+        400,
+        "fhir.profile",
+        "resources are validated against FHIR R4 itself, not against profiles",
+        "http.profile",
+        code="not-supported",
+    )

@@ -1,0 +1,155 @@
+"""Ids that clients choose: `PUT Patient/p-17` creates a resource with this second name.
+
+The record has an id of the ledger like any other, which ends in a keyed hash of the type and
+the name. So nothing has to be stored, and the chain does not show the name. A name counts
+only at this gateway, and only for what its organisation wrote. References are sealed with the
+ledger's id: a name that is chosen later changes none of them.
+"""
+
+import hmac
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cache, partial
+from typing import Final
+
+from gateway.fhir.http.context import Exchange
+from gateway.fhir.index.tables import SUFFIX_BYTES
+from gateway.fhir.model.bundles import Entry
+from gateway.fhir.model.identity import ID, record_id, to_pseudonym, to_record
+from gateway.fhir.model.outcome import problem
+from gateway.fhir.model.references import references, relative
+from gateway.fhir.model.rewriting import Target, Use, rewrite
+from gateway.fhir.model.search.problem import SearchProblem
+from gateway.fhir.model.search.query import Query, parse_query
+from gateway.gateway import Gateway
+from ledger import queries
+from ledger.ids import new_record_id
+
+_LOOKUPS_MAX: Final = 1_024
+"""Pairs of a type and a name in one search."""
+
+
+def is_own(fhir_id: str) -> bool:
+    """True for a valid id that is not spelled like a record's or a pseudonym."""
+    return bool(ID.match(fhir_id)) and to_record(fhir_id) is None and to_pseudonym(fhir_id) is None
+
+
+def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
+    """The id of the record that a client has named `fhir_id`, a deleted one if there is no other;
+    else `fhir_id` itself. Blocks."""
+    if not is_own(fhir_id):
+        return fhir_id
+    records = gateway.catalogue.ending_in(_suffix(gateway, resource_type, fhir_id))
+    return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
+
+
+def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
+    """True if a resource that is not deleted has this name. Blocks."""
+    record = to_record(ledger_id(gateway, resource_type, own_id))
+    return record is not None and _is_current(gateway, record)
+
+
+def new_record(gateway: Gateway, owner: bytes, resource_type: str, own_id: str) -> bytes:
+    """The id for a new record of this name. The ledger uses no id twice, so a part is random: a
+    name can be given again after a deletion."""
+    fresh = gateway.submitter.random(16 - SUFFIX_BYTES)
+    return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
+
+
+def _suffix(gateway: Gateway, resource_type: str, own_id: str) -> bytes:
+    name = f"{resource_type}/{own_id}".encode()
+    return hmac.digest(gateway.vault.derive(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
+
+
+def _is_current(gateway: Gateway, record: bytes) -> bool:
+    entry = queries.record(gateway.submitter.backend.store.state, record)
+    return entry is not None and not entry.retracted
+
+
+def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
+    """`entries` with the ledger's ids in their requests. A PUT to a new name has no id. Blocks."""
+    resolved, seen = [], set()
+    for entry in entries:
+        request = entry.request
+        if request is not None and request.id is not None and is_own(request.id):
+            creates = request.method == "PUT" and not exists(gateway, request.type, request.id)
+            found = None if creates else ledger_id(gateway, request.type, request.id)
+            request = replace(request, id=found, own_id=request.id)
+        elif request is not None and request.method == "PUT" and request.query is not None:
+            claimed = (entry.resource or {}).get("id")
+            if isinstance(claimed, str):
+                request = replace(request, claimed_id=ledger_id(gateway, request.type, claimed))
+                # Without a match it is created under this id (FHIR R4 §3.1.0.4.3).
+                if is_own(claimed) and not exists(gateway, request.type, claimed):
+                    request = replace(request, own_id=claimed)
+        if request is not None and request.own_id is not None:
+            if (request.type, request.own_id, request.rest) in seen:
+                text, place = "another entry has the same target", entry.request_expression("url")
+                raise problem(400, "bundle.repeated_target", text, place, code="duplicate")
+            seen.add((request.type, request.own_id, request.rest))
+        resolved.append(replace(entry, request=request))
+    return resolved
+
+
+def resolve_references(exchange: Exchange, entries: Sequence[Entry]) -> list[Entry]:
+    """`entries` with the ledger's ids in references that name no entry of the bundle. Blocks."""
+    base, look_up = exchange.base, cache(partial(ledger_id, exchange.gateway))
+    inside = {
+        (each.resource["resourceType"], each.resource.get("id"))
+        for each in entries
+        if each.resource
+    }
+    urls = {each.full_url for each in entries}
+
+    def target(text: str, use: Use, _: str) -> Target | None:
+        local = relative(text, base) if use == "reference" else None
+        if local is None or local[:2] in inside or f"{base}/{local[0]}/{local[1]}" in urls:
+            return None
+        kind, name, version = local
+        found = look_up(kind, name)
+        history = "" if version is None else f"/_history/{version}"
+        return None if found == name else Target(f"{kind}/{found}{history}", kind)
+
+    def resolved(entry: Entry) -> Entry:
+        if entry.resource is None or _is_from_elsewhere(entry, base):
+            return entry
+        if not any(target(text, "reference", "") for _, text in references(entry.resource)):
+            return entry
+        # The planner rewrites it again, and reports the issues.
+        return replace(entry, resource=rewrite(entry.resource, "", target)[0])
+
+    return [resolved(each) for each in entries]
+
+
+def _is_from_elsewhere(entry: Entry, base: str) -> bool:
+    """In such an entry, "Patient/1" is another server's patient (FHIR R4 §2.36.4.1)."""
+    return entry.full_url is not None and not entry.full_url.startswith((f"{base}/", "urn:"))
+
+
+def parse_search(
+    exchange: Exchange,
+    resource_type: str,
+    pairs: Sequence[tuple[str, str]],
+    *,
+    lenient: bool = False,
+) -> Query:
+    """As `parse_query`, with the ledger's ids in the criteria. Links keep the names: the id behind
+    a name would tell a patient's pseudonym to somebody who finds nothing. Blocks."""
+    gateway = exchange.gateway
+    look_up = cache(partial(ledger_id, gateway))
+
+    def id_of(kind: str, name: str) -> str:
+        if look_up.cache_info().currsize > _LOOKUPS_MAX:
+            cause = "too many names together: write them as Type/name, or divide the search"
+            raise SearchProblem("search.too_complex", "query", cause, "too-costly")
+        return look_up(kind, name) if is_own(name) else name
+
+    return parse_query(
+        resource_type,
+        pairs,
+        gateway.submitter.clock.wall_ms(),
+        lenient=lenient,
+        base=exchange.base,
+        zone=gateway.time_zone,
+        id_of=id_of,
+    )

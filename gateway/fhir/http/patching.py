@@ -1,0 +1,84 @@
+"""Turns patches into updates.
+
+A patch reveals what is in the resource, by its tests and by how it fails. So it needs the right to
+read, and that read is decided and logged like any other. The update then passes every check of a
+PUT, and is committed only on top of the version that was read.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from client.fhir_json import canonical
+from gateway.fhir.http.conditions import matching
+from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.errors import unknown
+from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX
+from gateway.fhir.http.reads import record_named
+from gateway.fhir.http.resources import resource_of
+from gateway.fhir.model.bundles import Entry, Request
+from gateway.fhir.model.fhirpath_patch import too_costly
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.patches import patch_in, patched
+from gateway.fhir.model.planning import Lookup
+from gateway.fhir.model.validation import validate
+from gateway.records.reading import Opened
+
+
+async def as_updates(exchange: Exchange, entries: Sequence[Entry]) -> Sequence[Entry]:
+    """`entries` with an update in place of each patch.
+
+    Raises `FhirProblem`, and as `AuditedReader.open`.
+    """
+    patches = [
+        (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
+    ]
+    if not patches:
+        return entries
+    conditions = [Lookup(each.type, each.query) for _, each in patches if each.query is not None]
+    found = await matching(exchange, conditions)
+    records = [
+        await record_named(exchange, request.type, _target(entry, request, found))
+        for entry, request in patches
+    ]
+    opened = await exchange.gateway.reader.open(exchange.requester, records)
+
+    def apply() -> list[Entry]:
+        updates, room = {}, DOCUMENT_BYTES_MAX
+        for (entry, request), current in zip(patches, opened, strict=True):
+            updates[entry.index] = update = _update(entry, request, current)
+            room -= max(len(current.content), len(canonical(update.resource)))
+            if room < 0:
+                raise too_costly(f"one request patches at most {DOCUMENT_BYTES_MAX} bytes")
+        return [updates.get(each.index, each) for each in entries]
+
+    return await exchange.in_thread(apply)
+
+
+def _target(entry: Entry, request: Request, found: Mapping[Lookup, Sequence[str]]) -> str:
+    if request.id is not None:
+        return request.id
+    assert request.query is not None, "an id or a condition"
+    ids, place = found[Lookup(request.type, request.query)], entry.request_expression("url")
+    if not ids:
+        raise problem(404, "condition.none", "no resource matches the condition", place)
+    if len(ids) > 1:
+        text = "several resources match the condition"
+        raise problem(412, "condition.several", text, place, code="multiple-matches")
+    return ids[0]
+
+
+def _update(entry: Entry, request: Request, current: Opened) -> Entry:
+    before = resource_of(current)
+    if before["resourceType"] != request.type:
+        raise unknown(entry.request_expression("url"))
+    try:
+        patch = entry.patch if entry.resource is None else patch_in(entry.resource)
+        after = patched({**before, "id": request.own_id or before["id"]}, patch)
+    except FhirProblem as refusal:
+        raise refusal.inside(entry.resource_expression) from None
+    if (invalid := validate(after)) is not None:
+        raise invalid.inside(entry.resource_expression)
+    update = replace(
+        request, method="PUT", id=str(before["id"]), query=None, based_on=current.entry.version
+    )
+    return replace(entry, resource=after, request=update)

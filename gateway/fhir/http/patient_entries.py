@@ -1,0 +1,199 @@
+"""The patients of one transaction: which pseudonym a new Patient gets, and whether a write is about
+the person whom it names.
+
+Refused with 409 is what would mix two people's records: a number that is known, with details of
+somebody else; an update or a conditional create that finds somebody else's Patient.
+"""
+
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from typing import Final
+
+from chain.transaction import APPROVALS_MAX
+from gateway.fhir.http.context import Exchange
+from gateway.fhir.model.bundles import Entry
+from gateway.fhir.model.categories import tagged_category
+from gateway.fhir.model.demographics import Demographics, contradictions, demographics_of, number_of
+from gateway.fhir.model.identity import record_id, to_record
+from gateway.fhir.model.outcome import FhirProblem, Issue, problem
+from gateway.fhir.model.ownership import subjects
+from gateway.fhir.model.planning import Lookup, Step
+from gateway.fhir.model.references import conditional
+from gateway.fhir.model.search.query import decode_pairs
+from gateway.records.known_patients import CONTRADICTED, AnotherPerson
+from gateway.records.writing import NewPatient
+from ledger import queries
+from ledger.access.decision import target_of
+from ledger.identity.persons import survivor
+from ledger.ids import emergency_summary, owner_of
+from ledger.records.scopes import is_record_erased
+from ledger.state import decoded
+from node.backend import Busy
+
+_KNOWN_NUMBER: Final = (
+    "another patient has this number, and differs in what is named here",
+    "correct the number; if they are one person, correct the known Patient first",
+)
+_OVERWRITTEN: Final = (
+    "this would make the Patient somebody else",
+    "read the Patient, and send it with If-Match and one correction at a time",
+)
+_FOUND_ANOTHER: Final = (
+    "the condition finds the Patient of somebody else, who differs in what is named here",
+    "use a number that identifies this patient as the condition, or create without one",
+)
+
+
+class PatientEntries:
+    """The `ownership.People` of one transaction. `new` are those who are new to the hospital."""
+
+    def __init__(self, exchange: Exchange, entries: Sequence[Entry]) -> None:
+        self.new: list[NewPatient] = []
+        self._demo_wallets = exchange.prefer.demo_wallet
+        self._may_update = exchange.may("u", "Patient")
+        self._gateway = gateway = exchange.gateway
+        self._state = decoded(gateway.submitter.backend.store.state)
+        self._at_ms = gateway.submitter.next_block_ms()
+        self._people = {
+            each.index: found
+            for each in entries
+            if each.resource is not None
+            and (found := demographics_of(each.resource, self._at_ms)) is not None
+        }
+        self._bringing: dict[str, list[int]] = {}
+        for index, person in self._people.items():
+            for number in person.numbers:
+                self._bringing.setdefault(number, []).append(index)
+        self._sent_again: dict[bytes, Demographics] = {}
+        self._pseudonyms: dict[int, bytes] = {}
+        self._new: set[bytes] = set()
+        self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
+        """The people of earlier entries with their pseudonyms, by their numbers."""
+
+    @property
+    def people(self) -> Sequence[Demographics]:
+        """Whom the Patients are about."""
+        return tuple(self._people.values())
+
+    def person(self, owner: bytes) -> bytes | None:
+        """See `ownership.People`."""
+        if queries.organization_of_owner(self._state, owner) is not None:
+            return None
+        return survivor(self._state, owner)
+
+    def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
+        """See `ownership.People`."""
+        number = number_of(system, value)
+        known = self._gateway.known_patients.holders(number)
+        if known is None:
+            return None
+        return (*known, *self._bringing.get(number, ()))
+
+    def sent_again(self, entry: Entry) -> tuple[str, bool] | None:
+        """See `ownership.People`. A Patient for another category is a resource of its own."""
+        person = self._people[entry.index]
+        try:
+            records = self._gateway.known_patients.records_of(person)
+        except AnotherPerson as other:
+            raise _conflict(entry, other, *_KNOWN_NUMBER) from None
+        for record in records:
+            patient, target = owner_of(record), target_of(self._state, record)
+            if target is None or is_record_erased(self._state, record):
+                continue
+            wanted = tagged_category(patient, entry.resource or {})
+            usual = wanted is None and target.category != emergency_summary(patient)
+            if usual or wanted == target.category:
+                # A stored Patient with few details can fit two people of one bundle.
+                if differing := contradictions(self._sent_again.setdefault(record, person), person):
+                    raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
+                return record_id(record), self._may_update
+        return None
+
+    def assign(self, entry: Entry) -> bytes:
+        """The pseudonym of the Patient that `entry` creates: the existing one if the hospital knows
+        the patient, else a new one."""
+        person = self._people[entry.index]
+        numbers = self._gateway.known_patients.numbers(person)
+        before = [each for number in numbers for each in self._numbered.get(number, ())]
+        try:
+            patient = self._gateway.known_patients.recognise(person, before)
+        except AnotherPerson as other:
+            raise _conflict(entry, other, *_KNOWN_NUMBER) from None
+        if patient is None:
+            # Each demo wallet co-signs the transaction.
+            demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
+            self.new.append(self._gateway.writer.new_patient(demo_wallet=demo_wallet))
+            patient = self.new[-1].principal
+            self._new.add(patient)
+        for number in numbers:
+            self._numbered.setdefault(number, {})[patient, person] = None
+        self._pseudonyms[entry.index] = patient
+        return patient
+
+    def pseudonym(self, index: int) -> bytes:
+        """What `assign` returned for entry `index`."""
+        return self._pseudonyms[index]
+
+    def is_new(self, patient: bytes) -> bool:
+        """True for a patient whom this transaction registers."""
+        return patient in self._new
+
+    def check_update(self, step: Step, record: bytes, version: int) -> None:
+        """Checks that the new version of the Patient in `record` is about the same person as its
+        current one, `version`."""
+        person = self._people.get(step.entry.index)
+        if person is None:
+            return
+        known = self._gateway.vault.entry(record)
+        if known is None or known.version != version:
+            raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
+        request = step.entry.request
+        assert request is not None, "a step has a request"
+        try:
+            self._gateway.known_patients.check_same(
+                record, person, correcting=request.if_match is not None
+            )
+        except AnotherPerson as other:
+            raise _conflict(step.entry, other, *_OVERWRITTEN) from None
+
+    def check_found(self, step: Step) -> None:
+        """Checks that the Patient that a conditional create found is that of the same person: what
+        else the bundle says about the patient will be theirs."""
+        person = self._people.get(step.entry.index)
+        record = None if step.id is None else to_record(step.id)
+        if person is None or record is None:
+            return
+        try:
+            self._gateway.known_patients.check_same(record, person)
+        except AnotherPerson as other:
+            raise _conflict(step.entry, other, *_FOUND_ANOTHER) from None
+
+    def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
+        """Checks that a resource whose patient is named by a condition names a number that
+        identifies them."""
+        for each in subjects(entry.resource or {}):
+            asked = conditional(each.reference)
+            answers = () if asked is None else found.get(Lookup(*asked), ())
+            record = to_record(answers[0]) if len(answers) == 1 else None
+            if asked is None or record is None or self._proves(asked[1], record):
+                continue
+            raise problem(
+                412,
+                "reference.not_identifying",
+                "the condition does not identify a patient",
+                f"{entry.resource_expression}.{each.expression.partition('.')[2]}",
+                fix="name the patient by id, or by a number of theirs: "
+                "Patient?identifier=system|value",
+            )
+
+    def _proves(self, query: str, record: bytes) -> bool:
+        pairs = decode_pairs(query)
+        if len(pairs) != 1 or pairs[0][0] != "identifier":
+            return False
+        system, bar, value = pairs[0][1].rpartition("|")
+        return bool(bar) and self._gateway.known_patients.has_number(record, system, value)
+
+
+def _conflict(entry: Entry, other: AnotherPerson, text: str, fix: str) -> FhirProblem:
+    places = tuple(f"{entry.resource_expression}.{each}" for each in other.elements)
+    expression = places or (entry.resource_expression,)
+    return FhirProblem(409, Issue("conflict", CONTRADICTED, text, expression, fix))

@@ -1,0 +1,259 @@
+"""Searches by people: about somebody, never about everybody.
+
+Who is treated by a hospital is itself about their health. So a person names the patient about whom
+they search, and finds nothing of others, whichever type, chain or include leads there. Each search
+leaves a line in the node's log: who searched for what by which parameters, and how many were found.
+The log has no values. What was found is also logged on the chain, because it is read. Services
+search everything that their organisation may see.
+"""
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Final
+
+from client.bundle import ADMINISTRATIVE_TYPES
+from gateway.fhir.http.context import Exchange
+from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.outcome import problem
+from gateway.fhir.model.ownership import SHAREABLE_TYPES
+from gateway.fhir.model.search.criteria import (
+    Chain,
+    Criterion,
+    DateOperand,
+    Filter,
+    Has,
+    Operand,
+    ReferenceOperand,
+    TextOperand,
+    TokenOperand,
+)
+from gateway.fhir.model.search.index import Found, Position
+from gateway.fhir.model.search.parameters import ID, Parameter, unqualified
+from gateway.fhir.model.search.query import Query
+from gateway.records.record_index_view import View
+from ledger import queries
+from ledger.identity.persons import same_person
+from ledger.ids import owner_of
+from ledger.state import DecodedState
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+_OF_PEOPLE: Final = frozenset({"birthdate", "family", "given", "identifier", "name"})
+_NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
+    {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
+)
+"""Parameters that say who somebody is. For other types about patients: a number."""
+_NAMING_MODIFIERS: Final = frozenset({"", "exact"})
+_ASKING: Final = ("_has:", ID.name)
+"""Parameters with an underscore that select what is found."""
+_DAY_MS_MAX: Final = 2 * 86_400_000
+"""A day is longer than 24 hours when clocks are set back."""
+_LETTERS_MIN: Final = 2
+NAMED_PATIENTS_MAX: Final = 50
+"""Details that fit more patients name none of them: `name=mr` fits nearly everybody."""
+
+
+def find(exchange: Exchange, view: View, query: Query, position: Position | None = None) -> Found:
+    """The page of `query` at `position`. For a person: about the patients whom the query names, or
+    about none. Raises `FhirProblem` (403) as `check_names_patient`, and if it names too many."""
+    if not _is_person(exchange):
+        return view.find(query, position)
+    by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
+    if not all(_names_patient(view.state, each) for each in by_type):
+        for each in by_type:
+            _check_administrative(each)
+        return view.find(query, position, patients=False)
+    if not all(_names_few(view, each) for each in by_type):
+        _log(exchange, query, "refused, too many patients fit")
+        raise problem(
+            403,
+            "search.many_patients",
+            f"more than {NAMED_PATIENTS_MAX} patients fit these details",
+            "http.query",
+            code="too-costly",
+            fix="add the patient's birth date or number, or more of their name",
+        )
+    found = view.find(query, position)
+    owners = {owner_of(each) for each in found.matches}
+    about = {each for owner in owners for each in same_person(view.state, owner)}
+    kept = tuple(
+        each
+        for each in found.included
+        if owner_of(each) in about or view.is_organizations(owner_of(each))
+    )
+    return replace(found, included=kept)
+
+
+def check_names_patient(exchange: Exchange, view: View, query: Query) -> None:
+    """Raises `FhirProblem` (403) if a person searches a type that is about patients, and names none
+    of them."""
+    if _is_person(exchange) and not _names_patient(view.state, query):
+        _check_administrative(query)
+
+
+def lists_patients(exchange: Exchange, types: Iterable[str]) -> bool:
+    """True if a history of `types` includes what is about patients. Raises `FhirProblem` (403) if a
+    person asks for a type that is about nothing else."""
+    if _is_person(exchange) and not ADMINISTRATIVE_TYPES.issuperset(types):
+        raise problem(
+            403,
+            "search.no_person",
+            "only services read the history of all patients",
+            "http.url",
+            fix="ask for the history of one resource, or search by patient and _lastUpdated",
+        )
+    return not _is_person(exchange)
+
+
+def log_search(exchange: Exchange, query: Query, found: int) -> None:
+    """Logs a person's search, of whichever type: `_has` can ask about patients by any of them."""
+    if _is_person(exchange):
+        _log(exchange, query, f"{found} found")
+
+
+def _log(exchange: Exchange, query: Query, outcome: str) -> None:
+    asked = {name for name, _ in query.used}
+    names = sorted(each for each in asked if each[0] != "_" or each.startswith(_ASKING))
+    reader = exchange.requester.principal.hex()
+    _LOG.info(
+        "%s searched for %s by %s: %s",
+        reader,
+        ", ".join(query.types) or query.type,
+        ", ".join(names),
+        outcome,
+    )
+
+
+def _check_administrative(query: Query) -> None:
+    if query.type in SHAREABLE_TYPES:
+        return
+    raise problem(
+        403,
+        "search.no_person",
+        "people search for what is about a patient, not about all patients",
+        "http.query",
+        code="required",
+        fix="add name, family, given, birthdate (a whole date), identifier or _id"
+        if query.type == "Patient"
+        else "add patient, with the patient's id; or their name or number, as patient.name",
+    )
+
+
+def _is_person(exchange: Exchange) -> bool:
+    return exchange.call.authenticated.kind != "service"
+
+
+def _names_patient(state: DecodedState, query: Query) -> bool:
+    return any(_names(state, query.type, each) for each in query.criteria)
+
+
+def _names_few(view: View, query: Query) -> bool:
+    """True if the details by which `query` names patients fit few of them. Its other criteria do
+    not count, or `Condition?patient.name=mr&code=…` would list everybody with a rare diagnosis."""
+    by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
+    for criterion in query.criteria:
+        if _names(view.state, query.type, criterion):
+            types, filters = zip(*_filters(query.type, criterion), strict=True)
+            if all(map(_is_by_id, filters)):
+                return True
+            by_types[types].append(filters)
+    for types, rows in by_types.items():
+        owners = {
+            owner
+            for resource_type, *wanted in zip(types, *rows, strict=True)
+            for owner in view.owners(Query(resource_type, tuple(wanted)), NAMED_PATIENTS_MAX + 1)
+        }
+        if len(owners) <= NAMED_PATIENTS_MAX:
+            return True
+    return False
+
+
+def _is_by_id(wanted: Filter) -> bool:
+    return wanted.parameter is ID or (wanted.parameter.kind == "reference" and not wanted.modifier)
+
+
+def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Filter]]:
+    """The filters at the ends of a criterion's chains, each with the type that it applies to."""
+    match criterion:
+        case Filter():
+            yield resource_type, criterion
+        case Chain():
+            for branch in _leading(criterion):
+                yield from _filters(*branch)
+        case Has(type=source, criterion=inner):
+            yield from _filters(source, inner)
+        case _:
+            return
+
+
+def _leading(chain: Chain) -> list[tuple[str, Criterion]]:
+    """Whose record it is can only be a patient, whatever else the reference may lead to."""
+    return [
+        each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
+    ]
+
+
+def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> bool:
+    """True if only what is about certain patients can fit `criterion`."""
+    match criterion:
+        case Filter():
+            return _filter_names(state, resource_type, criterion)
+        case Chain():
+            leading = _leading(criterion)
+            # From one ward or pump, references lead back to any number of patients.
+            return bool(leading) and all(
+                target not in SHAREABLE_TYPES and _names(state, target, inner)
+                for target, inner in leading
+            )
+        case Has(type=source, criterion=inner):
+            return _names(state, source, inner)
+        case _:
+            return False
+
+
+def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bool:
+    parameter, modifier = wanted.parameter, wanted.modifier
+    if parameter.kind == "reference" and not modifier:
+        return all(_is_about_patient(state, parameter, each) for each in wanted.operands)
+    if parameter is ID or (parameter.kind == "reference" and modifier == "identifier"):
+        names = parameter is ID or parameter.compartment
+    else:
+        names = (
+            resource_type not in ADMINISTRATIVE_TYPES
+            and unqualified(parameter.name) in _NAMING.get(resource_type, {"identifier"})
+            and modifier in _NAMING_MODIFIERS
+        )
+    return names and all(map(_is_narrow, wanted.operands))
+
+
+def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operand) -> bool:
+    """True if a reference leads to a patient, or to a record about one. A Practitioner or a Device
+    does not, even if it came with a patient's records: it may serve others, too."""
+    if not isinstance(operand, ReferenceOperand):
+        return False
+    # Without a type, whose record it is means the patient.
+    any_of = ("Patient",) if parameter.compartment else parameter.targets
+    types = (operand.type,) if operand.type else any_of
+    record = to_record(operand.name)
+    owner = to_pseudonym(operand.name) if record is None else owner_of(record)
+    return (
+        bool(types)
+        and SHAREABLE_TYPES.isdisjoint(types)
+        and owner is not None
+        and queries.organization_of_owner(state, owner) is None
+    )
+
+
+def _is_narrow(operand: Operand) -> bool:
+    match operand:
+        case TextOperand():
+            return len(operand.folded) >= _LETTERS_MIN
+        case TokenOperand():
+            return bool(operand.code)
+        case DateOperand():
+            width_ms = operand.range.high - operand.range.low
+            return operand.prefix == "eq" and width_ms <= _DAY_MS_MAX
+        case _:
+            return False

@@ -1,0 +1,200 @@
+"""Reads one resource: read and vread (FHIR R4 §3.1.0.2, §3.1.0.3).
+
+Nothing is returned before the ledger has decided and the access is on the chain, not even that the
+client has the current version (304).
+"""
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from aiohttp import web
+
+from gateway.database import DatabaseProblem
+from gateway.fhir.http import ledger_resources
+from gateway.fhir.http.context import Exchange, Resource, answer, version_headers
+from gateway.fhir.http.errors import unknown
+from gateway.fhir.http.finding import index_opened, open_missing
+from gateway.fhir.http.ledger_resources import LEDGER_TYPES
+from gateway.fhir.http.negotiation import if_none_match
+from gateway.fhir.http.own_ids import is_own, ledger_id
+from gateway.fhir.http.resources import presented
+from gateway.fhir.model.identity import (
+    ID,
+    to_pseudonym,
+    to_record,
+    to_version,
+)
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.search.query import Query, parse_query
+from gateway.fhir.model.search.summary import cut
+from gateway.fhir.model.supported import SUPPORTED, Interaction
+from gateway.records.reading import Opened
+
+
+def known_type(resource_type: str, expression: str = "http.type") -> str:
+    """`resource_type`; raises `FhirProblem` (404) if FHIR R4 has no such type."""
+    if resource_type not in SUPPORTED:
+        raise problem(
+            404,
+            "fhir.unknown_type",
+            "not a type of resource that this gateway supports",
+            expression,
+            code="not-supported",
+            fix="see /fhir/R4/metadata",
+        )
+    return resource_type
+
+
+def check_interaction(resource_type: str, interaction: Interaction, expression: str) -> None:
+    """Raises `FhirProblem` (405) if the gateway does not support the interaction for this type."""
+    support = SUPPORTED[resource_type]
+    if not support.allows(interaction):
+        raise problem(
+            405,
+            "fhir.unsupported_interaction",
+            f"{interaction} is not supported for this type",
+            expression,
+            fix=support.note,
+        )
+
+
+def named(exchange: Exchange) -> tuple[str, str]:
+    """Type and id in the path; raises `FhirProblem` (404) if they are not valid."""
+    resource_type = known_type(exchange.call.arguments["type"])
+    fhir_id: str = exchange.call.arguments["id"]
+    if not ID.match(fhir_id):
+        raise unknown()
+    return resource_type, fhir_id
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class FoundVersion:
+    """A version that was decided, logged and opened."""
+
+    resource: Resource
+    version: int
+    updated_ms: int
+
+
+def version_answer(exchange: Exchange, what: FoundVersion) -> web.Response:
+    """The response to a read: 304 if the client has this version."""
+    headers = version_headers(what.version, what.updated_ms)
+    if what.version in if_none_match(exchange.request):
+        return web.Response(status=304, headers=headers)
+    return answer(what.resource, headers=headers)
+
+
+async def read(exchange: Exchange) -> FoundVersion:
+    """`GET Type/id` and `GET Type/id/_history/version`."""
+    resource_type, fhir_id = named(exchange)
+    wanted = _wanted(exchange, resource_type)
+    what = await found(exchange, resource_type, fhir_id, version_named(exchange))
+    resource = {**what.resource, "id": fhir_id} if is_own(fhir_id) else what.resource
+    return replace(what, resource=cut(resource, wanted.summary, wanted.elements))
+
+
+def version_named(exchange: Exchange) -> int | None:
+    """The version in the path, if it has one; raises `FhirProblem` (404) if it is not valid."""
+    if "version" not in exchange.call.arguments:
+        return None
+    number = to_version(exchange.call.arguments["version"])
+    if number is None:
+        raise unknown("http.version")
+    return number
+
+
+async def found(
+    exchange: Exchange, resource_type: str, fhir_id: str, number: int | None
+) -> FoundVersion:
+    """Version `number` of `Type/id`, the current one for None. Raises as `AuditedReader.open`."""
+    if resource_type in LEDGER_TYPES:
+        kept = await ledger_resources.read(exchange, resource_type, fhir_id)
+        if number is not None and number != kept.version:
+            raise unknown("http.version")
+        return FoundVersion(kept.resource, kept.version, kept.updated_ms)
+    record = await record_named(exchange, resource_type, fhir_id)
+    reader = exchange.gateway.reader
+    if number is not None:
+        opened = await reader.open_version(exchange.requester, record, number)
+        resource = await opened_resource(exchange, resource_type, opened)
+    else:
+        (opened,) = await reader.open(exchange.requester, [record])
+        resource = await opened_resource(exchange, resource_type, opened)
+        with suppress(DatabaseProblem):  # A search for the patient indexes what is missing.
+            await index_opened(exchange, [opened])
+    return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
+
+
+async def resolved_id(exchange: Exchange, resource_type: str, fhir_id: str) -> str:
+    """See `own_ids.ledger_id`."""
+    if not is_own(fhir_id):
+        return fhir_id
+    await exchange.gateway.readiness.whole()
+    return await exchange.in_thread(lambda: ledger_id(exchange.gateway, resource_type, fhir_id))
+
+
+async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> bytes:
+    """The record that `Type/id` denotes. A Patient may be identified by their pseudonym.
+
+    Raises `FhirProblem` (404) if the id is not that of a record, or the record has another type.
+    """
+    catalogue = exchange.gateway.catalogue
+    fhir_id = await resolved_id(exchange, resource_type, fhir_id)
+    record = to_record(fhir_id)
+    if record is None:
+        owner = to_pseudonym(fhir_id) if resource_type == "Patient" else None
+        if owner is None:
+            raise unknown()
+        return await patient_record(exchange, owner)
+    try:
+        known = await exchange.in_thread(lambda: catalogue.type_of(record))
+    except DatabaseProblem:
+        known = None  # As for a record that is not indexed: opening it tells its type.
+    if known is not None and known != resource_type:
+        raise unknown()
+    return record
+
+
+async def patient_record(exchange: Exchange, owner: bytes) -> bytes:
+    """The Patient for a pseudonym; the latest one if there are several. Raises as
+    `finding.open_missing`."""
+    exchange = exchange.afresh()
+    await open_missing(exchange, owner)
+    catalogue = exchange.gateway.catalogue
+
+    def look() -> tuple[bytes, ...]:
+        with catalogue.view(exchange.requester) as view:
+            return view.everything(owner, None, ("Patient",))
+
+    found = await exchange.in_turn(look)
+    if not found:
+        exchange.left_out.refuse_if_unavailable()
+        raise unknown()
+    return found[0]
+
+
+async def opened_resource(exchange: Exchange, resource_type: str, opened: Opened) -> Resource:
+    """The resource in `opened`; raises `FhirProblem` (404) if it has another type."""
+    resource = await exchange.in_thread(lambda: presented(exchange.gateway, opened))
+    if resource["resourceType"] != resource_type:
+        raise unknown()
+    return resource
+
+
+def _wanted(exchange: Exchange, resource_type: str) -> Query:
+    """The parts of the resource that the client asks for (`_summary`, `_elements`)."""
+    for name, _ in exchange.query:
+        if name not in {"_summary", "_elements"}:
+            raise unknown_parameter()
+    return parse_query(resource_type, exchange.query, 0)
+
+
+def unknown_parameter() -> FhirProblem:
+    """The interaction does not take this parameter."""
+    return problem(
+        400,
+        "fhir.unknown_parameter",
+        "this interaction does not take the parameter",
+        "http.query",
+        code="not-supported",
+    )

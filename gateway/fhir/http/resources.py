@@ -1,0 +1,89 @@
+"""Opened records as FHIR resources, with their id on this server, version and time.
+
+A CarePlan includes the patient's answer, which is on the ledger; only a reader who can open the
+plan can tell which answer belongs to it.
+"""
+
+from typing import Final
+
+from chain.errors import InvalidMessage
+from client.crypto.content import HEADER_BYTES, content_id_of, reference_of
+from client.errors import ClientError
+from client.fhir_json import Value, parse
+from gateway.errors import Unreadable
+from gateway.fhir.http.parties import Parties
+from gateway.fhir.model.careplans import with_answer, without_ledger_extensions
+from gateway.fhir.model.identity import record_id
+from gateway.fhir.model.meta import with_server_elements
+from gateway.fhir.model.narrative import displayable
+from gateway.fhir.model.patient_links import with_links
+from gateway.gateway import Gateway
+from gateway.records.reading import Opened
+from ledger.access import patient_queries
+from ledger.identity.persons import links_of
+from ledger.ids import owner_of
+from ledger.state import decoded
+from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
+
+Resource = dict[str, Value]
+CARE_PLANS_MAX: Final = 256
+"""Care plans of one patient that are searched for the answer."""
+
+
+def resource_of(opened: Opened) -> Resource:
+    """The resource in `opened`, safe to display. Raises `Unreadable` if its author sealed something
+    else."""
+    try:
+        value = parse(opened.content)
+    except InvalidMessage as error:
+        raise Unreadable(error.code) from None
+    if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
+        raise Unreadable("fhir.not_a_resource")
+    # An escape such as \u0064 can spell the name as well.
+    if b'"div"' in opened.content or b"\\u" in opened.content:
+        value = {name: displayable(each) for name, each in value.items()}
+    entry = opened.entry
+    return with_server_elements(value, record_id(opened.record), entry.version, entry.timestamp_ms)
+
+
+def presented(gateway: Gateway, opened: Opened) -> Resource:
+    """The resource in `opened` for a response: a care plan includes the patient's answer, and a
+    Patient who else they are. Blocks."""
+    resource = resource_of(opened)
+    if resource["resourceType"] == "Patient":
+        chain = decoded(gateway.submitter.backend.store.state)
+        return with_links(resource, links_of(chain, owner_of(opened.record)))
+    if resource["resourceType"] != "CarePlan":
+        return resource
+    with gateway.submitter.backend.store.snapshot() as state:
+        plans = patient_queries.care_plans_of(state, owner_of(opened.record), CARE_PLANS_MAX)
+        named = reference_in(gateway, opened) if plans else None
+        for plan, current in plans:
+            for version in range(current.version, 0, -1):
+                entry = patient_queries.care_plan(state, plan, version)
+                if named is None or entry is None or entry.document != named:
+                    continue
+                by = None if entry.answered_by is None else Parties(state).party(entry.answered_by)
+                return with_answer(resource, plan, entry, by)
+    # An author with software of their own could have sealed an answer that nobody gave.
+    return without_ledger_extensions(resource)
+
+
+def reference_in(gateway: Gateway, opened: Opened) -> bytes | None:
+    """The reference by which the chain names this version, which only a reader who can open it can
+    compute."""
+    content, key = opened.entry.content, gateway.keyring.search(opened.name)
+    if content is None or key is None:
+        return None
+    submitter = gateway.submitter
+    content_id = content_id_of(key, submitter.network.chain_id, opened.record, opened.entry.version)
+    try:
+        head = submitter.backend.attachments.read_range(content.ciphertext, 0, HEADER_BYTES)
+        return reference_of(head, content_id, key)
+    except (ClientError, AttachmentMissing, AttachmentErased, AttachmentDamaged):
+        return None
+
+
+def url_of(base: str, resource: Resource) -> str:
+    """The URL of `resource`."""
+    return f"{base}/{resource['resourceType']}/{resource['id']}"

@@ -1,0 +1,229 @@
+"""The FHIR routes: every interaction, who may use it, and its responses."""
+
+from dataclasses import replace
+from typing import Any, Final
+
+from aiohttp import web
+
+from client.wire import DISCOVERY_PATH
+from gateway.fhir.http import binaries, bundles, operations, reads, writes
+from gateway.fhir.http.context import BASE, Exchange, Resource, served
+from gateway.fhir.http.negotiation import JSON_TYPES, check_binary_format
+from gateway.fhir.http.readings import READINGS, Reading
+from gateway.fhir.model.patches import JSON_PATCH
+from node.api.auth.access import PUBLIC, Access, fhir
+from node.api.routes.operations import smart_configuration
+from node.api.server.bodies import FORM
+from node.api.server.calls import JSON
+from node.api.server.openapi import FHIR_JSON, OPERATION_OUTCOME
+from node.api.server.parameters import Parameter
+from node.api.server.routing import Answer, Media, Respond, Route
+
+REFUSALS: Final = (400, 404, 405, 406, 408, 409, 410, 411, 412, 413, 415, 422, 503)
+"""The body is always an OperationOutcome."""
+_RESOURCE: Final[dict[str, Any]] = {
+    "type": "object",
+    "properties": {"resourceType": {"type": "string"}},
+    "required": ["resourceType"],
+}
+_OBJECT: Final[dict[str, Any]] = {"type": "object"}
+_OCTETS: Final[dict[str, Any]] = {
+    "type": "string",
+    "contentMediaType": "application/octet-stream",
+}
+_SEARCH_FORM: Final[dict[str, Any]] = {
+    "type": "object",
+    "additionalProperties": {"type": "string"},
+}
+
+
+def _path(name: str, pattern: str, description: str) -> Parameter:
+    """A part of the path. The route itself checks it, because FHIR defines the response to a wrong
+    one."""
+    schema = {"type": "string", "pattern": pattern}
+    return Parameter(name, "path", lambda text: text, schema, description)
+
+
+_TYPE: Final = _path("type", "^[A-Z][A-Za-z]{1,63}$", "a type of resource")
+_COMPARTMENT: Final = _path("compartment", "^Patient$", "the kind of compartment")
+_ID: Final = _path("id", r"^[A-Za-z0-9\-.]{1,64}$", "the resource's id")
+_VERSION: Final = _path("version", "^[1-9][0-9]{0,9}$", "a version of the resource")
+
+_JSON_BODY: Final = tuple(Media(each, _RESOURCE) for each in JSON_TYPES)
+_FOUND: Final = Answer(200, "as asked", (Media(FHIR_JSON, _RESOURCE),))
+_UNCHANGED: Final = Answer(304, "the client has this version")
+_CREATED: Final = Answer(201, "created", (Media(FHIR_JSON, _RESOURCE),))
+_THERE: Final = Answer(200, "there already, or replaced", (Media(FHIR_JSON, _RESOURCE),))
+_DELETED: Final = Answer(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),))
+_BINARY: Final = Answer(
+    200,
+    "as FHIR where that is asked for, else as the bytes",
+    (Media(FHIR_JSON, _RESOURCE), Media("*/*", _OCTETS)),
+)
+_PATCH_BODY: Final = tuple(
+    Media(each, {"type": "array", "items": _OBJECT} if each == JSON_PATCH else _OBJECT)
+    for each in writes.PATCH_TYPES
+)
+
+
+def _route(  # noqa: PLR0913, PLR0917 - one line of a table
+    method: str,
+    path: str,
+    name: str,
+    summary: str,
+    respond: Respond,
+    access: Access,
+    answers: tuple[Answer, ...] = (_FOUND,),
+    body: tuple[Media, ...] = (),
+) -> Route:
+    parameters = tuple(
+        each for each in (_COMPARTMENT, _TYPE, _ID, _VERSION) if f"{{{each.name}}}" in path
+    )
+    return Route(
+        method,
+        BASE + path,
+        name,
+        summary,
+        respond,
+        access,
+        answers,
+        parameters,
+        body,
+        REFUSALS,
+        interface="fhir",
+        aliases=(f"{BASE}{path}/",),
+        head=method == "GET",
+    )
+
+
+def _reading(reading: Reading) -> Route:
+    async def work(exchange: Exchange) -> web.Response | Resource:
+        found = await reading.work(exchange)
+        return found if isinstance(found, dict) else reads.version_answer(exchange, found)
+
+    body = (Media(FORM, _SEARCH_FORM),) if reading.path.endswith("_search") else _JSON_BODY
+    route = _route(
+        reading.method,
+        reading.path,
+        reading.name,
+        reading.summary,
+        served(work),
+        fhir(reading.permissions, reading.resource_type),
+        (_FOUND, _UNCHANGED) if reading.work is reads.read else (_FOUND,),
+        body if reading.method == "POST" else (),
+    )
+    return replace(route, aliases=(*route.aliases, *(BASE + each for each in reading.aliases)))
+
+
+def _changing(route: Route) -> tuple[Route, Route]:
+    """By id, and by a condition in the query."""
+    path = route.path.removesuffix("/{id}")
+    return route, replace(
+        route,
+        path=path,
+        name=f"{route.name}ByCondition",
+        summary=f"{route.summary}, found by the search in the query",
+        parameters=(_TYPE,),
+        aliases=(f"{path}/",),
+    )
+
+
+FHIR_ROUTES: Final = (
+    _route(
+        "GET",
+        "/metadata",
+        "getCapabilities",
+        "What this gateway can do (CapabilityStatement)",
+        operations.metadata,
+        PUBLIC,
+    ),
+    _route(
+        "POST",
+        "",
+        "postBundle",
+        "A batch, or a transaction: one bundle, one transaction of the ledger",
+        served(bundles.bundle),
+        fhir(""),
+        body=_JSON_BODY,
+    ),
+    _route(
+        "GET",
+        DISCOVERY_PATH,
+        "getFhirSmartConfiguration",
+        "How to get a token",
+        smart_configuration,
+        PUBLIC,
+        (Answer(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
+    ),
+    _route(
+        "POST",
+        "/Binary",
+        "createBinary",
+        "Store a Binary, as FHIR or as its own bytes",
+        served(binaries.create),
+        fhir("c", "Binary"),
+        (_CREATED,),
+        (*_JSON_BODY, Media("*/*", _OCTETS)),
+    ),
+    *(
+        _route(
+            "GET",
+            path,
+            name,
+            "A Binary, as FHIR or as its own bytes",
+            served(binaries.read, check_binary_format),
+            fhir("r", "Binary"),
+            (_BINARY, _UNCHANGED),
+        )
+        for path, name in (
+            ("/Binary/{id}", "readBinary"),
+            ("/Binary/{id}/_history/{version}", "readBinaryVersion"),
+        )
+    ),
+    *map(_reading, READINGS),
+    _route(
+        "POST",
+        "/{type}",
+        "createResource",
+        "Create a resource; with If-None-Exist, only where there is none like it",
+        served(writes.create),
+        fhir("c"),
+        (_CREATED, _THERE),
+        _JSON_BODY,
+    ),
+    *_changing(
+        _route(
+            "PUT",
+            "/{type}/{id}",
+            "updateResource",
+            "Replace or create a resource",
+            served(writes.update),
+            fhir("u"),
+            (_THERE, _CREATED),
+            _JSON_BODY,
+        )
+    ),
+    *_changing(
+        _route(
+            "PATCH",
+            "/{type}/{id}",
+            "patchResource",
+            "Change parts of a resource",
+            served(writes.patch),
+            fhir("ru"),
+            (_THERE,),
+            _PATCH_BODY,
+        )
+    ),
+    *_changing(
+        _route(
+            "DELETE",
+            "/{type}/{id}",
+            "deleteResource",
+            "Mark a resource as entered in error",
+            served(writes.delete),
+            fhir("d"),
+            (_DELETED, Answer(204, "deleted")),
+        )
+    ),
+)

@@ -1,0 +1,42 @@
+"""Finds the updates that change nothing, so that sending a resource again makes no version.
+
+Whoever learns that their content equals the current one has read it. So the comparison is a read,
+decided and logged, and a caller who may not read the resource always gets a new version.
+"""
+
+from collections.abc import Mapping
+
+from client.crypto.content import sealed_size
+from gateway.fhir.http.context import Exchange
+from gateway.records.contents import Contents
+from gateway.records.reading import Opened
+from ledger import queries
+from ledger.schema.record import RecordEntry
+
+
+async def unchanged(
+    exchange: Exchange, updates: Mapping[bytes, tuple[str, bytes]]
+) -> dict[bytes, RecordEntry]:
+    """The current versions of those records that have this content already. `updates` has the
+    type and the content to be sealed, by record."""
+    backend = exchange.call.backend
+    contents = Contents(backend.attachments, exchange.gateway.submitter.network.chain_id)
+
+    def of_equal_size() -> list[bytes]:
+        with backend.store.snapshot() as state:
+            return [
+                record
+                for record, (resource_type, content) in updates.items()
+                if exchange.may("r", resource_type)
+                and (entry := queries.record(state, record)) is not None
+                and contents.size(entry) == sealed_size(len(content))
+            ]
+
+    candidates = await exchange.in_thread(of_equal_size) if updates else []
+    if not candidates:
+        return {}
+    return {
+        each.record: each.entry
+        for each in await exchange.gateway.reader.outcomes(exchange.requester, candidates)
+        if isinstance(each, Opened) and each.content == updates[each.record][1]
+    }

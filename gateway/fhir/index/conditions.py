@@ -1,0 +1,367 @@
+"""Translates criteria to SQL (FHIR R4 §3.1.1.4).
+
+A criterion has two forms: a condition on one resource, and, where an index serves it, a list of all
+resources that fit. Whatever either of them reaches through a reference must be visible to the
+reader, so the answer is that of an index that never had the hidden resources.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from typing import NamedTuple, TypeVar
+
+from gateway.fhir.index.statements import PARTS_OF_TABLE, Statements, all_of, any_of, exists, one_of
+from gateway.fhir.index.tables import LAST_CHARACTER, first_id, places, sortable, storable
+from gateway.fhir.model.search.criteria import (
+    Chain,
+    Composite,
+    Criterion,
+    DateOperand,
+    Filter,
+    Has,
+    Missing,
+    NumberOperand,
+    ReferenceOperand,
+    TextOperand,
+    TokenOperand,
+)
+from gateway.fhir.model.search.parameters import ID, LAST_UPDATED, TYPES, Parameter
+from gateway.fhir.model.search.ranges import implied, nearby
+from gateway.fhir.model.search.references import OWNER_HEX, RECORD_HEX
+from ledger.ids import OWNER_BYTES
+
+_T = TypeVar("_T")
+
+
+class Source(NamedTuple):
+    """`select` gives the `id` of every visible resource that fits a criterion, some more than once.
+    The number of rows of `probe` tells what that costs. `ordered`: an index has them by `id`."""
+
+    select: str
+    probe: str
+    ordered: bool = False
+
+
+class _Lookup(NamedTuple):
+    """A filter as alternative conditions on the rows of `table`, which has the alias `v`. `param`
+    is that of all these rows, in the tables whose primary key begins with `id`."""
+
+    table: str
+    alternatives: list[str]
+    param: int | None = None
+    listed: bool = True
+    ordered: bool = False
+
+
+class Conditions:
+    """For one query."""
+
+    def __init__(self, statements: Statements) -> None:
+        self._sql = statements
+        self._keys = statements.keys
+        self._named: dict[str, list[tuple[int, str]]] = {}
+
+    def holds(self, resource_type: str, criterion: Criterion, number: str) -> str:
+        """The condition that the resource whose `id` is in the column `number` fits."""
+        match criterion:
+            case Missing(parameter=parameter, absent=absent):
+                place = places(resource_type)[parameter.name]
+                digit = f"substr(v.has, {place}, 1) = '{int(not absent)}'"
+                return exists("resource v", f"v.id = {number} AND {digit}")
+            case Composite(alternatives=alternatives):
+                return any_of(
+                    all_of(self.holds(resource_type, each, number) for each in filters)
+                    for filters in alternatives
+                )
+            case Chain():
+                return self._leads_to(resource_type, criterion, number)
+            case Has():
+                return self._is_referred_to(criterion, number)
+            case Filter():
+                return self._fits(resource_type, criterion, number)
+
+    def _leads_to(self, resource_type: str, chain: Chain, number: str) -> str:
+        sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
+        refers, target = sql.alias(), sql.alias()
+        fits = any_of(
+            f"{target}.type = {sql.bind(each)} AND {self.holds(each, inner, f'{target}.id')}"
+            for each, inner in chain.branches
+        )
+        return exists(
+            f"refers {refers}" + sql.join("names", target, f"{target}.key = {refers}.key"),
+            f"{refers}.id = {number} AND {refers}.param + 0 = {param}"
+            f" AND {sql.sees(target)} AND {fits}",
+        )
+
+    def _is_referred_to(self, has: Has, number: str) -> str:
+        sql, param = self._sql, self._keys.parameter(has.type, has.parameter.name)
+        name, refers = sql.alias(), sql.alias()
+        return exists(
+            f"names {name}"
+            + sql.join("refers", refers, f"{refers}.param = {param} AND {refers}.key = {name}.key"),
+            f"{name}.id = {number} AND {sql.sees(refers)}"
+            f" AND {self.holds(has.type, has.criterion, f'{refers}.id')}",
+        )
+
+    def _fits(self, resource_type: str, wanted: Filter, number: str) -> str:
+        if wanted.parameter is LAST_UPDATED:
+            operands = _operands(wanted, DateOperand)
+            self._sql.spend(len(operands))
+            return any_of(_updated(each, number) for each in operands)
+        lookup = self._lookup(resource_type, wanted)
+        alternatives = lookup.alternatives
+        if lookup.param is not None:
+            alternatives = [f"v.param + 0 = {lookup.param} AND {any_of(alternatives)}"]
+        self._sql.spend(PARTS_OF_TABLE * len(alternatives))
+        fits = any_of(
+            exists(f"{lookup.table} v", f"v.id = {number} AND {each}") for each in alternatives
+        )
+        return f"NOT {fits}" if wanted.modifier == "not" else fits
+
+    # Lists.
+
+    def of_type(self, resource_type: str) -> Source:
+        """The list of all resources of a type."""
+        return self._list("terms", f"v.key = {self._keys.type(resource_type)}", ordered=True)
+
+    def source(self, resource_type: str, criterion: Criterion) -> Source | None:
+        """The list of what fits `criterion`; None if no index has it."""
+        match criterion:
+            case Filter() if (
+                criterion.parameter is not LAST_UPDATED and criterion.modifier != "not"
+            ):
+                lookup = self._lookup(resource_type, criterion)
+                if not lookup.listed:
+                    return None
+                param = "" if lookup.param is None else f"v.param = {lookup.param} AND "
+                return _union(
+                    self._list(lookup.table, f"{param}({each})", ordered=lookup.ordered)
+                    for each in lookup.alternatives
+                )
+            case Chain():
+                return self._referrers(resource_type, criterion)
+            case Has():
+                return self._targets(resource_type, criterion)
+            case _:
+                return None
+
+    def _list(self, table: str, condition: str, *, ordered: bool) -> Source:
+        self._sql.spend(PARTS_OF_TABLE)
+        select = f"SELECT v.id FROM {table} v WHERE {condition}"
+        return Source(f"{select} AND {self._sql.sees('v')}", select, ordered)
+
+    def _referrers(self, resource_type: str, chain: Chain) -> Source | None:
+        targets = [self.source(*each) for each in chain.branches]
+        if None in targets:
+            return None
+        sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
+        select = (
+            f"SELECT f.id FROM ({_union(filter(None, targets)).select}) target"
+            + sql.join("names", "n", "n.id = target.id")
+            + sql.join("refers", "f", f"f.param = {param} AND f.key = n.key")
+        )
+        return Source(f"{select} WHERE {sql.sees('f')}", select)
+
+    def _targets(self, resource_type: str, has: Has) -> Source | None:
+        referrers = self.source(has.type, has.criterion)
+        if referrers is None:
+            return None
+        sql, param = self._sql, self._keys.parameter(has.type, has.parameter.name)
+        select = (
+            f"SELECT n.id FROM ({referrers.select}) referrer"
+            + sql.join("refers", "f", f"f.id = referrer.id AND f.param + 0 = {param}")
+            + sql.join("names", "n", "n.key = f.key")
+            + f" WHERE n.type = {sql.bind(resource_type)} AND {sql.sees('n')}"
+        )
+        return Source(select, referrers.probe)
+
+    # Values.
+
+    def _lookup(self, resource_type: str, wanted: Filter) -> _Lookup:  # noqa: PLR0911
+        sql, kind, modifier = self._sql, wanted.parameter.kind, wanted.modifier
+        sql.spend(len(wanted.operands) + 1)
+        param = self._keys.parameter(resource_type, wanted.parameter.name)
+        texts = _operands(wanted, TextOperand)
+        if wanted.parameter is ID:
+            return _Lookup("resource", [one_of("v.id", self._with_id(resource_type, wanted))])
+        if modifier in {"text", "contains"}:
+            needles = (sql.bind(storable(each.folded)) for each in texts)
+            within = any_of(f"replace(v.value, {each}, '') <> v.value" for each in needles)
+            if modifier == "text":
+                return _Lookup("displays", [within], param, listed=False)
+            return _Lookup("texts", [within], param)
+        if modifier == "below":
+            below = [self._begins(each.written.rstrip("/") + "/") for each in texts]
+            same = f"v.value {sql.among(storable(each.written) for each in texts)}"
+            return _Lookup("texts", [same, *below], param)
+        if kind == "string" and not modifier:
+            return _Lookup("texts", [self._begins(each.folded) for each in texts], param)
+        if kind == "date":
+            return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), param)
+        if kind in {"number", "quantity"}:
+            numbers = list(map(self._quantity, _operands(wanted, NumberOperand)))
+            return _Lookup("numbers", numbers, param, listed=False)
+        if kind == "reference" and not modifier:
+            keys = self._spellings(wanted)
+            named = f"v.param = {param} AND {one_of('v.key', keys)}"
+            return _Lookup("refers", [named], ordered=len(keys) == 1)
+        return _Lookup(
+            "terms", self._terms(resource_type, wanted), ordered=len(wanted.operands) == 1
+        )
+
+    def _terms(self, resource_type: str, wanted: Filter) -> list[str]:
+        keys, name = self._keys, wanted.parameter.name
+        by_system: defaultdict[str | None, list[int]] = defaultdict(list)
+        for text in _operands(wanted, TextOperand):
+            by_system[None].append(keys.value(resource_type, name, text.written))
+        for system, code in _operands(wanted, TokenOperand):
+            if code is None:
+                by_system[None].append(keys.any_code(resource_type, name, system or ""))
+            else:
+                by_system[system].append(keys.value(resource_type, name, code))
+        return [
+            one_of("v.key", terms)
+            + ("" if system is None else f" AND v.system = {keys.word(system)}")
+            for system, terms in by_system.items()
+        ]
+
+    def _begins(self, text: str) -> str:
+        low, bind = storable(text), self._sql.bind
+        return f"v.value >= {bind(low)} AND v.value < {bind(low + LAST_CHARACTER)}"
+
+    def _date(self, wanted: DateOperand) -> str:
+        """The table of prefixes (§3.1.1.4.5), each as a range of one of the two indexes."""
+        low, high = map(self._sql.bind, wanted.range)
+        return {
+            "eq": f"v.low >= {low} AND v.low < {high} AND v.high + 0 <= {high}",
+            "ne": f"v.low + 0 < {low} OR v.high + 0 > {high}",
+            "gt": f"v.high > {high}",
+            "ge": f"v.high > {low} AND (v.high + 0 > {high} OR v.low + 0 >= {low})",
+            "lt": f"v.low < {low}",
+            "le": f"v.low < {high} AND (v.low + 0 < {low} OR v.high + 0 <= {high})",
+            "sa": f"v.low >= {high}",
+            "eb": f"v.high <= {low}",
+            "ap": f"v.high > {low} AND v.low + 0 < {high}",
+        }[wanted.prefix]
+
+    def _quantity(self, wanted: NumberOperand) -> str:
+        """Exact for the order, by its precision for eq and ne, within a tenth for ap
+        (§3.1.1.4.6)."""
+
+        def bind(number: Decimal) -> str:
+            return self._sql.bind(sortable(number))
+
+        exact = bind(wanted.number)
+        low, high = map(bind, (nearby if wanted.prefix == "ap" else implied)(wanted.number))
+        conditions = [
+            {
+                "eq": f"v.low >= {low} AND v.high < {high}",
+                "ne": f"v.low < {low} OR v.high >= {high}",
+                "gt": f"v.high > {exact}",
+                "ge": f"v.high >= {exact}",
+                "lt": f"v.low < {exact}",
+                "le": f"v.low <= {exact}",
+                "sa": f"v.low > {exact}",
+                "eb": f"v.high < {exact}",
+                "ap": f"v.low <= {high} AND v.high >= {low}",
+            }[wanted.prefix]
+        ]
+        if wanted.system is not None:
+            conditions.append(f"v.system = {self._keys.word(wanted.system)}")
+        if wanted.unit is not None:
+            conditions.append(f"{self._keys.word(wanted.unit)} IN (v.code, v.unit)")
+        return all_of(conditions)
+
+    # Ids and references.
+
+    def _with_id(self, resource_type: str, wanted: Filter) -> Iterator[int]:
+        for system, code in _operands(wanted, TokenOperand):
+            if code and not system:
+                yield from (number for number, its in self._by_id(code) if its == resource_type)
+
+    def _by_id(self, name: str) -> list[tuple[int, str]]:
+        """`id` and type of the visible resource with a FHIR id, or of the Patients of a
+        pseudonym."""
+        if name not in self._named:
+            sql, keys = self._sql, [self._keys.fhir_id(name)]
+            if OWNER_HEX.match(name):
+                keys.append(self._keys.compartment(bytes.fromhex(name)))
+            select = f"SELECT id, type FROM names v WHERE {one_of('key', keys)} AND {sql.sees('v')}"
+            if RECORD_HEX.match(name):
+                select += (
+                    " UNION ALL SELECT id, type FROM resource v"
+                    f" WHERE record = {sql.bind(bytes.fromhex(name))} AND fhir_id IS NULL"
+                    f" AND has IS NOT NULL AND {sql.sees('v')}"
+                )
+            self._named[name] = sql.all(select)
+        return self._named[name]
+
+    def _spellings(self, wanted: Filter) -> set[int]:
+        """The keys of all references that a filter means: those spelled like it, and all names of
+        the visible resources that it names."""
+        parameter, keys, targets = wanted.parameter, set[int](), list[int]()
+        for operand in _operands(wanted, ReferenceOperand):
+            types = (operand.type,) if operand.type else ("", *(parameter.targets or TYPES))
+            self._sql.spend(len(types))
+            keys.update(self._keys.literal(each, operand.name) for each in types)
+            keys.update(map(self._keys.compartment, self._patients(parameter, operand)))
+            targets += [
+                number
+                for number, its in self._by_id(operand.name)
+                if operand.type in {"", its} and leads_to(parameter, its)
+            ]
+        if targets:
+            names = self._sql.all(f"SELECT key FROM names WHERE {one_of('id', targets)}")
+            keys.update(key for (key,) in names)
+        return keys
+
+    def _patients(self, parameter: Parameter, operand: ReferenceOperand) -> Iterable[bytes]:
+        """The patients whose records a reference means. A patient is named by their pseudonym or by
+        the id of their Patient, which need not be visible; a visible record of another type is not
+        a patient."""
+        name = operand.name
+        if (
+            parameter.compartment
+            and operand.type in {"", "Patient"}
+            and (OWNER_HEX.match(name) or RECORD_HEX.match(name))
+            and all(its == "Patient" for _, its in self._by_id(name))
+        ):
+            return self._sql.visible.same_person(bytes.fromhex(name)[:OWNER_BYTES])
+        return ()
+
+
+def leads_to(parameter: Parameter, resource_type: str) -> bool:
+    """True if a reference parameter may lead to resources of this type."""
+    return not parameter.targets or resource_type in parameter.targets
+
+
+def _operands(wanted: Filter, kind: type[_T]) -> list[_T]:
+    return [each for each in wanted.operands if isinstance(each, kind)]
+
+
+def _union(sources: Iterable[Source]) -> Source:
+    selects, probes, ordered = zip(*sources, strict=True)
+    return Source(_union_all(selects), _union_all(probes), ordered == (True,))
+
+
+def _union_all(selects: tuple[str, ...]) -> str:
+    # In parentheses, because SQLite allows only 500 terms in one compound statement.
+    return selects[0] if len(selects) == 1 else f"SELECT id FROM ({' UNION ALL '.join(selects)}) u"
+
+
+def _updated(wanted: DateOperand, number: str) -> str:
+    """`_lastUpdated` is an instant, and a range of `id`."""
+    low, high = map(first_id, wanted.range)
+    match wanted.prefix:
+        case "eq" | "ap":
+            return f"{number} >= {low} AND {number} < {high}"
+        case "ne":
+            return f"{number} + 0 < {low} OR {number} + 0 >= {high}"
+        case "gt" | "sa":
+            return f"{number} >= {high}"
+        case "ge":
+            return f"{number} >= {low}"
+        case "lt" | "eb":
+            return f"{number} < {low}"
+        case "le":
+            return f"{number} < {high}"

@@ -1,0 +1,249 @@
+"""Writes the index, and looks up single records in it without a check of permissions.
+
+Has the current version of each record. Every method works in the transaction of its caller.
+"""
+
+import zlib
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
+from itertools import chain
+from typing import Final, NamedTuple
+
+from gateway.database import Database, Rows
+from gateway.fhir.index.tables import (
+    DETAILS,
+    LISTS,
+    SCHEMA,
+    SUFFIX,
+    TIME_SHIFT,
+    Hash,
+    Indexed,
+    Keys,
+    Values,
+    has,
+    records_of,
+    rows_of,
+    terms_of,
+)
+from gateway.fhir.model.search.entry import Entry, decode_entry, reread
+from gateway.fhir.model.search.index import Group, Listing
+
+TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
+_AT_ONCE: Final = 500
+"""Records that one statement names."""
+_PLACE: Final = (1 << TIME_SHIFT) - 1
+_SEALED: Final = b"index entry"
+
+
+class Known(NamedTuple):
+    """A record in the index. `type` is "" if it is not a FHIR resource; it is not `searchable`
+    then, nor after it was deleted or amended."""
+
+    id: int
+    version: int
+    type: str
+    category: bytes
+    searchable: bool
+
+
+class Earlier(NamedTuple):
+    """A version that was replaced, or the deletion of a record."""
+
+    version: int
+    updated_ms: int
+    deleted: bool
+
+
+class Index:
+    """The index of `organization` (an owner's id). `keyed` replaces the database's hash."""
+
+    def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
+        database.declare(SCHEMA)
+        self.database = database
+        self._organization = organization
+        self._keyed = keyed or database.keys.number
+        self.keys = Keys(self._keyed)
+
+    def count(self, rows: Rows) -> int:
+        """The number of searchable records; reads them all."""
+        return int(rows.value("SELECT count(has) FROM resource"))
+
+    def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, Known]:
+        """Those of `records` that are in the index."""
+        found = {}
+        for start in range(0, len(records), _AT_ONCE):
+            part = records[start : start + _AT_ONCE]
+            for record, number, version, resource_type, category, digits in rows.all(
+                "SELECT record, id, version, type, category, has FROM resource"
+                f" WHERE record IN ({_marks(part)})",
+                part,
+            ):
+                found[record] = Known(number, version, resource_type, category, digits is not None)
+        return found
+
+    def ending_in(self, rows: Rows, suffix: bytes) -> list[bytes]:
+        """The records that our organisation wrote whose id ends in these `SUFFIX_BYTES`, also
+        deleted ones."""
+        select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
+        return [record for (record,) in rows.all(select, (suffix, self._organization))]
+
+    def entry(self, rows: Rows, number: int) -> Entry:
+        """The entry of the searchable resource with the `id` `number`."""
+        return self.unpack(rows.value("SELECT entry FROM entries WHERE id = ?", (number,)))
+
+    def entries(self, rows: Rows, patient: bytes, resource_type: str, author: bytes) -> list[Entry]:
+        """What is indexed of a patient's resources of one type by one author."""
+        found = rows.all(
+            "SELECT id FROM resource WHERE record BETWEEN ? AND ? AND type = ? AND author = ?"
+            " AND has IS NOT NULL",
+            (*records_of(patient), resource_type, author),
+        )
+        return [self.entry(rows, number) for (number,) in found]
+
+    def unpack(self, stored: bytes) -> Entry:
+        """The entry in the column `entries.entry`."""
+        if self.database.engine == "postgresql":
+            stored = self.database.keys.open(stored, _SEALED)
+        return reread(zlib.decompress(stored))
+
+    def _pack(self, entry: bytes) -> bytes:
+        # An entry is small, and most of the time would go into clearing zlib's default tables.
+        packer = zlib.compressobj(1, wbits=11, memLevel=3)
+        packed = packer.compress(entry) + packer.flush()
+        # SQLite encrypts whole pages.
+        is_clear = self.database.engine == "postgresql"
+        return self.database.keys.seal(packed, _SEALED) if is_clear else packed
+
+    # Changes.
+
+    def add(self, rows: Rows, listings: Iterable[Listing], groups: Mapping[Group, int]) -> None:
+        """Adds the current versions of records in place of any others. `groups` has the `grp` of
+        each. Raises `InvalidMessage` for an entry of another edition."""
+        latest = {each.record: each for each in listings}
+        for known in self.known(rows, list(latest)).values():
+            self._delete(rows, known)
+        # The resources of a batch share most of their values; no value is kept beyond it.
+        keys = Keys(cache(self._keyed))
+        new: defaultdict[str, list[Values]] = defaultdict(list)
+        for number, listing in self._numbered(rows, latest.values()).items():
+            group, resource_type, digits = groups[listing.group], "", None
+            if listing.entry is not None:
+                entry = decode_entry(listing.entry)
+                resource_type, digits = entry.type, has(entry)
+                new["entries"].append((number, self._pack(listing.entry)))
+                resource = Indexed(
+                    listing.record,
+                    listing.author,
+                    listing.id,
+                    entry,
+                    self._organization,
+                    listing.public,
+                )
+                for table, found in rows_of(keys, resource).items():
+                    last = (group,) if table in LISTS else ()
+                    new[table] += [(number, *each, *last) for each in found]
+            what = (listing.record, listing.id, resource_type)
+            whose = (listing.category, listing.author, int(listing.public))
+            new["resource"].append((number, *what, *whose, listing.version, digits, group))
+        for table, values in new.items():
+            _insert(rows, table, values)
+
+    def _numbered(self, rows: Rows, listings: Iterable[Listing]) -> dict[int, Listing]:
+        """Gives each listing its `id`, or the next free one of the same time; by `id`."""
+        numbered: dict[int, Listing] = {}
+        wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
+        while wanted:
+            part, wanted = wanted[:_AT_ONCE], wanted[_AT_ONCE:]
+            select = f"SELECT id FROM resource WHERE id IN ({_marks(part)})"
+            taken = {number for (number,) in rows.all(select, [number for number, _ in part])}
+            for number, listing in part:
+                if number in taken or number in numbered:
+                    wanted.append((number & ~_PLACE | (number + 1) & _PLACE, listing))
+                else:
+                    numbered[number] = listing
+        return dict(sorted(numbered.items()))
+
+    def withdraw(self, rows: Rows, known: Known) -> None:
+        """Deletes all values of a record, so that no search finds it. Its type and group stay."""
+        if not known.searchable:
+            return
+        rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))
+        for table in (*LISTS[1:], *DETAILS):
+            rows.run(f"DELETE FROM {table} WHERE id = ?", (known.id,))
+        rows.run("UPDATE resource SET has = NULL WHERE id = ?", (known.id,))
+
+    def _delete(self, rows: Rows, known: Known) -> None:
+        self.withdraw(rows, known)
+        rows.run("DELETE FROM resource WHERE id = ?", (known.id,))
+
+    def _terms(self, rows: Rows, number: int) -> list[Values]:
+        return [(key, number) for key, _ in terms_of(self.keys, self.entry(rows, number))]
+
+    def set_history(self, rows: Rows, record: bytes, versions: Iterable[Earlier]) -> None:
+        """Replaces the history of a record that is in the index."""
+        resource_type = self.known(rows, [record])[record].type
+        rows.run("DELETE FROM history WHERE record = ?", (record,))
+        rows.many(
+            "INSERT INTO history VALUES (?, ?, ?, ?, ?)",
+            [
+                (record, version, resource_type, self.keys.place(record, at_ms), int(deleted))
+                for version, at_ms, deleted in versions
+            ],
+        )
+
+    def remove(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """Deletes every row of `records`, which need not be in the index."""
+        for record, known in self.known(rows, records).items():
+            self._delete(rows, known)
+            rows.run("DELETE FROM history WHERE record = ?", (record,))
+
+    def remove_owner(self, rows: Rows, owner: bytes, category: bytes | None = None) -> None:
+        """Deletes every row of an owner's records, or of those in one category."""
+        found = rows.all(
+            "SELECT record, category FROM resource WHERE record BETWEEN ? AND ?", records_of(owner)
+        )
+        self.remove(rows, [record for record, its in found if category in {None, its}])
+
+    def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
+        """Sets `grp` in all rows of the records with this owner, category and author."""
+        found = rows.all(
+            "SELECT id, has FROM resource WHERE record BETWEEN ? AND ? AND category = ?"
+            " AND author = ? AND grp <> ?",
+            (*records_of(owner), category, author, grp),
+        )
+        for number, digits in found:
+            if digits is not None:
+                terms = [(grp, *each) for each in self._terms(rows, number)]
+                rows.many("UPDATE terms SET grp = ? WHERE key = ? AND id = ?", terms)
+        for table in ("resource", *LISTS[1:]):
+            rows.many(
+                f"UPDATE {table} SET grp = ? WHERE id = ?", [(grp, each[0]) for each in found]
+            )
+
+    def edition(self, rows: Rows) -> str | None:
+        """What `clear` was given last."""
+        edition: str | None = rows.value("SELECT edition FROM index_edition")
+        return edition
+
+    def clear(self, rows: Rows, edition: str) -> None:
+        """Empties the index. `edition` names the rules by which it will be filled."""
+        for table in (*TABLES, "index_edition"):
+            rows.run(f"DELETE FROM {table}")
+        rows.run("INSERT INTO index_edition VALUES (?)", (edition,))
+
+
+def _insert(rows: Rows, table: str, values: Sequence[Values]) -> None:
+    """Many rows to a statement: after each, the thread waits for the interpreter's lock. Powers of
+    two, so that few statements have to be prepared."""
+    start = 0
+    while left := len(values) - start:
+        count = min(1 << left.bit_length() - 1, 256)
+        marks = ", ".join([f"({_marks(values[0])})"] * count)
+        arguments = list(chain.from_iterable(values[start : start + count]))
+        rows.run(f"INSERT INTO {table} VALUES {marks}", arguments)
+        start += count
+
+
+def _marks(values: Sequence[object]) -> str:
+    return ", ".join("?" * len(values))

@@ -1,0 +1,255 @@
+"""The matches of a query: where to begin, how many there are, and a page of them in order.
+
+The shortest list that a criterion has is read, and the other criteria are checked for each of its
+rows. The order is that of `_sort` (FHIR R4 §3.1.1.5.1), then the newest first. Of several values
+the lowest counts, in descending order the highest; resources without a value come last.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+from gateway.fhir.index.conditions import Conditions, Source
+from gateway.fhir.index.statements import Statements, all_of, one_of
+from gateway.fhir.index.tables import TIME_SHIFT, first_id
+from gateway.fhir.model.search.criteria import Composite, Criterion, Filter, SortKey
+from gateway.fhir.model.search.entry import Entry
+from gateway.fhir.model.search.index import Position
+from gateway.fhir.model.search.parameters import ID, LAST_UPDATED
+from gateway.fhir.model.search.problem import SearchProblem
+from gateway.fhir.model.search.query import Query
+from gateway.fhir.model.search.references import reference_key
+from gateway.fhir.model.search.text import fold
+
+PROBED_ROWS_MAX: Final = 10_000
+"""How far a list is counted to choose among them."""
+SHORT_ROWS: Final = 200
+"""With a list this short, no better one is looked for."""
+SORTED_ENTRIES_MAX: Final = 10_000
+"""Matches that can be sorted by values that the tables have only as hashes."""
+_ENTRIES_AT_ONCE: Final = 200
+
+
+class _Plan(NamedTuple):
+    """`select` gives each match of one type once, and ends with a condition. `number` is the `id`
+    in further conditions and in the order."""
+
+    select: str
+    number: str
+
+
+class Matches:
+    """The visible matches of `query`; with a `position`, those that its first page had."""
+
+    def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
+        self._sql = statements
+        self._conditions = Conditions(statements)
+        self._criteria = sorted(_flat(query.criteria), key=_rank)
+        self._sort = query.sort
+        self._position = position
+        self._whole: dict[str, _Plan] = {}
+        """By type, to read all matches."""
+        self._walked: dict[str, _Plan] = {}
+        """By type, to read the first few by `id`."""
+        for each in dict.fromkeys(query.types or (query.type,)):
+            self._choose(each)
+
+    def _choose(self, resource_type: str) -> None:
+        long: list[tuple[Criterion | None, Source]] = []
+        shortest, length = None, PROBED_ROWS_MAX
+        for criterion in self._criteria:
+            source = self._conditions.source(resource_type, criterion)
+            if source is None:
+                continue
+            is_only = source.ordered and len(self._criteria) == 1
+            counted = 0 if is_only else self._sql.count(source.probe, length)
+            if counted < length:
+                shortest, length = (criterion, source), counted
+                if length <= SHORT_ROWS:
+                    break
+            else:
+                long.append((criterion, source))
+        long.append((None, self._conditions.of_type(resource_type)))
+        whole = shortest or long[0]
+        walked = shortest or next(each for each in long if each[1].ordered)
+        plan = self._whole[resource_type] = self._plan(resource_type, *whole)
+        self._walked[resource_type] = (
+            plan if walked is whole else self._plan(resource_type, *walked)
+        )
+
+    def _plan(self, resource_type: str, listed: Criterion | None, source: Source) -> _Plan:
+        number = "m.id" if source.ordered else "(m.id + 0)"
+        conditions = [
+            self._conditions.holds(resource_type, each, number)
+            for each in self._criteria
+            if each is not listed
+        ]
+        if self._position is not None:
+            conditions.append(f"m.id + 0 < {first_id(self._position.bound_ms + 1)}")
+        # A limit keeps SQLite from copying the conditions into each part of a union.
+        select = source.select if source.ordered else f"{source.select} LIMIT {1 << 62} OFFSET 0"
+        return _Plan(
+            f"SELECT DISTINCT {number} AS id FROM ({select}) m WHERE {all_of(conditions)}", number
+        )
+
+    @property
+    def select(self) -> str:
+        """The statement that gives the `id` of every match."""
+        return " UNION ALL ".join(each.select for each in self._whole.values())
+
+    def newest_ms(self) -> int:
+        """The time of the newest match; there must be one."""
+        return self._walk(1, None, descending=True)[0] >> TIME_SHIFT
+
+    def page(self, count: int) -> list[int]:
+        """The `id` of the first `count` matches after the position. Raises `SearchProblem` if there
+        are too many to sort."""
+        after = None if self._position is None else id_at(self._sql, self._position)
+        if all(each.parameter is LAST_UPDATED for each in self._sort):
+            return self._walk(count, after, descending=not self._sort or self._sort[0].descending)
+        if all(map(_is_in_tables, self._sort)):
+            return self._sorted_in_sql(count, after)
+        ordered = self._sorted_by_entries()
+        start = ordered.index(after) + 1 if after is not None and after in ordered else self._offset
+        return ordered[start : start + count]
+
+    @property
+    def _offset(self) -> int:
+        """Where a sorted page begins if the last match of the page before is gone."""
+        return 0 if self._position is None else self._position.offset - 1
+
+    def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
+        beyond, direction = ("<", "DESC") if descending else (">", "ASC")
+        found: list[int] = []
+        for select, number in self._walked.values():
+            rest = "" if after is None else f" AND {number} {beyond} {after}"
+            rows = self._sql.all(f"{select}{rest} ORDER BY 1 {direction} LIMIT {count}")
+            found += [each for (each,) in rows]
+        return sorted(found, reverse=descending)[:count]
+
+    def _sorted_in_sql(self, count: int, after: int | None) -> list[int]:
+        rest, offset = "1 = 1", self._offset
+        if after is not None and (last := self._sql.all(self._with_keys(after))):
+            rest, offset = self._beyond(after, last[0][1:]), 0
+        order = "".join(
+            f"k{place} {'DESC' if each.descending else 'ASC'} NULLS LAST, "
+            for place, each in enumerate(self._sort)
+        )
+        found = self._sql.all(
+            f"SELECT id FROM ({self._with_keys()}) keyed WHERE {rest}"
+            f" ORDER BY {order} id DESC LIMIT {count} OFFSET {offset}"
+        )
+        return [each for (each,) in found]
+
+    def _with_keys(self, only: int | None = None) -> str:
+        """Selects the matches, or `only` one, with their sort keys as `k0`, `k1`, and so on."""
+        selects = []
+        for resource_type, (select, number) in self._whole.items():
+            keys = ", ".join(
+                f"{self._key(resource_type, each)} AS k{place}"
+                for place, each in enumerate(self._sort)
+            )
+            chosen = "" if only is None else f" AND {number} = {only}"
+            selects.append(f"SELECT found.id, {keys} FROM ({select}{chosen}) found")
+        return " UNION ALL ".join(selects)
+
+    def _key(self, resource_type: str, key: SortKey) -> str:
+        if key.parameter is LAST_UPDATED:
+            return f"(found.id >> {TIME_SHIFT})"
+        if key.parameter is ID:
+            is_sqlite = self._sql.index.database.engine == "sqlite"
+            in_hex = "lower(hex(record))" if is_sqlite else "encode(record, 'hex')"
+            return f"(SELECT coalesce(fhir_id, {in_hex}) FROM resource WHERE id = found.id)"
+        if not _is_in_tables(key):
+            return "NULL"
+        if key.parameter.kind == "date":
+            value = "max(high + 0) FROM dates" if key.descending else "min(low + 0) FROM dates"
+        else:
+            value = f"{'max' if key.descending else 'min'}(value) FROM texts"
+        param = self._sql.keys.parameter(resource_type, key.parameter.name)
+        return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param})"
+
+    def _beyond(self, after: int, values: Sequence[int | str | None]) -> str:
+        """The condition that a row of `_with_keys` comes after the one with these keys."""
+        condition = f"id < {after}"
+        for place, value in reversed(list(enumerate(values))):
+            key = f"k{place}"
+            if value is None:
+                condition = f"{key} IS NULL AND ({condition})"
+            else:
+                bound, beyond = self._sql.bind(value), "<" if self._sort[place].descending else ">"
+                condition = (
+                    f"{key} {beyond} {bound} OR {key} IS NULL OR {key} = {bound} AND ({condition})"
+                )
+        return condition
+
+    def _sorted_by_entries(self) -> list[int]:
+        found = self._sql.all(f"{self._with_keys()} LIMIT {SORTED_ENTRIES_MAX + 1}")
+        if len(found) > SORTED_ENTRIES_MAX:
+            cause = (
+                f"more than {SORTED_ENTRIES_MAX} matches can be sorted only by dates and strings:"
+                " narrow the search"
+            )
+            raise SearchProblem("search.too_many_to_sort", "_sort", cause, "too-costly")
+        keys = {number: values for number, *values in found}
+        ordered = sorted(keys, reverse=True)
+        for number, entry in self._entries(ordered):
+            for place, key in enumerate(self._sort):
+                if not _is_in_tables(key):
+                    choose = max if key.descending else min
+                    keys[number][place] = choose(_values(entry, key), default=None)
+        for place, key in reversed(list(enumerate(self._sort))):
+            there = {each: keys[each][place] for each in ordered if keys[each][place] is not None}
+            without = [each for each in ordered if each not in there]
+            ordered = sorted(there, key=there.__getitem__, reverse=key.descending) + without
+        return ordered
+
+    def _entries(self, numbers: Sequence[int]) -> Iterator[tuple[int, Entry]]:
+        for start in range(0, len(numbers), _ENTRIES_AT_ONCE):
+            chosen = one_of("id", numbers[start : start + _ENTRIES_AT_ONCE])
+            for number, stored in self._sql.all(f"SELECT id, entry FROM entries WHERE {chosen}"):
+                yield number, self._sql.index.unpack(stored)
+
+
+def id_at(sql: Statements, position: Position) -> int:
+    """The `id` after which a page begins, also if that resource is gone. A token does not carry it,
+    because an `id` can tell that a hidden resource took the one before it."""
+    found = sql.all(f"SELECT id FROM resource WHERE record = {sql.bind(position.after)}")
+    if found and found[0][0] >> TIME_SHIFT == position.after_ms:
+        return int(found[0][0])
+    return sql.keys.place(position.after, position.after_ms)
+
+
+def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
+    """With the parts of a composite by themselves, so that their lists can be used."""
+    for each in criteria:
+        if isinstance(each, Composite) and len(each.alternatives) == 1:
+            yield from each.alternatives[0]
+        else:
+            yield each
+
+
+def _rank(criterion: Criterion) -> int:
+    """Criteria that are cheap and likely to exclude much come first."""
+    if not isinstance(criterion, Filter) or criterion.modifier in {"not", "text", "contains"}:
+        return 3
+    if criterion.parameter is ID or criterion.parameter.kind == "reference":
+        return 0
+    return 1 if criterion.parameter.kind == "token" else 2
+
+
+def _is_in_tables(key: SortKey) -> bool:
+    return key.parameter is ID or key.parameter.kind in {"date", "string"}
+
+
+def _values(entry: Entry, key: SortKey) -> list[Any]:
+    name, end = key.parameter.name, int(key.descending)
+    match key.parameter.kind:
+        case "token":
+            return [code for _, code in entry.tokens.get(name, ())]
+        case "uri":
+            return [fold(each) for each in entry.strings.get(name, ())]
+        case "reference":
+            return [reference_key(each) for each in entry.references.get(name, ())]
+        case _:
+            return [Decimal(each[end] or each[1 - end]) for each in entry.quantities.get(name, ())]

@@ -1,0 +1,271 @@
+"""Answers requests from what one reader may see of the index."""
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from functools import cache, partial
+from hashlib import blake2b
+from typing import Final, NamedTuple
+
+from gateway.database import Rows
+from gateway.database.sqlite import in_memory
+from gateway.fhir.index.conditions import leads_to
+from gateway.fhir.index.index import Index
+from gateway.fhir.index.matches import Matches
+from gateway.fhir.index.statements import EVERYTHING, Statements, Visible, any_of, one_of
+from gateway.fhir.index.tables import TIME_SHIFT, first_id, records_of
+from gateway.fhir.model.search.criteria import Include
+from gateway.fhir.model.search.index import INCLUDED_MAX, Found, History, Listing, Position, Version
+from gateway.fhir.model.search.parameters import parameters_of
+from gateway.fhir.model.search.query import Query
+from ledger.ids import OWNER_BYTES
+
+SEARCH_S_MAX: Final = 10.0
+"""How long the statements of one request may take together."""
+TOTAL_MAX: Final = 10_000
+"""Matches that are counted unless the query asks for an exact total."""
+ITERATIONS_MAX: Final = 3
+"""How many rounds `:iterate` may take."""
+
+
+class _Resource(NamedTuple):
+    id: int
+    record: bytes
+    type: str
+
+
+class Search:
+    """One reader in one snapshot. Methods raise `SearchProblem` for what is too costly."""
+
+    def __init__(self, index: Index, rows: Rows, visible: Visible) -> None:
+        self._statements = partial(Statements, index, rows, visible)
+
+    def find(self, query: Query, position: Position | None = None) -> Found:
+        """The page of `query` at `position`, the first one for None."""
+        sql = self._statements()
+        matches = Matches(sql, query, position)
+        if query.summary == "count":
+            return Found((), sql.count(matches.select))
+        numbers = matches.page(query.count + 1)
+        page, following = _resources(sql, numbers[: query.count]), None
+        if len(numbers) > query.count:
+            if position is not None:
+                bound_ms, offset = position.bound_ms, position.offset
+            else:
+                bound_ms, offset = matches.newest_ms() if query.sort else _time(page[0].id), 0
+            following = Position(bound_ms, offset + len(page), page[-1].record, _time(page[-1].id))
+        is_whole = position is None and following is None
+        total = len(page) if is_whole else _total(sql, matches, query)
+        included, truncated = _included(self._statements(), page, query.includes, query.revincludes)
+        return Found(tuple(each.record for each in page), total, included, truncated, following)
+
+    def owners(self, query: Query, limit: int) -> set[bytes]:
+        """Up to `limit` of the owners of the matches of `query`."""
+        sql = self._statements()
+        found = sql.all(
+            f"SELECT DISTINCT substr(r.record, 1, {OWNER_BYTES})"
+            f" FROM ({Matches(sql, query, None).select}) found"
+            f"{sql.join('resource', 'r', 'r.id = found.id')} LIMIT {limit}"
+        )
+        return {owner for (owner,) in found}
+
+    def compartment(
+        self, owner: bytes, since_ms: int | None = None, types: Sequence[str] = ()
+    ) -> tuple[bytes, ...]:
+        """Every visible record of a patient, hospitals' Patients first, then the newest first.
+
+        `since_ms` excludes older versions; `types` (none for all) other types.
+        """
+        sql = self._statements()
+        low, high = map(sql.bind, records_of(owner))
+        found = sql.all(
+            f"SELECT record FROM resource r WHERE record BETWEEN {low} AND {high}"
+            f" AND public = 0 AND has IS NOT NULL AND {sql.sees('r')}"
+            f" AND id + 0 >= {first_id(since_ms or 0)}"
+            + (f" AND type {sql.among(set(types))}" if types else "")
+            + f" ORDER BY type <> 'Patient' OR author = {sql.bind(owner)}, id DESC"
+        )
+        return tuple(record for (record,) in found)
+
+    def history(
+        self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None
+    ) -> History:
+        """A page of `count` versions of the visible records of `types`, the newest first, from
+        `since_ms` on. `Position.offset` is the version of the last one on the page before."""
+        sql = self._statements()
+        within, rest = f"v.id >= {first_id(since_ms or 0)}", "1 = 1"
+        if position is not None:
+            # Within one block by record and version, which a later amendment does not change.
+            within += f" AND v.id < {first_id(position.after_ms + 1)}"
+            last = f"({sql.bind(position.after)}, {position.offset})"
+            rest = f"id < {first_id(position.after_ms)} OR (record, version) < {last}"
+        found: list[tuple[int, Version]] = []
+        for each in dict.fromkeys(types):
+            current = (
+                "SELECT v.id, r.record, r.version, 0 AS deleted FROM terms v"
+                + sql.join("resource", "r", "r.id = v.id")
+                + f" WHERE v.key = {sql.keys.type(each)} AND {sql.sees('v')}"
+            )
+            # A record is judged by its last version, which for a deleted one is the deletion.
+            judged = (
+                "SELECT r.grp, CASE WHEN r.has IS NULL THEN (SELECT max(h.id + 0) FROM history h"
+                " WHERE h.record = r.record) ELSE r.id END AS id"
+            )
+            earlier = (
+                "SELECT v.id, v.record, v.version, v.deleted FROM history v"
+                + sql.join("resource", "r", "r.record = v.record")
+                + f" WHERE v.type = {sql.bind(each)} AND {sql.sees('r')} AND EXISTS"
+                f" (SELECT 1 FROM ({judged}) judged WHERE {sql.visible.condition('judged')})"
+            )
+            for select in (current, earlier):
+                versions = f"({select} AND {within}) versions WHERE ({rest})"
+                found += _newest(sql, versions, each, count + 1)
+        found.sort(reverse=True)
+        following = None
+        if len(found) > count:
+            at_ms, version = found[count - 1]
+            following = Position(0, version.version, version.record, at_ms)
+        return History(tuple(version for _, version in found[:count]), following)
+
+
+def find_among(listings: Sequence[Listing], query: Query, position: Position | None) -> Found:
+    """The page of `query` among resources that were made for one request, by an index in memory.
+    Raises `SearchProblem` and `TooCostly`."""
+    with closing(in_memory()) as database:
+        index = Index(database, b"", _unkeyed)
+        with database.writing() as rows:
+            index.add(rows, listings, {each.group: 0 for each in listings})
+        with database.reading(SEARCH_S_MAX) as rows:
+            return Search(index, rows, EVERYTHING).find(query, position)
+
+
+def _unkeyed(*parts: bytes | str) -> int:
+    """The same in each request, so that pages fit together."""
+    return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
+
+
+def _time(number: int) -> int:
+    return number >> TIME_SHIFT
+
+
+def _total(sql: Statements, matches: Matches, query: Query) -> int | None:
+    if query.total == "none":
+        return None
+    if query.total == "accurate":
+        return sql.count(matches.select)
+    total = sql.count(matches.select, TOTAL_MAX + 1)
+    return total if total <= TOTAL_MAX else None
+
+
+def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
+    if not numbers:
+        return []
+    found = sql.all(f"SELECT id, record, type FROM resource WHERE {one_of('id', numbers)}")
+    by_id = {row[0]: _Resource(*row) for row in found}
+    return [by_id[each] for each in numbers]
+
+
+def _newest(
+    sql: Statements, versions: str, resource_type: str, count: int
+) -> list[tuple[int, Version]]:
+    """The first `count` of `versions` with their times. Only their blocks are sorted."""
+    newest = sql.all(f"SELECT id FROM {versions} ORDER BY id DESC LIMIT {count}")
+    if not newest:
+        return []
+    found = sql.all(
+        f"SELECT id >> {TIME_SHIFT}, record, version, deleted FROM {versions}"
+        f" AND id >= {first_id(_time(newest[-1][0]))} ORDER BY 1 DESC, 2 DESC, 3 DESC LIMIT {count}"
+    )
+    return [
+        (at_ms, Version(record, version, resource_type, bool(deleted)))
+        for at_ms, record, version, deleted in found
+    ]
+
+
+def _included(
+    sql: Statements,
+    page: Sequence[_Resource],
+    includes: Iterable[Include],
+    revincludes: Iterable[Include],
+) -> tuple[tuple[bytes, ...], bool]:
+    """The records that the includes add to `page`, and whether there were more than are allowed.
+
+    The first round starts from the matches, further ones from what was found, for `:iterate`.
+    """
+    steps = [
+        (include, cache(partial(statement, sql, include)))
+        for statement, wanted in ((_targets, includes), (_referrers, revincludes))
+        for include in wanted
+    ]
+    seen, found = {each.id for each in page}, list[bytes]()
+    limit = len(page) + INCLUDED_MAX + 1
+    for _ in range(1 + ITERATIONS_MAX):
+        fresh = _round(sql, page, [statement for _, statement in steps], seen, limit)
+        page = _resources(sql, fresh)
+        found += [each.record for each in page]
+        if len(found) > INCLUDED_MAX:
+            return tuple(found[:INCLUDED_MAX]), True
+        steps = [each for each in steps if each[0].iterate]
+    return tuple(found), False
+
+
+def _round(
+    sql: Statements,
+    resources: Iterable[_Resource],
+    statements: Sequence[Callable[[str], str | None]],
+    seen: set[int],
+    limit: int,
+) -> list[int]:
+    """What the statements lead to and is not `seen`; adds it there, until that has `limit`."""
+    fresh = []
+    for resource in resources:
+        for select in filter(None, (each(resource.type) for each in statements)):
+            for (number,) in sql.all(f"{select} LIMIT {limit}", resource.id):
+                if number not in seen:
+                    seen.add(number)
+                    fresh.append(number)
+                    if len(seen) == limit:
+                        return fresh
+    return fresh
+
+
+def _targets(sql: Statements, include: Include, resource_type: str) -> str | None:
+    """Selects what `_include` adds for the resource of this type whose `id` is given last."""
+    parameters = _parameters(sql, include, include.target)
+    if resource_type != include.source or not parameters:
+        return None
+    leads = any_of(
+        f"f.param + 0 = {param}" + (f" AND n.type {sql.among(types)}" if types else "")
+        for param, types in parameters.items()
+    )
+    return (
+        f"SELECT n.id FROM refers f{sql.join('names', 'n', 'n.key = f.key')}"
+        f" WHERE {leads} AND {sql.sees('n')} AND f.id = ? {_by_parameter('n.id', parameters)}"
+    )
+
+
+def _referrers(sql: Statements, include: Include, resource_type: str) -> str | None:
+    """The same for `_revinclude`."""
+    parameters = _parameters(sql, include, resource_type)
+    if include.target not in {"", resource_type} or not parameters:
+        return None
+    refers = sql.join("refers", "f", f"{one_of('f.param', parameters)} AND f.key = n.key")
+    return (
+        f"SELECT f.id FROM names n{refers} WHERE {sql.sees('f')} AND n.id = ?"
+        f" {_by_parameter('f.id', parameters)}"
+    )
+
+
+def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
+    """The references of an include that may lead to `target` ("" for any type), each as its `param`
+    with the types that count."""
+    named = [include.parameter] if include.parameter else parameters_of(include.source).values()
+    return {
+        sql.keys.parameter(include.source, each.name): (target,) if target else each.targets
+        for each in named
+        if each.kind == "reference" and (not target or leads_to(each, target))
+    }
+
+
+def _by_parameter(number: str, parameters: Iterable[int]) -> str:
+    ranks = " ".join(f"WHEN {param} THEN {rank}" for rank, param in enumerate(parameters))
+    return f"GROUP BY {number} ORDER BY min(CASE f.param {ranks} END), {number} DESC"

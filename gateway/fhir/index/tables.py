@@ -1,0 +1,311 @@
+"""The tables of the index, and the rows that one resource has in them.
+
+An `id` is the time of a version and 20 bits of a keyed hash of its record, so every list is in the
+order of an answer. `grp` is repeated in the lists, so that permissions are checked without a join.
+Codes, identifiers, references and names of parameters are stored as keyed hashes.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from decimal import Decimal
+from functools import lru_cache
+from typing import Final, NamedTuple, TypeAlias
+
+from gateway.database import Schema
+from gateway.fhir.model.identity import RECORD_BYTES
+from gateway.fhir.model.search.entry import Entry
+from gateway.fhir.model.search.parameters import parameters_of
+from gateway.fhir.model.search.references import URN_UUID
+from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold
+from ledger.ids import OWNER_BYTES
+
+SUFFIX_BYTES: Final = 12
+"""The end of a record's id, by which a name that a client chose is found."""
+SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
+SCHEMA: Final = Schema(
+    "search",
+    1,
+    (
+        # `has` is a digit for each parameter of the type; NULL if there is nothing to find: the
+        # record is deleted, amended since, or not a FHIR resource.
+        (
+            "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
+            " category {bytes}, author {bytes}, public bigint, version bigint, has {text},"
+            " grp bigint)"
+        ),
+        "CREATE UNIQUE INDEX resource_record ON resource (record)",
+        f"CREATE INDEX resource_suffix ON resource ({SUFFIX})",
+        "CREATE TABLE entries (id {id}, entry {bytes})",
+        (
+            "CREATE TABLE terms (id bigint, key bigint, system bigint, grp bigint,"
+            " PRIMARY KEY (key, id, system) {include:grp}) {clustered}"
+        ),
+        (
+            "CREATE TABLE refers (id bigint, param bigint, key bigint, grp bigint,"
+            " PRIMARY KEY (param, key, id) {include:grp}) {clustered}"
+        ),
+        "CREATE INDEX refers_id ON refers (id, param, key)",
+        (
+            "CREATE TABLE names (id bigint, key bigint, type {text}, grp bigint,"
+            " PRIMARY KEY (key, id) {include:grp}) {clustered}"
+        ),
+        "CREATE INDEX names_id ON names (id, key)",
+        (
+            "CREATE TABLE texts (id bigint, param bigint, value {text}, grp bigint,"
+            " PRIMARY KEY (id, param, value)) {clustered}"
+        ),
+        "CREATE INDEX texts_value ON texts (param, value, id, grp)",
+        (
+            "CREATE TABLE dates (id bigint, param bigint, low bigint, high bigint, grp bigint,"
+            " PRIMARY KEY (id, param, low, high)) {clustered}"
+        ),
+        "CREATE INDEX dates_low ON dates (param, low, high, id, grp)",
+        "CREATE INDEX dates_high ON dates (param, high, low, id, grp)",
+        (
+            "CREATE TABLE displays (id bigint, param bigint, value {text},"
+            " PRIMARY KEY (id, param)) {clustered}"
+        ),
+        (
+            "CREATE TABLE numbers (id bigint, param bigint, place bigint, low {text}, high {text},"
+            " system bigint, code bigint, unit bigint, PRIMARY KEY (id, param, place)) {clustered}"
+        ),
+        # Earlier versions and deletions; the current versions are in `resource`.
+        (
+            "CREATE TABLE history (record {bytes}, version bigint, type {text}, id bigint,"
+            " deleted bigint, PRIMARY KEY (record, version)) {clustered}"
+        ),
+        "CREATE INDEX history_type ON history (type, id, deleted)",
+        "CREATE TABLE index_edition (edition {text})",
+    ),
+    # The planner's samples would keep values where an erasure does not look.
+    postgresql=tuple(
+        f"ALTER TABLE {table} ALTER {column} SET STATISTICS 0"
+        for table, columns in {
+            "resource": ("record",),
+            "entries": ("entry",),
+            "texts": ("value",),
+            "displays": ("value",),
+            "dates": ("low", "high"),
+            "numbers": ("low", "high"),
+            "history": ("record",),
+        }.items()
+        for column in columns
+    ),
+)
+LISTS: Final = ("terms", "refers", "names", "texts", "dates")
+"""The tables in which a search may begin. Their first column is `id`, their last one `grp`."""
+DETAILS: Final = ("entries", "displays", "numbers")
+"""The tables that are only read by `id`, their first column."""
+
+TIME_SHIFT: Final = 20
+TIME_MS_MAX: Final = (1 << 43) - 2
+LAST_CHARACTER: Final = "\U0010ffff"
+"""Sorts after every character of a stored text."""
+_UNSTORABLE: Final = re.compile(f"[\0\ud800-\udfff{LAST_CHARACTER}]")
+_BELOW_ALL_NUMBERS: Final = ""
+_ABOVE_ALL_NUMBERS: Final = "3"
+_COMPLEMENT: Final = str.maketrans("0123456789", "9876543210")
+
+Hash: TypeAlias = Callable[..., int]
+"""A keyed hash of texts and bytes, 63 bits."""
+Values: TypeAlias = tuple[int | str | bytes | None, ...]
+
+
+class Keys:
+    """The numbers under which values are stored and looked up."""
+
+    def __init__(self, keyed: Hash) -> None:
+        self._hash = keyed
+
+    def place(self, record: bytes, updated_ms: int) -> int:
+        """The `id` of a version, unless another one has taken it."""
+        return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
+
+    def type(self, resource_type: str) -> int:
+        """The term that every resource of a type has."""
+        return self._hash("type", resource_type)
+
+    def parameter(self, resource_type: str, name: str) -> int:
+        """The column `param`."""
+        return self._hash("parameter", resource_type, name)
+
+    def value(self, resource_type: str, name: str, value: str) -> int:
+        """The term of a code, or of a string as it was written."""
+        return self._hash("value", resource_type, name, value)
+
+    def any_code(self, resource_type: str, name: str, system: str) -> int:
+        """The term of all codes of a system."""
+        return self._hash("system", resource_type, name, system)
+
+    def word(self, text: str) -> int:
+        """A system or a unit."""
+        return self._hash("word", text) if text else 0
+
+    def literal(self, resource_type: str, name: str) -> int:
+        """A reference as it is written; `resource_type` is "" for a URI."""
+        return self._hash("literal", resource_type, name)
+
+    def compartment(self, owner: bytes) -> int:
+        """The name of a patient's Patients, to which all of the patient's records refer."""
+        return self._hash("compartment", owner)
+
+    def fhir_id(self, name: str) -> int:
+        """The name of a resource whose id is not that of its record."""
+        return self._hash("id", name)
+
+    def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
+        """An id that an author chose; `resource_type` is "" for a UUID."""
+        return self._hash("chosen", resource_type, own_id, owner, author)
+
+
+class Indexed(NamedTuple):
+    """All on which the rows of a resource depend."""
+
+    record: bytes
+    author: bytes
+    fhir_id: str | None
+    entry: Entry
+    organization: bytes
+    """Whose index this is."""
+    public: bool
+
+
+def first_id(at_ms: int) -> int:
+    """The lowest `id` of a time in milliseconds; times out of range count as the nearest."""
+    return min(max(at_ms, 0), TIME_MS_MAX) << TIME_SHIFT
+
+
+def records_of(owner: bytes) -> tuple[bytes, bytes]:
+    """The bounds of an owner's records, for `BETWEEN`."""
+    return owner, owner + b"\xff" * 64
+
+
+def storable(text: str) -> str:
+    """`text` in characters that both engines store, and short enough for PostgreSQL's indexes."""
+    return _UNSTORABLE.sub("\ufffd", text[:TEXT_CHARACTERS_MAX])
+
+
+def sortable(number: Decimal) -> str:
+    """A text that sorts as `number` does: sign, exponent, digits."""
+    if not number:
+        return "1"
+    digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
+    size = f"{number.adjusted() + 50_000:05}{digits}"
+    return f"2{size}" if number > 0 else f"0{size.translate(_COMPLEMENT)}~"
+
+
+@lru_cache(maxsize=256)
+def places(resource_type: str) -> Mapping[str, int]:
+    """Where each parameter of a type stands in `has`, from 1."""
+    return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
+
+
+def has(entry: Entry) -> str:
+    """The column `has`."""
+    present = entry.present()
+    return "".join(["1" if name in present else "0" for name in places(entry.type)])
+
+
+def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
+    """The rows of a resource by table, without `id` and `grp`."""
+    entry = resource.entry
+    return {
+        "terms": terms_of(keys, entry),
+        "refers": set(_refers(keys, resource)),
+        "names": {(key, entry.type) for key in _names(keys, resource)},
+        "texts": set(_texts(keys, entry)),
+        "dates": {
+            (keys.parameter(entry.type, name), *each)
+            for name, dates in entry.dates.items()
+            for each in dates
+        },
+        # A folded text has no line breaks, so nothing is found across two of them.
+        "displays": {
+            (keys.parameter(entry.type, name), "\n".join(map(storable, texts)))
+            for name, texts in entry.texts.items()
+        },
+        "numbers": set(_numbers(keys, entry)),
+    }
+
+
+def terms_of(keys: Keys, entry: Entry) -> set[Values]:
+    """(key, system). The largest table has no index by `id`: rows are found again by this."""
+    terms: set[Values] = {(keys.type(entry.type), 0)}
+    for name, tokens in (*entry.tokens.items(), *entry.identifiers.items()):
+        for system, code in tokens:
+            terms.add((keys.value(entry.type, name, code), keys.word(system)))
+            if system:
+                terms.add((keys.any_code(entry.type, name, system), 0))
+    for name, strings in entry.strings.items():
+        terms.update((keys.value(entry.type, name, each), 0) for each in strings)
+    return terms
+
+
+def _texts(keys: Keys, entry: Entry) -> Iterator[Values]:
+    for name, strings in entry.strings.items():
+        parameter, param = parameters_of(entry.type).get(name), keys.parameter(entry.type, name)
+        is_uri = parameter is not None and parameter.kind == "uri"
+        for each in strings:
+            yield param, storable(each if is_uri else fold(each))
+
+
+def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
+    for name, quantities in entry.quantities.items():
+        param = keys.parameter(entry.type, name)
+        for place, (low, high, *words) in enumerate(quantities):
+            yield (
+                param,
+                place,
+                sortable(Decimal(low)) if low else _BELOW_ALL_NUMBERS,
+                sortable(Decimal(high)) if high else _ABOVE_ALL_NUMBERS,
+                *map(keys.word, words),
+            )
+
+
+def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
+    """Every name by which others may refer to `resource`."""
+    record, author, fhir_id, entry, *_ = resource
+    owner = record[:OWNER_BYTES]
+    yield keys.literal(entry.type, fhir_id or record.hex())
+    if fhir_id:
+        yield keys.fhir_id(fhir_id)
+    # Who a patient is, a hospital says: a self-report does not answer to the pseudonym.
+    if entry.type == "Patient" and owner != author:
+        yield keys.literal(entry.type, owner.hex())
+        yield keys.compartment(owner)
+    if entry.own_id and not _is_assigned(entry.own_id, resource):
+        yield keys.chosen(entry.type, entry.own_id, owner, author)
+        yield keys.chosen("", entry.own_id, owner, author)
+
+
+def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
+    """(param, key) for every name that a reference in `resource` may mean.
+
+    An id that an author chose means that author's resources, of the same patient or of their own; a
+    UUID may also mean ours. So no other member captures a reference by choosing the same id.
+    """
+    record, author, _, entry, organization, public = resource
+    owner = record[:OWNER_BYTES]
+    for parameter, references in entry.references.items():
+        param = keys.parameter(entry.type, parameter)
+        for resource_type, name in references:
+            yield param, keys.literal(resource_type, name)
+            if (resource_type or name.startswith(URN_UUID)) and not _is_assigned(name, resource):
+                own_id = name.removeprefix(URN_UUID)
+                yield param, keys.chosen(resource_type, own_id, owner, author)
+                yield param, keys.chosen(resource_type, own_id, author, author)
+                if not resource_type:
+                    yield param, keys.chosen("", own_id, owner, organization)
+    if not public:
+        for parameter in _compartment_parameters(entry.type):
+            yield keys.parameter(entry.type, parameter), keys.compartment(owner)
+
+
+def _is_assigned(name: str, resource: Indexed) -> bool:
+    """True for an id that a gateway assigns: it means that record, whatever ids authors choose."""
+    return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
+
+
+@lru_cache(maxsize=256)
+def _compartment_parameters(resource_type: str) -> tuple[str, ...]:
+    return tuple(name for name, each in parameters_of(resource_type).items() if each.compartment)

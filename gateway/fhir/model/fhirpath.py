@@ -1,0 +1,143 @@
+"""Evaluates the part of FHIRPath (N1) that the generated invariants use.
+
+Expressions come parsed from `gateway.fhir.model.r4`, never from a client. Every result is a list, and an
+empty one means "unknown". No operation leaves the object at which it starts, so time is linear in
+that object's size. The JSON may be invalid: what cannot be compared is unknown.
+"""
+
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from typing import Final, TypeAlias
+
+from client.fhir_json import Number, Value
+from gateway.fhir.model.identity import to_milliseconds
+from gateway.fhir.model.primitives import fault
+from gateway.fhir.model.r4 import Expression
+
+Items: TypeAlias = list[Value]
+"""None stands for a primitive that has extensions and no value."""
+Evaluate: TypeAlias = Callable[[Value], Items]
+
+
+def compiled(expression: Expression) -> Evaluate:
+    """The function that evaluates `expression` at an object; `KeyError` for an operation that is
+    not in this module."""
+    name, *operands = expression
+    if name == "this":
+        return lambda this: [this]
+    if name in _LITERALS:
+        constant = [_LITERALS[name](operands[0])]
+        return lambda _: constant
+    left = compiled(operands[0])
+    if name == "member":
+        names = frozenset(prefix + each for each in operands[1:] for prefix in ("", "_"))
+        return lambda this: _members(left(this), names)
+    if len(operands) == 1:
+        unary = _UNARY[name]
+        return lambda this: unary(left(this))
+    [right] = map(compiled, operands[1:])
+    if name == "where":
+        return lambda this: [each for each in left(this) if right(each) == [True]]
+    binary = _BINARY[name]
+    return lambda this: binary(left(this), right(this))
+
+
+def _members(objects: Items, names: frozenset[str]) -> Items:
+    found: Items = []
+    for each in objects:
+        if not isinstance(each, dict):
+            continue
+        for name in names.intersection(each):
+            member = each[name]
+            if name[0] != "_":
+                found += member if isinstance(member, list) else (member,)
+            elif name[1:] not in each:
+                found.append(None)
+    return found
+
+
+def _not(items: Items) -> Items:
+    return [items == [False]] if items else []
+
+
+def _or(left: Items, right: Items) -> Items:
+    if [True] in (left, right):
+        return [True]
+    return [False] if left and right else []
+
+
+def _known(test: Callable[[Items, Items], bool]) -> Callable[[Items, Items], Items]:
+    return lambda left, right: [test(left, right)] if left and right and None not in left else []
+
+
+def _on_text(test: Callable[[str, str], bool]) -> Callable[[Items, Items], Items]:
+    return lambda left, right: [test(each, str(right[0])) for each in left if isinstance(each, str)]
+
+
+def _ordered(*signs: int) -> Callable[[Items, Items], Items]:
+    def compare(left: Items, right: Items) -> Items:
+        sign = _sign(left[0], right[0]) if left and right else None
+        return [] if sign is None else [sign in signs]
+
+    return compare
+
+
+def _sign(left: Value, right: Value) -> int | None:
+    """-1, 0 or 1 for two numbers, two dates, or two quantities of the same unit."""
+    match left, right:
+        case Number(text=a), Number(text=b) if not (
+            fault("decimal", left) or fault("decimal", right)
+        ):
+            return int(Decimal(a).compare(Decimal(b)))
+        case str(a), str(b):
+            a_ms, b_ms = to_milliseconds(a), to_milliseconds(b)
+            if a_ms is not None and b_ms is not None:
+                return (a_ms > b_ms) - (a_ms < b_ms)
+            # Dates of different precision are compared as far as both go.
+            width = min(len(a), len(b), len("YYYY-MM-DD"))
+            return (a[:width] > b[:width]) - (a[:width] < b[:width])
+        case dict(low), dict(high) if _unit(low) == _unit(high):
+            return _sign(low.get("value"), high.get("value"))
+        case _:
+            return None
+
+
+def _unit(quantity: dict[str, Value]) -> tuple[Value, Value]:
+    return quantity.get("system"), quantity.get("code", quantity.get("unit"))
+
+
+def _sum(left: Items, right: Items) -> Items:
+    """Only counts are added."""
+    return [Number(str(sum(int(each.text) for each in left + right if isinstance(each, Number))))]
+
+
+_LITERALS: Final[Mapping[str, Callable[[str], Value]]] = {
+    "string": str,
+    "number": Number,
+    "boolean": lambda text: text == "true",
+}
+_UNARY: Final[Mapping[str, Callable[[Items], Items]]] = {
+    "count": lambda items: [Number(str(len(items)))],
+    "empty": lambda items: [not items],
+    "exists": lambda items: [bool(items)],
+    "hasValue": lambda items: [len(items) == 1 and items[0] is not None],
+    "not": _not,
+    "toString": lambda items: [each.text if isinstance(each, Number) else each for each in items],
+}
+_BINARY: Final[Mapping[str, Callable[[Items, Items], Items]]] = {
+    "or": _or,
+    "and": lambda left, right: _not(_or(_not(left), _not(right))),
+    "implies": lambda left, right: _or(_not(left), right),
+    "xor": _known(lambda left, right: left != right),
+    "=": _known(lambda left, right: left == right),
+    "!=": _known(lambda left, right: left != right),
+    # tim-9 has several values on the left, which FHIRPath calls an error; it means any of them.
+    "in": _known(lambda left, right: any(each in right for each in left)),
+    "|": lambda left, right: left + right,
+    "+": _sum,
+    "<=": _ordered(-1, 0),
+    ">=": _ordered(0, 1),
+    ">": _ordered(1),
+    "contains": _on_text(lambda text, part: part in text),
+    "startsWith": _on_text(str.startswith),
+}

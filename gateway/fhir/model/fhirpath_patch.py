@@ -1,0 +1,286 @@
+"""FHIRPath Patch (FHIR R4, fhirpatch.html): add, insert, delete, replace and move.
+
+A patch needs the places of elements, where FHIRPath libraries return their values. So paths are
+evaluated here, as far as patches use them: names, `[n]`, `first()`, `last()`, `ofType(type)`,
+`extension('url')`, and `where(path = 'text' and …)`. Anything else is refused.
+"""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import zip_longest
+from typing import Final
+
+from client.fhir_json import Number, Value
+from gateway.fhir.model.definitions import Element, resource_definition, type_definition
+from gateway.fhir.model.names import Resource
+from gateway.fhir.model.outcome import FhirProblem, problem
+from gateway.fhir.model.primitives import is_primitive
+
+PATH_LENGTH_MAX: Final = 1_024
+PARTS_MAX: Final = 256
+VISITS_MAX: Final = 50_000
+"""Elements that the paths of one patch may look at."""
+_EQUALITY: Final = r"\s*([\w.]+|\$this)\s*=\s*'([^'\\]*)'"
+_STEP: Final = re.compile(
+    r"\[(?P<index>\d{1,6})\]"
+    r"|\.(?P<end>first|last)\(\)"
+    r"|\.ofType\((?P<type>\w+)\)"
+    r"|\.extension\('(?P<url>[^'\\]*)'\)"
+    rf"|\.where\((?P<where>{_EQUALITY}(?:\s+and\s{_EQUALITY})*)\s*\)"
+    r"|\.`?(?P<name>\w++)`?(?!\()",
+    re.ASCII,
+)
+
+
+def malformed(text: str) -> FhirProblem:
+    """The refusal of what is no patch."""
+    return problem(400, "patch.malformed", text, code="structure")
+
+
+def not_applicable(text: str) -> FhirProblem:
+    """The refusal of a patch that does not fit the resource."""
+    return problem(422, "patch.not_applicable", text)
+
+
+def too_costly(text: str) -> FhirProblem:
+    """The refusal of a patch beyond a limit."""
+    return problem(413, "patch.too_costly", text, code="too-costly", fix="update it with PUT")
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class _Node:
+    """A value of type `kind`: item `index` of `element` in `parent`, unless it is the root."""
+
+    value: Value
+    kind: str
+    parent: "_Node | None" = None
+    element: Element | None = None
+    index: int = 0
+
+    def elements(self, name: str) -> list[Element]:
+        """What `name` means in this value: several elements for a choice of types."""
+        if not isinstance(self.value, dict) or is_primitive(self.kind):
+            return []
+        definition = (
+            resource_definition(str(self.value.get("resourceType")))
+            if self.kind == "Resource"
+            else type_definition(self.kind)
+        )
+        known = () if definition is None else definition.elements.values()
+        return [each for each in known if name in (each.name, each.choice)]
+
+    def items(self, element: Element) -> list[tuple[Value, Value]]:
+        """The element's values, each with the id and extensions that JSON keeps in `_name`."""
+        assert isinstance(self.value, dict), "it has elements"
+        values, extras = (_listed(self.value.get(at + element.name)) for at in ("", "_"))
+        return list(zip_longest(values, extras))
+
+    def store(self, element: Element, items: list[tuple[Value, Value]]) -> None:
+        """The reverse of `items`."""
+        assert isinstance(self.value, dict), "it has elements"
+        for column, name in enumerate((element.name, f"_{element.name}")):
+            values = [each[column] for each in items]
+            if all(each is None for each in values):
+                self.value.pop(name, None)
+            else:
+                self.value[name] = values if element.many else values[0]
+
+    def place(self) -> "tuple[_Node, Element]":
+        """Its parent, and the element there."""
+        if self.parent is None or self.element is None:
+            raise not_applicable("the path names the resource, and no element of it")
+        return self.parent, self.element
+
+
+class FhirPathPatch:
+    """Changes one resource in place."""
+
+    def __init__(self, resource: Resource) -> None:
+        self._root = _Node(resource, "Resource")
+        self._type = str(resource["resourceType"])
+        self._visits = 0
+
+    def apply(self, operation: Value) -> None:
+        """Applies one item of Parameters.parameter. Raises `FhirProblem` (400, 413, 422)."""
+        if not isinstance(operation, dict) or operation.get("name") != "operation":
+            raise malformed("each parameter is named operation")
+        parts = dict(_parts(operation))
+        found = self._evaluate(_text(parts, "path"))
+        match _text(parts, "type"):
+            case "add":
+                _add(_single(found), _text(parts, "name"), parts.get("value", {}))
+            case "delete":
+                if found:
+                    _delete(_single(found))
+            case "replace":
+                _replace(_single(found), parts.get("value", {}))
+            case "insert":
+                parent, element, items = _list_of(found)
+                _, value = _value([element], parts.get("value", {}))
+                items.insert(_index(parts, "index", len(items)), (value, None))
+                parent.store(element, items)
+            case "move":
+                parent, element, items = _list_of(found)
+                moved = items.pop(_index(parts, "source", len(items) - 1))
+                items.insert(_index(parts, "destination", len(items)), moved)
+                parent.store(element, items)
+            case _:
+                raise malformed("the type is add, insert, delete, replace or move")
+
+    def _evaluate(self, path: str) -> list[_Node]:
+        if len(path) > PATH_LENGTH_MAX:
+            raise too_costly(f"a path has at most {PATH_LENGTH_MAX} characters")
+        rest = path.removeprefix(self._type) if path[:1].isupper() else f".{path}"
+        nodes = [self._root]
+        while rest:
+            step = _STEP.match(rest)
+            if step is None:
+                raise malformed(
+                    "a path in this type of resource expected, of names, [n], first(), last(), "
+                    "ofType(), extension() and where(path = 'text')"
+                )
+            self._visit(len(nodes))
+            nodes, rest = self._step(nodes, step), rest[step.end() :]
+        return nodes
+
+    def _step(self, nodes: list[_Node], step: re.Match[str]) -> list[_Node]:
+        if step["name"]:
+            return self._children(nodes, step["name"])
+        if step["index"]:
+            return nodes[int(step["index"]) :][:1]
+        if step["end"]:
+            return nodes[:1] if step["end"] == "first" else nodes[-1:]
+        if step["type"]:
+            return [each for each in nodes if each.kind == step["type"]]
+        if step["where"]:
+            tests = re.findall(_EQUALITY, step["where"])
+        else:
+            nodes, tests = self._children(nodes, "extension"), [("url", step["url"])]
+        return [each for each in nodes if all(self._equals(each, *test) for test in tests)]
+
+    def _equals(self, node: _Node, path: str, text: str) -> bool:
+        nodes = [node]
+        for name in path.split("."):
+            self._visit(1)
+            if name != "$this":
+                nodes = self._children(nodes, name)
+        return [each.value for each in nodes] == [text]
+
+    def _children(self, nodes: list[_Node], name: str) -> list[_Node]:
+        found: list[_Node] = []
+        for node in nodes:
+            elements = node.elements(name)
+            if not elements:
+                raise not_applicable("the path names an element that a patch cannot reach there")
+            for element in elements:
+                items = node.items(element)
+                self._visit(len(items))
+                found += [
+                    _Node(value, element.kind, node, element, index)
+                    for index, (value, _) in enumerate(items)
+                ]
+        return found
+
+    def _visit(self, count: int) -> None:
+        self._visits += count
+        if self._visits > VISITS_MAX:
+            raise too_costly(f"the paths of a patch look at no more than {VISITS_MAX} elements")
+
+
+def _add(parent: _Node, name: str, part: Resource) -> None:
+    element, value = _value(parent.elements(name), part)
+    items = parent.items(element)
+    if items and not element.many:
+        raise not_applicable("the element has a value already: replace it")
+    parent.store(element, [*items, (value, None)])
+
+
+def _delete(node: _Node) -> None:
+    parent, element = node.place()
+    items = parent.items(element)
+    del items[node.index]
+    parent.store(element, items)
+    if not parent.value:  # FHIR has no empty elements
+        _delete(parent)
+
+
+def _replace(node: _Node, part: Resource) -> None:
+    parent, before = node.place()
+    element, value = _value(parent.elements(before.path), part)
+    items = parent.items(before)
+    items[node.index] = (value, None)
+    parent.store(before, [])
+    parent.store(element, items)
+
+
+def _single(nodes: list[_Node]) -> _Node:
+    if len(nodes) != 1:
+        raise not_applicable("the path has to name exactly one element")
+    return nodes[0]
+
+
+def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Value]]]:
+    places = {each.place() for each in nodes}
+    if len(places) == 1:
+        parent, element = places.pop()
+        items = parent.items(element)
+        if element.many and len(items) == len(nodes):
+            return parent, element, items
+    raise not_applicable("the path has to name one whole list")
+
+
+def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
+    """The value in `part`, and which of a choice of `elements` takes its type."""
+    kind, value = _typed(part)
+    fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
+    if not fitting:
+        raise not_applicable("no element of this name takes a value of this type")
+    element = fitting[0]
+    if value is not None:
+        return element, value
+    if "part" not in part:
+        raise malformed("the part value is missing")
+    built = _Node({}, element.kind)
+    for name, inner in _parts(part):
+        _add(built, name, inner)
+    return element, built.value
+
+
+def _parts(parameter: Resource) -> Iterator[tuple[str, Resource]]:
+    parts = _listed(parameter.get("part"))
+    if len(parts) > PARTS_MAX:
+        raise too_costly(f"a parameter has at most {PARTS_MAX} parts")
+    for each in parts:
+        if not isinstance(each, dict) or not isinstance(name := each.get("name"), str):
+            raise malformed("each part has a name")
+        yield name, each
+
+
+def _typed(part: Resource) -> tuple[str, Value]:
+    for name, value in part.items():
+        if name.startswith("value"):
+            return name.removeprefix("value"), value
+    return "Resource", part.get("resource")
+
+
+def _text(parts: dict[str, Resource], name: str) -> str:
+    _, value = _typed(parts.get(name, {}))
+    if not isinstance(value, str):
+        raise malformed(f"the part {name} is missing, or is not a text")
+    return value
+
+
+def _index(parts: dict[str, Resource], name: str, last: int) -> int:
+    _, value = _typed(parts.get(name, {}))
+    if not isinstance(value, Number) or not value.text.isdigit():
+        raise malformed(f"the part {name} is missing, or is not a number from 0")
+    if int(value.text) > last:
+        raise not_applicable(f"{name} lies beyond the end of the list")
+    return int(value.text)
+
+
+def _listed(value: Value) -> list[Value]:
+    if value is None:
+        return []
+    return value if isinstance(value, list) else [value]

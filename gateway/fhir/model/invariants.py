@@ -1,0 +1,105 @@
+"""The invariants of FHIR R4: the constraints of severity "error" of each type, under R4's keys.
+
+Most are generated. Those that look beyond their own element are written here: evaluated as HL7
+spells them, they would take quadratic time.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+from typing import Final
+
+from client.fhir_json import Value, canonical
+from gateway.fhir.model import narrative
+from gateway.fhir.model.fhirpath import Evaluate, compiled
+from gateway.fhir.model.names import Resource
+from gateway.fhir.model.outcome import Issue
+from gateway.fhir.model.r4 import R4, Invariant
+from gateway.fhir.model.references import type_of
+
+_LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
+
+
+def broken(kind: str, value: Resource, path: str) -> Iterator[Issue]:
+    """An issue for each invariant of type `kind` that `value` breaks. One that cannot be decided,
+    as for a range from grams to ounces, is not broken."""
+    for invariant, evaluate in _generated(kind):
+        if evaluate(value) == [False]:
+            where = f"{path}.{invariant.element}" if invariant.element else path
+            yield _issue(invariant.key, invariant.text, where)
+    if kind in _WRITTEN:
+        yield from _WRITTEN[kind](value, path)
+
+
+def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
+    """dom-3: a contained resource is referred to, or refers to its container."""
+    contained = _objects(resource.get("contained"))
+    used = set(_local_references(resource)) if contained else set()
+    for index, each in enumerate(contained):
+        if f"#{each.get('id')}" not in used and "#" not in _local_references(each):
+            text = "nothing refers to this contained resource; refer to it by #id, or leave it out"
+            yield _issue("dom-3", text, f"{path}.contained[{index}]")
+
+
+@cache
+def _generated(kind: str) -> tuple[tuple[Invariant, Evaluate], ...]:
+    return tuple((each, compiled(each.expression)) for each in R4.invariants.get(kind, ()))
+
+
+def _issue(key: str, text: str, path: str) -> Issue:
+    return Issue("invariant", f"fhir.{key}", text, (path,))
+
+
+def _objects(value: Value) -> list[Resource]:
+    items = value if isinstance(value, list) else [value]
+    return [each for each in items if isinstance(each, dict)]
+
+
+def _local_references(resource: Resource) -> Iterator[str]:
+    waiting: list[Value] = [resource]
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, dict):
+            waiting += value.values()
+            if isinstance(div := value.get("div"), str):
+                yield from _LOCAL_LINK.findall(div)
+        elif isinstance(value, list):
+            waiting += value
+        elif isinstance(value, str) and value.startswith("#"):
+            yield value
+
+
+def _narrative(value: Resource, path: str) -> Iterator[Issue]:
+    div = value.get("div")
+    if isinstance(div, str) and (wrong := narrative.fault(div)) is not None:
+        yield _issue(wrong[0], wrong[1], f"{path}.div")
+
+
+def _observation(value: Resource, path: str) -> Iterator[Issue]:
+    components = _objects(value.get("component"))
+    if components and any(name.startswith(("value", "_value")) for name in value):
+        own = _codings(value)
+        if any(own & _codings(each) for each in components):
+            text = "a component has the Observation's own code; give the value only there"
+            yield _issue("obs-7", text, path)
+
+
+def _codings(value: Resource) -> set[bytes]:
+    concepts = _objects(value.get("code"))
+    return {canonical(one) for each in concepts for one in _objects(each.get("coding"))}
+
+
+def _care_team_participant(value: Resource, path: str) -> Iterator[Issue]:
+    match value:
+        case {"onBehalfOf": _, "member": {"reference": str(member)}}:
+            if type_of(member) not in {None, "Practitioner"}:
+                yield _issue("ctm-1", "only a Practitioner can have onBehalfOf", path)
+        case _:
+            pass
+
+
+_WRITTEN: Final[Mapping[str, Callable[[Resource, str], Iterator[Issue]]]] = {
+    "CareTeamParticipant": _care_team_participant,
+    "Narrative": _narrative,
+    "Observation": _observation,
+}

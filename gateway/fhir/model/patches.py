@@ -1,0 +1,131 @@
+"""Applies a patch to a resource (FHIR R4 §3.1.0.6).
+
+Three formats: JSON Patch (RFC 6902), FHIRPath Patch, and JSON Merge Patch (RFC 7396), which fhirpy
+sends. The shape tells them apart: an array, a Parameters resource, any other object.
+"""
+
+from base64 import b64decode
+from typing import Any, Final
+
+import jsonpatch
+import jsonpointer
+
+from client.fhir_json import Value, canonical, parse
+from gateway.fhir.model.fhirpath_patch import FhirPathPatch, malformed, not_applicable, too_costly
+from gateway.fhir.model.names import Resource
+from gateway.fhir.model.outcome import problem
+
+JSON_PATCH: Final = "application/json-patch+json"
+MERGE_PATCH: Final = "application/merge-patch+json"
+OPERATIONS_MAX: Final = 256
+COPIED_BYTES_MAX: Final = 65_536
+"""What the `copy` operations of one patch may add. Each could double the resource."""
+
+
+def patch_in(resource: Resource) -> Value:
+    """The patch in a bundle's entry: Parameters, or a valid Binary with a JSON Patch.
+
+    Raises `FhirProblem` (400) for another resource, `InvalidMessage` if the data is not JSON.
+    """
+    match resource:
+        case {"resourceType": "Parameters"}:
+            return resource
+        case {"resourceType": "Binary", "contentType": str(media_type), "data": str(data)} if (
+            media_type.partition(";")[0] in {JSON_PATCH, MERGE_PATCH}
+        ):
+            return parse(b64decode(data))
+    raise malformed(f"Parameters, or a Binary of the type {JSON_PATCH}, expected")
+
+
+def patched(resource: Resource, patch: Value) -> Resource:
+    """A copy of `resource` with `patch` applied, not yet validated. Numbers keep their digits.
+
+    Raises `FhirProblem`: 400 for a malformed patch, 409 if a `test` fails, 413 beyond the limits,
+    422 if it does not fit the resource or changes its type or id. `InvalidMessage` if the result
+    exceeds the limits of JSON.
+    """
+    try:
+        result = _copy(_applied(_copy(resource), _copy(patch)))
+    except RecursionError:
+        raise too_costly("the patch nests values too deeply") from None
+    if not isinstance(result, dict) or any(
+        result.get(name) != resource.get(name) for name in ("resourceType", "id")
+    ):
+        raise not_applicable("a patch cannot change the type or the id of a resource")
+    return result
+
+
+def _copy(value: Value) -> Value:
+    return parse(canonical(value))
+
+
+def _applied(resource: Value, patch: Value) -> Value:
+    assert isinstance(resource, dict), "it is the copy of a resource"
+    match patch:
+        case list():
+            return _json_patch(resource, _operations(patch))
+        case dict() if patch.get("resourceType") == "Parameters":
+            work = FhirPathPatch(resource)
+            for each in _operations(patch.get("parameter", [])):
+                work.apply(each)
+            return resource
+        case dict():
+            return _merged(resource, patch)
+    raise malformed("an array of operations, or an object, expected")
+
+
+def _operations(value: Value) -> list[Value]:
+    if not isinstance(value, list):
+        raise malformed("an array of operations expected")
+    if len(value) > OPERATIONS_MAX:
+        raise too_costly(f"a patch has at most {OPERATIONS_MAX} operations")
+    return value
+
+
+def _json_patch(document: Any, operations: list[Any]) -> Value:
+    """The library's errors quote the document, so none of them is passed on."""
+    room = COPIED_BYTES_MAX
+    for number, each in enumerate(operations):
+        if not _is_operation(each):
+            raise malformed(f"operation {number} is not one of RFC 6902")
+        try:
+            if each["op"] == "copy":
+                room -= len(canonical(jsonpointer.resolve_pointer(document, each["from"])))
+                if room < 0:
+                    raise too_costly(f"a patch copies at most {COPIED_BYTES_MAX} bytes")
+            document = jsonpatch.apply_patch(document, [each], in_place=True)
+        except jsonpatch.JsonPatchTestFailed:
+            text = f"the test in operation {number} failed"
+            raise problem(409, "patch.test_failed", text, fix="read the resource again") from None
+        except (
+            jsonpatch.JsonPatchException,
+            jsonpointer.JsonPointerException,
+            TypeError,
+            ValueError,
+        ):
+            raise not_applicable(f"operation {number} names no place in the resource") from None
+    result: Value = document
+    return result
+
+
+def _is_operation(value: Value) -> bool:
+    match value:
+        case (
+            {"op": "add" | "replace" | "test", "path": str(), "value": _}
+            | {"op": "move" | "copy", "path": str(), "from": str()}
+            | {"op": "remove", "path": str()}
+        ):
+            return True
+    return False
+
+
+def _merged(target: Value, patch: Value) -> Value:
+    if not isinstance(patch, dict):
+        return patch
+    members = target if isinstance(target, dict) else {}
+    for name, value in patch.items():
+        if value is None:
+            members.pop(name, None)
+        else:
+            members[name] = _merged(members.get(name), value)
+    return members

@@ -1,0 +1,46 @@
+"""Shows in Patient.link which other Patients are the same person (FHIR R4, Patient.link).
+
+A hospital says it on the chain, so every member's gateway shows it. What a client writes back is
+left out: a link in a resource merges nobody.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from client.fhir_json import Value
+from gateway.fhir.model.identity import pseudonym
+from ledger.schema.person import PatientLink
+
+Resource = dict[str, Value]
+_SHOWN: Final = ("replaced-by", "replaces")
+_PSEUDONYM: Final = re.compile(r"Patient/[0-9a-f]{32}\Z")
+
+
+def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
+    """A Patient with the links that the chain knows."""
+    shown: list[Value] = [
+        {"other": {"reference": f"Patient/{pseudonym(each.other)}"}, "type": each.kind}
+        for each in links
+        if each.kind in _SHOWN
+    ]
+    bare = without_links(resource)
+    own = bare.get("link")
+    return {**bare, "link": [*(own if isinstance(own, list) else ()), *shown]} if shown else bare
+
+
+def without_links(resource: Resource) -> Resource:
+    """`resource` without what `with_links` adds."""
+    links = resource.get("link")
+    if not isinstance(links, list):
+        return resource
+    kept = [each for each in links if not _is_ours(each)]
+    bare = {name: value for name, value in resource.items() if name != "link"}
+    return {**bare, "link": kept} if kept else bare
+
+
+def _is_ours(link: Value) -> bool:
+    other = link.get("other") if isinstance(link, dict) else None
+    reference = other.get("reference") if isinstance(other, dict) else None
+    named = isinstance(reference, str) and _PSEUDONYM.match(reference)
+    return isinstance(link, dict) and bool(named) and link.get("type") in _SHOWN

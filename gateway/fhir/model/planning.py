@@ -1,0 +1,404 @@
+"""Plans a transaction: the ids, owners, references and order of what is to be written.
+
+FHIR R4 §3.1.0.11.2. Pure: the caller first answers the bundle's `lookups` (what its index finds for
+each condition), then assigns ids to new resources, and gets the steps in the order in which FHIR
+processes them: DELETE, POST, PUT, then reads. If anything is wrong, there is one refusal with every
+issue, and nothing has been done.
+
+A bundle may be about several patients: the steps name the owner of each record, and the caller
+finds the key. A batch is planned as many transactions of one entry.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from gateway.fhir.model.bundles import Entry, Resource
+from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.meta import without_server_elements
+from gateway.fhir.model.outcome import FhirProblem, Issue, problem
+from gateway.fhir.model.ownership import Owner, Ownership, People, Referent
+from gateway.fhir.model.references import Form, conditional, form_of, references, relative, type_of
+from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_suffix
+from ledger.ids import owner_of
+
+LOOKUPS_MAX: Final = 3_000
+"""Distinct conditions of one bundle."""
+
+Action = Literal["create", "update", "delete", "keep", "read"]
+"""`keep`: a conditional create that found a match (200, nothing is written)."""
+
+_ORDER: Final[Mapping[str, int]] = {"DELETE": 0, "POST": 1, "PUT": 2, "GET": 3, "HEAD": 3}
+
+
+@dataclass(frozen=True, slots=True)
+class Lookup:
+    """A condition: the resources of `type` that `query` (a search, as it was written) finds."""
+
+    type: str
+    query: str
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalReference:
+    """A reference to something outside of the bundle, which must exist; `expression` says where it
+    is."""
+
+    type: str
+    id: str
+    version: str | None
+    expression: str
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Step:
+    """What to do for one entry. `resource` is to be sealed as it is; `owner` is set for a create,
+    and `id` is the new or the existing id."""
+
+    entry: Entry
+    action: Action
+    type: str
+    id: str | None
+    resource: Resource | None = None
+    owner: Owner | None = None
+
+    def __repr__(self) -> str:
+        return f"Step({self.entry.index}, {self.action})"
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The steps in the order of processing, and the references whose targets the caller has to look
+    up."""
+
+    steps: tuple[Step, ...]
+    external: tuple[ExternalReference, ...]
+
+
+Assign = Callable[[Entry, Owner], str]
+"""Returns the FHIR id of a new resource. It is called for patients first, because the ids of their
+records begin with theirs."""
+
+
+def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
+    """The distinct conditions in `entries`. Raises `FhirProblem` (413) for too many."""
+    found: dict[Lookup, None] = {}
+    for entry in entries:
+        for each in _conditions(entry):
+            found[each] = None
+    if len(found) > LOOKUPS_MAX:
+        raise problem(413, "bundle.too_many_conditions", f"at most {LOOKUPS_MAX}", "Bundle.entry")
+    return tuple(found)
+
+
+def plan(
+    entries: Sequence[Entry],
+    found: Mapping[Lookup, Sequence[str]],
+    assign: Assign,
+    people: People,
+    base: str = "",
+) -> Plan:
+    """The steps for `entries`, as one transaction.
+
+    `found` has the ids that match each of `lookups(entries)`; `base` is the service's own URL.
+    Raises `FhirProblem`: 412 if a condition finds several matches or a conditional reference none,
+    400 for references that cannot be resolved and for resources without an owner.
+    """
+    work = _Planning(tuple(entries), found, assign, people, base)
+    return work.run()
+
+
+@dataclass(slots=True)
+class _Planning:
+    entries: tuple[Entry, ...]
+    found: Mapping[Lookup, Sequence[str]]
+    assign: Assign
+    people: People
+    base: str
+    issues: list[Issue] = field(default_factory=list)
+    conflicts: list[Issue] = field(default_factory=list)
+    actions: dict[int, tuple[Action, str | None]] = field(default_factory=dict)
+    targets: dict[str, Target] = field(default_factory=dict)
+    """By fullUrl: the new references to the entries' resources."""
+    names: dict[str, int] = field(default_factory=dict)
+    """The index of an entry, by its fullUrl, and by "Type/id" if only the bundle can define the
+    id, and one entry has it."""
+    shared: set[str] = field(default_factory=set)
+    """The "Type/id" of several entries, which names none of them."""
+    by_index: dict[int, Entry] = field(default_factory=dict)
+    external: dict[ExternalReference, None] = field(default_factory=dict)
+
+    def run(self) -> Plan:
+        for entry in self.entries:
+            self.actions[entry.index] = self.resolve(entry)
+            self.by_index[entry.index] = entry
+            self.name(entry)
+        self.check_overlaps()
+        self.refuse()
+        arriving = [each for each in self.created() if _is_patient(each)]
+        self.recognise(arriving)
+        owners = self.owners(arriving)
+        ids = self.assigned(owners)
+        self.publish(ids)
+        steps = [self.step(each, ids, owners) for each in self.entries]
+        self.refuse()
+        steps.sort(key=lambda each: (_ORDER[_method(each.entry)], each.entry.index))
+        return Plan(tuple(steps), tuple(self.external))
+
+    def refuse(self) -> None:
+        if self.issues or self.conflicts:
+            raise FhirProblem(400 if self.issues else 412, *self.issues, *self.conflicts)
+
+    # What each entry does.
+
+    def resolve(self, entry: Entry) -> tuple[Action, str | None]:
+        request = entry.request
+        assert request is not None, "what has no request was refused"
+        if request.is_read:
+            return "read", request.id
+        if request.method == "POST" or (request.new_name is not None and request.query is None):
+            if request.if_none_exist is None:
+                return "create", None
+            there = self.one(
+                request.type, request.if_none_exist, entry.request_expression("ifNoneExist")
+            )
+            return ("create", None) if there is None else ("keep", there)
+        action: Action = "update" if request.method == "PUT" else "delete"
+        if request.id is not None:
+            return action, request.id
+        assert request.query is not None, "an id or a condition"
+        there = self.one(request.type, request.query, entry.request_expression("url"))
+        if there is None and action == "update":
+            return "create", None
+        own_id = request.claimed_id or (entry.resource or {}).get("id")
+        if action == "update" and own_id is not None and own_id != there:
+            self.issues.append(
+                Issue(
+                    "value",
+                    "bundle.wrong_id",
+                    "the id differs from that of the matching resource",
+                    (f"{entry.resource_expression}.id",),
+                )
+            )
+        return action, there
+
+    def one(self, resource_type: str, query: str, place: str) -> str | None:
+        """The only match of a condition; None if there is none."""
+        answers = self.found[Lookup(resource_type, query)]
+        if len(answers) > 1:
+            self.conflicts.append(
+                Issue(
+                    "multiple-matches",
+                    "condition.several",
+                    "several resources match the condition",
+                    (place,),
+                )
+            )
+        return answers[0] if answers else None
+
+    def check_overlaps(self) -> None:
+        """Checks that no resource is changed twice in one transaction (FHIR R4 §3.1.0.11.2)."""
+        seen: set[tuple[str, str]] = set()
+        conditions: set[Lookup] = set()
+        for entry in self.entries:
+            action, there = self.actions[entry.index]
+            request = entry.request
+            assert request is not None
+            if action in {"update", "delete"} and there is not None:
+                if (request.type, there) in seen:
+                    self.issues.append(_repeated(entry.request_expression("url")))
+                seen.add((request.type, there))
+            condition = request.if_none_exist or request.query
+            if action == "create" and condition is not None:
+                lookup = Lookup(request.type, condition)
+                if lookup in conditions:
+                    self.issues.append(_repeated(f"{entry.expression}.request"))
+                conditions.add(lookup)
+
+    # What each entry is called.
+
+    def name(self, entry: Entry) -> None:
+        if entry.resource is None:
+            return
+        if entry.full_url is not None:
+            self.names[entry.full_url] = entry.index
+        own_id = entry.resource.get("id")
+        if isinstance(own_id, str) and to_record(own_id) is None and to_pseudonym(own_id) is None:
+            name = f"{entry.resource['resourceType']}/{own_id}"
+            if name in self.names or name in self.shared:
+                self.shared.add(name)
+                self.names.pop(name, None)
+            else:
+                self.names[name] = entry.index
+
+    def publish(self, ids: Mapping[int, str]) -> None:
+        """Makes references to the entries' resources resolve to their ids on this server."""
+        for name, index in self.names.items():
+            fhir_id = ids.get(index, self.actions[index][1])
+            resource = self.by_index[index].resource
+            if resource is not None and fhir_id is not None:
+                kind = str(resource["resourceType"])
+                self.targets[name] = Target(f"{kind}/{fhir_id}", kind)
+
+    def entry_of(self, reference: str, source: Entry) -> int | None:
+        """The entry of the bundle that `reference`, in `source`, denotes (FHIR R4 §2.36.4.1)."""
+        for name in _spellings(reference, source):
+            if name in self.names:
+                return self.names[name]
+        return None
+
+    # Whose each is.
+
+    def created(self) -> Iterator[Entry]:
+        for entry in self.entries:
+            if self.actions[entry.index][0] == "create":
+                yield entry
+
+    def recognise(self, arriving: Sequence[Entry]) -> None:
+        """Turns the create of a Patient who is here already into an update of that resource."""
+        planned = set(self.actions.values())
+        for entry in arriving:
+            assert entry.request is not None
+            again = self.people.sent_again(entry)
+            if again is None or ("delete", again[0]) in planned:
+                continue
+            there, may_update = again
+            first = ("update", there) not in planned
+            updates = may_update and first and entry.request.if_none_exist is None
+            self.actions[entry.index] = ("update" if updates else "keep", there)
+            planned.add(self.actions[entry.index])
+
+    def owners(self, arriving: Sequence[Entry]) -> dict[int, Owner]:
+        written, stored = {}, {}
+        for index, (action, there) in self.actions.items():
+            owner = None if there is None else _owner_of(there)
+            if owner is not None and action in {"update", "keep"}:
+                stored[index] = owner
+            if action == "create" or (action == "update" and owner is not None):
+                written[index] = self.by_index[index]
+        ownership = Ownership(written, stored, self.locate, self.people)
+        return ownership.owners([each.index for each in arriving])
+
+    def locate(self, reference: str, source: Entry) -> Referent:
+        """What `reference`, in `source`, leads to."""
+        index = self.entry_of(reference, source)
+        if index is not None:
+            return Referent(str((self.by_index[index].resource or {})["resourceType"]), index)
+        if (asked := conditional(reference)) is not None:
+            ids = self.found.get(Lookup(*asked), ())
+        else:
+            local = relative(reference, self.base)
+            ids = () if local is None else (local[1],)
+        return Referent(type_of(reference), None, _owner_of(ids[0]) if ids else None)
+
+    # Ids, and what is written.
+
+    def assigned(self, owners: Mapping[int, Owner]) -> dict[int, str]:
+        created = sorted(self.created(), key=lambda each: not _is_patient(each))
+        return {each.index: self.assign(each, owners[each.index]) for each in created}
+
+    def step(self, entry: Entry, ids: Mapping[int, str], owners: Mapping[int, Owner]) -> Step:
+        action, there = self.actions[entry.index]
+        request = entry.request
+        assert request is not None
+        fhir_id = ids.get(entry.index, there)
+        if action not in {"create", "update"}:
+            return Step(entry, action, request.type, fhir_id)
+        assert entry.resource is not None
+        written, issues = rewrite(
+            entry.resource,
+            entry.resource_expression,
+            lambda text, use, path: self.replace(text, use, path, entry),
+        )
+        self.issues += [each for each in issues if each.reason != _NO_MATCH]
+        self.conflicts += [each for each in issues if each.reason == _NO_MATCH]
+        owner = owners.get(entry.index)
+        return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
+
+    def replace(self, text: str, use: Use, path: str, source: Entry) -> Target | Issue | None:
+        """What a reference, URI or link becomes (see `rewriting.Replace`)."""
+        if use != "reference":
+            found = by_table(self.targets, text)
+            return found if found is not None and _is_full_url(text) else None
+        for name in _spellings(text, source):
+            if name in self.targets:
+                target = self.targets[name]
+                return Target(target.text + _fragment(text), target.type)
+        return self.replace_outward(text, path)
+
+    def replace_outward(self, text: str, path: str) -> Target | Issue | None:
+        asked = conditional(text)
+        if asked is not None:
+            there = self.one(*asked, path)
+            if there is None:
+                return Issue("not-found", _NO_MATCH, "no resource matches the condition", (path,))
+            return Target(f"{asked[0]}/{there}", asked[0])
+        local = relative(text, self.base)
+        if local is not None:
+            kind, fhir_id, version = local
+            self.external[ExternalReference(kind, fhir_id, version, path)] = None
+            suffix = "" if version is None else f"/_history/{version}"
+            return Target(f"{kind}/{fhir_id}{suffix}", kind)
+        if form_of(text) is Form.URN and text.startswith(("urn:uuid:", "urn:oid:")):
+            return Issue(
+                "not-found", "bundle.unresolved_reference", "no entry has this fullUrl", (path,)
+            )
+        return None
+
+
+_NO_MATCH: Final = "condition.none"
+
+
+def _conditions(entry: Entry) -> Iterator[Lookup]:
+    request = entry.request
+    if request is None or request.is_read:
+        return
+    if request.if_none_exist is not None:
+        yield Lookup(request.type, request.if_none_exist)
+    if request.query is not None:
+        yield Lookup(request.type, request.query)
+    for _, reference in references(entry.resource):
+        asked = conditional(reference)
+        if asked is not None:
+            yield Lookup(*asked)
+
+
+def _spellings(reference: str, source: Entry) -> Iterator[str]:
+    """The names by which `reference` in `source` can denote an entry."""
+    bare = split_suffix(reference)[0].partition("/_history/")[0]
+    if form_of(bare) is not Form.RELATIVE:
+        yield bare
+        return
+    if source.full_url is not None and source.full_url.startswith(("http://", "https://")):
+        yield f"{source.full_url.rsplit('/', 2)[0]}/{bare}"
+    yield bare
+
+
+def _is_full_url(text: str) -> bool:
+    return form_of(split_suffix(text)[0]) in {Form.ABSOLUTE, Form.URN}
+
+
+def _fragment(reference: str) -> str:
+    _, mark, fragment = reference.partition("#")
+    return mark + fragment
+
+
+def _is_patient(entry: Entry) -> bool:
+    return entry.resource is not None and entry.resource["resourceType"] == "Patient"
+
+
+def _owner_of(fhir_id: str) -> bytes | None:
+    """The owner that the id of a record, or a pseudonym, stands for."""
+    record = to_record(fhir_id)
+    return to_pseudonym(fhir_id) if record is None else owner_of(record)
+
+
+def _method(entry: Entry) -> str:
+    assert entry.request is not None
+    return entry.request.method
+
+
+def _repeated(place: str) -> Issue:
+    return Issue(
+        "duplicate", "bundle.repeated_target", "another entry has the same target", (place,)
+    )

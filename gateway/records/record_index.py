@@ -1,0 +1,444 @@
+"""The catalogue: an index of the records that this organisation may search.
+
+Contains the current versions of what the organisation wrote, of organisations' own records, and of
+what it has opened of others. Being in the index gives no right: every search checks the permissions
+of its caller again. The index is in the gateway's database, is never replicated, and can be rebuilt
+from the chain. Must not know HTTP.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, tzinfo
+from functools import cache, partial
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import InvalidMessage
+from client.crypto.category import CategoryKey, CategoryName
+from client.errors import Tampered
+from client.fhir_json import Value, parse
+from gateway.database import Rows, cursors
+from gateway.errors import ReadRefused, Unavailable
+from gateway.fhir.index.index import Earlier, Index, Known
+from gateway.fhir.index.search import SEARCH_S_MAX
+from gateway.fhir.model.demographics import demographics_of
+from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.ownership import SHAREABLE_TYPES
+from gateway.fhir.model.search.entry import ENTRY, Entry
+from gateway.fhir.model.search.extract import extract
+from gateway.fhir.model.search.index import Listing
+from gateway.fhir.model.search.parameters import TABLE_EDITION, parameters_of
+from gateway.fhir.model.search.ranges import zone_edition
+from gateway.keys.keyring import Keyring
+from gateway.keys.vault import Vault
+from gateway.records.contents import Contents, Sealed, name_of
+from gateway.records.index_status import FIRST_LIVE
+from gateway.records.permissions import Permissions, Requester
+from gateway.records.record_index_view import View
+from gateway.records.visibility import Visibility
+from gateway.submitter import Submitter
+from ledger import queries
+from ledger.access.decision import author_of
+from ledger.identity.persons import same_person
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.schema.record import RECORD_PREFIX, RecordEntry, record_key
+from ledger.state import DecodedState, decoded
+from node.backend import Busy
+from node.containment import failing, in_short
+
+BATCH_RECORDS_MAX: Final = 128
+"""Records that are opened and indexed at once."""
+BATCH_BYTES: Final = 1 << 20
+"""A batch also ends once its contents have this size: parsed, they can be fifty times as large."""
+HISTORY_VERSIONS_MAX: Final = 100
+"""Earlier versions of one record that the history of a type lists."""
+CURSOR: Final = "catalogue"
+_TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
+_LOG: Final = logging.getLogger("medlock.gateway")
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class CatalogueItem:
+    """A version of a record in plaintext, with its category and author. `resource` is None if it
+    is not a FHIR resource: the catalogue remembers that, so that it is not opened again."""
+
+    record: bytes
+    version: int
+    category: bytes
+    author: bytes
+    updated_ms: int
+    resource: dict[str, Value] | None
+
+
+def catalogue_item(record: bytes, entry: RecordEntry, content: bytes) -> CatalogueItem:
+    """The item for the opened `content`."""
+    assert entry.content is not None, "what was opened has a content"
+    return CatalogueItem(
+        record,
+        entry.version,
+        entry.content.category,
+        author_of(record, entry),
+        entry.timestamp_ms,
+        _resource(content),
+    )
+
+
+def _resource(content: bytes) -> dict[str, Value] | None:
+    try:
+        resource = parse(content)
+    except InvalidMessage:
+        return None
+    if not isinstance(resource, dict):
+        return None
+    name = resource.get("resourceType")
+    return resource if isinstance(name, str) and _TYPE.fullmatch(name) else None
+
+
+class Catalogue:
+    """One per gateway. Methods that are not coroutines block, so call them in a thread, and raise
+    `DatabaseProblem`."""
+
+    def __init__(
+        self, submitter: Submitter, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
+    ) -> None:
+        self._time_zone = time_zone
+        self._submitter = submitter
+        self._backend = submitter.backend
+        self._vault = vault
+        self._keyring = keyring
+        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
+        self._database = vault.database
+        self._index = Index(self._database, submitter.owner)
+        self._is_prepared = False
+        self.visibility = Visibility(self._database, submitter, self._index.regroup, self._replaced)
+        self._being_written: set[bytes] = set()
+        self._written = asyncio.Condition()
+        self.conditional = asyncio.Lock()
+        """Held by a conditional create from its search until the new resource can be found."""
+
+    def _prepare(self) -> None:
+        """Starts again at the first block if the index was made by other rules, or for another
+        time zone."""
+        if self._is_prepared:
+            return
+        edition = f"{TABLE_EDITION} {zone_edition(self._time_zone)}"
+        with self._database.writing() as rows:
+            if self._index.edition(rows) != edition:
+                self._index.clear(rows, edition)
+                cursors.rewind(rows, CURSOR)
+                cursors.rewind(rows, FIRST_LIVE)
+        self._is_prepared = True
+
+    @contextmanager
+    def _reading(self) -> Iterator[Rows]:
+        self._prepare()
+        with self._database.reading() as rows:
+            yield rows
+
+    @contextmanager
+    def _writing(self) -> Iterator[Rows]:
+        self._prepare()
+        with self._database.writing() as rows:
+            yield rows
+
+    def cursor(self, name: str) -> int:
+        """See `gateway.follower.CursorStore`."""
+        with self._reading() as rows:
+            return cursors.height(rows, name)
+
+    def advance(self, name: str, height: int) -> None:
+        """See `gateway.follower.CursorStore`."""
+        with self._writing() as rows:
+            cursors.advance(rows, name, height)
+
+    def __len__(self) -> int:
+        with self._reading() as rows:
+            return self._index.count(rows)
+
+    # Requests.
+
+    @contextmanager
+    def view(self, requester: Requester) -> Iterator[View]:
+        """What `requester` may see after all blocks that are committed by now. Raises `Busy`."""
+        self._prepare()
+        with (
+            self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
+            self._backend.store.snapshot() as snapshot,
+        ):
+            state, at_ms = DecodedState(snapshot), self._submitter.next_block_ms()
+            permissions = Permissions(state, requester, self._submitter.member, at_ms)
+            yield View(self._index, rows, row_filter, state, permissions)
+
+    def known(self, records: Sequence[bytes]) -> dict[bytes, Known]:
+        """Those of `records` that are in the index, without a check of permissions."""
+        with self._reading() as rows:
+            return self._index.known(rows, records)
+
+    def type_of(self, record: bytes) -> str | None:
+        """The type of an indexed record, without a check of permissions."""
+        known = self.known([record]).get(record)
+        return known.type if known is not None and known.type else None
+
+    def ending_in(self, suffix: bytes) -> list[bytes]:
+        """See `Index.ending_in`; without a check of permissions."""
+        with self._reading() as rows:
+            return self._index.ending_in(rows, suffix)
+
+    def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
+        """What is indexed of the resources of one type that our organisation wrote about
+        `patients`, without a check of permissions."""
+        own = self._submitter.owner
+        with self._reading() as rows:
+            return [
+                entry
+                for each in patients
+                for entry in self._index.entries(rows, each, resource_type, own)
+            ]
+
+    # Updates.
+
+    def add(
+        self, items: Sequence[CatalogueItem], outdated: Sequence[bytes] = (), height: int = 0
+    ) -> None:
+        """Adds those of `items` that are still current, and withdraws what the index has of earlier
+        versions of the records in `outdated`; in one transaction, durable at return.
+
+        `height`: all blocks up to this one are indexed.
+        """
+        if not items and not outdated:
+            return
+        with self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            extracted = [(each, self._entry(state, each)) for each in items]
+        # The state is read in the transaction: an erasure that it does not show yet comes after.
+        with self._writing() as rows, self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            current = [each for each in extracted if _is_current(state, each[0])]
+            listings = [_listing(state, *each) for each in current]
+            groups = self.visibility.groups(rows, {each.group for each in listings})
+            self._index.add(rows, listings, groups)
+            for item, _ in current:
+                self._keep_person(item)
+                if item.version > 1:
+                    earlier = _history(state, item.record, item.category, item.version - 1)
+                    self._index.set_history(rows, item.record, earlier)
+            self._outdate(rows, outdated)
+            if height:
+                cursors.advance(rows, CURSOR, height)
+
+    def _entry(self, state: DecodedState, item: CatalogueItem) -> bytes | None:
+        if item.resource is None:
+            return None
+        entry = extract(item.resource, self._time_zone)
+        return ENTRY.encode(_about_owner(state, entry, owner_of(item.record)))
+
+    def _keep_person(self, item: CatalogueItem) -> None:
+        person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
+        if person is not None or item.version > 1:
+            self._vault.keep_person(item.record, item.version, item.category, item.author, person)
+
+    def _replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """`_outdate`, except for updates that this gateway is about to index and acknowledge:
+        between the two versions, a search would find neither."""
+
+        def is_being_updated(record: bytes) -> bool:
+            if record not in self._being_written:
+                return False
+            entry = queries.record(self._backend.store.state, record)
+            known = self._index.known(rows, [record]).get(record)
+            content = None if entry is None else entry.content
+            return content is not None and known is not None and content.category == known.category
+
+        self._outdate(rows, [each for each in records if not is_being_updated(each)])
+
+    def _outdate(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """Withdraws the versions that the ledger has replaced: the next one may be in a category
+        that is closed to us."""
+        indexed = self._index.known(rows, records)
+        with self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            for record in records:
+                entry, known = queries.record(state, record), indexed.pop(record, None)
+                if entry is not None and entry.retracted:
+                    self._vault.forget(owner_of(record), None, record)
+                if entry is None or known is None or entry.version <= known.version:
+                    continue
+                self._index.withdraw(rows, known)
+                last = entry.version if entry.retracted else 0
+                self._index.set_history(rows, record, _history(state, record, known.category, last))
+
+    def forget(
+        self, owner: bytes, category: bytes | None = None, record: bytes | None = None
+    ) -> None:
+        """Deletes every row about a record, a category, or `owner` as a whole."""
+        with self._writing() as rows:
+            if record is not None:
+                self._index.remove(rows, [record])
+            else:
+                self._index.remove_owner(rows, owner, category)
+            self.visibility.forget(rows, owner, category, record)
+            self._vault.forget(owner, category, record)
+
+    @asynccontextmanager
+    async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:
+        """While `records` are being written through this gateway, `index` waits: the writer adds
+        them itself, without opening them."""
+        fresh = set(records) - self._being_written
+        self._being_written |= fresh
+        try:
+            yield
+        finally:
+            self._being_written -= fresh
+            async with self._written:
+                self._written.notify_all()
+
+    async def index(self, records: Sequence[bytes], height: int = 0, *, anew: bool = False) -> None:
+        """Opens and indexes those of `records` that the organisation may index and, unless `anew`,
+        that are not in the catalogue yet; withdraws outdated versions. See `add` for `height`.
+
+        Raises `Busy` if a content or its sealed key is not on this node yet.
+        """
+        async with self._written:
+            await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
+        for start in range(0, len(records), BATCH_RECORDS_MAX):
+            part = records[start : start + BATCH_RECORDS_MAX]
+            wanted, outdated = await self._backend.in_thread(partial(self._wanted, part, anew=anew))
+            if wanted or outdated:
+                await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
+
+    async def rebuild(self) -> int:
+        """Indexes anew what the organisation may open without a log entry; returns the number of
+        records in the index. Searches find everything meanwhile. A record on which this fails is
+        logged and left as it is."""
+        after = b""
+        while page := await self._backend.in_thread(partial(self._records, after)):
+            after = page[-1]
+            for _, error in await failing(partial(self.index, anew=True), page, passing=(Busy,)):
+                _LOG.error("a record is not indexed: %s", in_short(error))
+        return await self._backend.in_thread(self.__len__)
+
+    def _records(self, after: bytes) -> list[bytes]:
+        start = record_key(after) if after else b""
+        with self._backend.store.snapshot() as state:
+            found = islice(state.scan(RECORD_PREFIX, start), BATCH_RECORDS_MAX)
+            return [key.removeprefix(RECORD_PREFIX) for key, _ in found]
+
+    def _key(self, name: CategoryName) -> CategoryKey | None:
+        is_fetched = self._keyring.is_fetched(name)
+        try:
+            key = self._keyring.search(name)
+        except Tampered as refusal:
+            _LOG.warning("records cannot be indexed: %s", refusal.code)
+            return None
+        if key is None and not is_fetched:
+            raise Busy("attachment.missing", "this node has not fetched a sealed key yet")
+        return key
+
+    def _open_and_add(
+        self, records: Sequence[tuple[bytes, RecordEntry]], outdated: Sequence[bytes], height: int
+    ) -> None:
+        items: list[CatalogueItem] = []
+        size, key_of = 0, cache(self._key)
+        for record, entry in records:
+            if size >= BATCH_BYTES:
+                self.add(items)
+                items, size = [], 0
+            key = key_of(name_of(record, entry))
+            if key is None:
+                continue
+            try:
+                content = self._contents.open(Sealed(record, entry, key))
+            except Unavailable as later:
+                raise Busy(later.code, later.cause) from None
+            except ReadRefused as refusal:
+                _LOG.info("a record is not indexed: %s", refusal.code)
+                continue
+            items.append(catalogue_item(record, entry, content))
+            size += len(content)
+        self.add(items, outdated, height)
+
+    def _wanted(
+        self, records: Sequence[bytes], *, anew: bool
+    ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
+        """The records to open, and those of which an earlier version may be kept."""
+        wanted, outdated, indexed = [], [], self.known(records)
+        with self._backend.store.snapshot() as snapshot:
+            state = decoded(snapshot)
+            for record in dict.fromkeys(records):
+                entry, known = queries.record(state, record), indexed.get(record)
+                if entry is None or (known and known.version == entry.version and not anew):
+                    continue
+                is_ours = self._is_ours(state, record, entry)
+                if known.searchable if known else is_ours and entry.retracted:
+                    outdated.append(record)
+                if is_ours and not entry.retracted:
+                    wanted.append((record, entry))
+        return wanted, outdated
+
+    def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
+        """True for what our organisation wrote, and for organisations' own records, which every
+        member may open without a log entry."""
+        if entry.organization == self._submitter.member:
+            return True
+        return queries.organization_of_owner(state, owner_of(record)) is not None
+
+
+def _is_current(state: DecodedState, item: CatalogueItem) -> bool:
+    """False for what was replaced or erased after it was opened: nothing would remove it later."""
+    entry = queries.record(state, item.record)
+    return (
+        entry is not None
+        and entry.version == item.version
+        and not is_erased(scope_of(state, owner_of(item.record)), item.category)
+        and not is_record_erased(state, item.record)
+    )
+
+
+def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
+    """`entry` without subjects who are other patients than `owner`. An author can seal any subject,
+    and would otherwise add to the lists of somebody who never consented to it."""
+
+    def is_another(resource_type: str, name: str) -> bool:
+        named = to_record(name) or to_pseudonym(name)
+        if resource_type not in {"", "Patient"} or named is None or named.startswith(owner):
+            return False
+        patient = named[:OWNER_BYTES]
+        # An id that an author chose can look like one of ours.
+        is_known = queries.principal(state, patient) is not None
+        return is_known and patient not in same_person(state, owner)
+
+    references, parameters = dict(entry.references), parameters_of(entry.type)
+    for name, found in entry.references.items():
+        if name in parameters and parameters[name].compartment:
+            references[name] = tuple(each for each in found if not is_another(*each))
+    return replace(entry, references=references)
+
+
+def _listing(state: DecodedState, item: CatalogueItem, entry: bytes | None) -> Listing:
+    owner = owner_of(item.record)
+    public = owner == item.author and queries.organization_of_owner(state, owner) is not None
+    # Every member reads organisations' own records without a log entry: none is about a patient.
+    if public and item.resource and item.resource["resourceType"] not in SHAREABLE_TYPES:
+        entry = None
+    return Listing(
+        item.record, item.version, item.category, item.author, item.updated_ms, entry, public=public
+    )
+
+
+def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[Earlier]:
+    """The versions up to `last`, back to where the record came into `category`: who may see it now
+    may not be permitted to see what it was before."""
+    count = min(last, HISTORY_VERSIONS_MAX)
+    versions: list[Earlier] = []
+    for each in reversed(queries.record_versions(state, record, count, last - count)):
+        if each.content is not None and each.content.category != category:
+            break
+        versions.append(Earlier(each.version, each.timestamp_ms, each.retracted))
+    return [] if all(each.deleted for each in versions) else versions

@@ -1,0 +1,103 @@
+"""What one requester may see of the catalogue."""
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from gateway.database import Rows
+from gateway.fhir.index.index import Index, Known
+from gateway.fhir.index.search import Search
+from gateway.fhir.index.statements import Visible
+from gateway.fhir.model.search.index import Found, History, Position
+from gateway.fhir.model.search.query import Query
+from gateway.records.permissions import Permissions
+from gateway.records.visibility import RowFilter
+from ledger import queries
+from ledger.access.decision import author_of
+from ledger.identity.persons import same_person
+from ledger.ids import owner_of
+from ledger.state import DecodedState
+
+
+class View:
+    """One snapshot of the index and one state; for one request, in one thread. Methods raise
+    `TooCostly` once the time limit has passed."""
+
+    def __init__(
+        self,
+        index: Index,
+        rows: Rows,
+        row_filter: RowFilter,
+        state: DecodedState,
+        permissions: Permissions,
+    ) -> None:
+        self.permissions = permissions
+        self.state = state
+        self.row_filter = row_filter
+        self._index = index
+        self._rows = rows
+        self._known: dict[bytes, Known] = {}
+
+    def find(
+        self, query: Query, position: Position | None = None, *, patients: bool = True
+    ) -> Found:
+        """The page of `query` at `position`, among what the requester may see; without `patients`
+        only among what belongs to organisations."""
+        return self._search(patients=patients).find(query, position)
+
+    def history(
+        self,
+        types: Iterable[str],
+        since_ms: int | None,
+        count: int,
+        position: Position | None = None,
+        *,
+        patients: bool = True,
+    ) -> History:
+        """See `Search.history`, and `find` for `patients`."""
+        return self._search(patients=patients).history(types, since_ms, count, position)
+
+    def owners(self, query: Query, limit: int) -> set[bytes]:
+        """See `Search.owners`."""
+        return self._search().owners(query, limit)
+
+    def is_organizations(self, owner: bytes) -> bool:
+        """True if `owner` is an organisation, and so what it owns is about no patient."""
+        return queries.organization_of_owner(self.state, owner) is not None
+
+    def everything(
+        self, owner: bytes, since_ms: int | None, types: Sequence[str]
+    ) -> tuple[bytes, ...]:
+        """See `Search.compartment`."""
+        records = self._search().compartment(owner, since_ms, types)
+        # Callers go on to ask for the type of each.
+        self._known |= self._index.known(self._rows, records)
+        return records
+
+    def missing(self, owner: bytes) -> tuple[bytes, ...]:
+        """Records of `owner` that the requester may see and whose current version is not in the
+        catalogue.
+
+        Raises `Denied` if there are records and the requester may see none of them; `Unknown`.
+        """
+        current = {plan.record: plan.entry.version for plan in self.permissions.plans_of(owner)}
+        known = self._index.known(self._rows, list(current))
+        return tuple(
+            record
+            for record, version in current.items()
+            if record not in known or known[record].version != version
+        )
+
+    def type_seen(self, record: bytes) -> str | None:
+        """The type of a record; None if its current version is not in the catalogue or the
+        requester may not see it."""
+        entry = queries.record(self.state, record)
+        known = self._known.get(record) or self._index.known(self._rows, [record]).get(record)
+        if entry is None or known is None or not known.searchable or known.version != entry.version:
+            return None
+        author = author_of(record, entry)
+        seen = self.permissions.sees(owner_of(record), known.category, author, record)
+        return known.type if seen else None
+
+    def _search(self, *, patients: bool = True) -> Search:
+        visible = Visible(self.row_filter.condition, partial(same_person, self.state), patients)
+        return Search(self._index, self._rows, visible)

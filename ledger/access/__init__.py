@@ -1,0 +1,1 @@
+"""Rules for consent, access decisions, the access log and emergency access."""

@@ -1,0 +1,101 @@
+"""Emergencies, disputes and erasures by organisation and time, for its reports."""
+
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from typing import Final
+
+from chain.codec import Record
+from chain.types import MemberId, Milliseconds
+from ledger.governance.succession import acting_for
+from ledger.ids import TIME_BYTES, organization_owner
+from ledger.request import Request
+from ledger.schema.care import (
+    CASE_HISTORY_PREFIX,
+    EMERGENCY,
+    ERASURE,
+    LISTED_CASE,
+    CaseKind,
+    ErasureStatus,
+    ListedCaseEntry,
+    case_history_key,
+    emergency_key,
+    erasure_key,
+)
+from ledger.schema.consent import ACCESS, DISPUTE, access_dispute_key, access_key
+from ledger.schema.encoding import time_bytes
+from ledger.schema.fields import Outcome
+from ledger.state import EntryReader, StateReader, decoded
+
+CURSOR_BYTES: Final = TIME_BYTES + 32
+
+
+class Case(Record, frozen=True):
+    """How an emergency, a dispute or an erasure stands; it names no patient.
+
+    `organization` opened the emergency or made the disputed access. `outcome` is null until
+    somebody has judged; of an erasure it is the status. Only a review has a deadline on the ledger.
+    """
+
+    kind: CaseKind
+    organization: MemberId | None
+    opened_ms: Milliseconds
+    due_ms: Milliseconds | None
+    settled_ms: Milliseconds | None
+    outcome: Outcome | ErasureStatus | None
+
+
+def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
+    """Lists a case that begins with this block under each organisation that it concerns, or
+    under its successor."""
+    entry = ListedCaseEntry(kind, case)
+    for member in members:
+        if member is not None:
+            owner = organization_owner(acting_for(request.state, member) or member)
+            key = case_history_key(owner, request.block.timestamp_ms, entry)
+            request.state.write(key, LISTED_CASE, entry)
+
+
+def cases_of(
+    state: StateReader,
+    member: str,
+    limit: int,
+    after: bytes = b"",
+    *,
+    from_ms: int = 0,
+    until_ms: int | None = None,
+) -> tuple[tuple[bytes, Case], ...]:
+    """Up to `limit` of (cursor, case) about the staff or the patients of `member` that began from
+    `from_ms` to before `until_ms`, oldest first."""
+    view = decoded(state)
+    prefix = CASE_HISTORY_PREFIX + organization_owner(member)
+    found: Iterator[tuple[bytes, Case]] = (
+        (key[len(prefix) :], _case(view, LISTED_CASE.decode(raw)))
+        for key, raw in view.scan(prefix, prefix + max(after, time_bytes(from_ms)))
+    )
+    if until_ms is not None:
+        found = takewhile(lambda each: each[1].opened_ms < until_ms, found)
+    return tuple(islice(found, limit))
+
+
+def _case(state: EntryReader, listed: ListedCaseEntry) -> Case:
+    if listed.kind == "emergency":
+        emergency = state.read(emergency_key(listed.case), EMERGENCY)
+        assert emergency is not None, "emergencies are never removed"
+        times = emergency.opened_ms, emergency.review_by_ms, emergency.reviewed_ms
+        return Case("emergency", emergency.organization, *times, emergency.outcome)
+    if listed.kind == "erasure":
+        erasure = state.read(erasure_key(listed.case), ERASURE)
+        assert erasure is not None, "erasures are never removed"
+        return Case("erasure", None, erasure.requested_ms, None, erasure.ended_ms, erasure.status)
+    access = state.read(access_key(listed.case), ACCESS)
+    dispute = state.read(access_dispute_key(listed.case), DISPUTE)
+    assert access is not None, "accesses are never removed"
+    assert dispute is not None, "nor are disputes"
+    return Case(
+        "dispute",
+        access.organization,
+        dispute.disputed_ms,
+        None,
+        dispute.resolved_ms,
+        dispute.outcome,
+    )

@@ -1,0 +1,149 @@
+"""Rules for consents: granted and revoked by the patient or a proxy, never retroactively
+(invariants 2 and 3 of docs/ledger.md)."""
+
+from chain.errors import Rejected
+from ledger.identity.persons import same_person
+from ledger.identity.proxies import check_end, check_registered, check_start, require_patient
+from ledger.ids import grantee_of, organization_owner, owner_of
+from ledger.records.scopes import check_open, end_epochs
+from ledger.request import Request
+from ledger.schema.consent import (
+    CONSENT,
+    CONSENTS,
+    ConsentEntry,
+    ConsentGrant,
+    ConsentRevoke,
+    ConsentsEntry,
+    consent_key,
+    consents_in_force_key,
+)
+from ledger.schema.fields import StandingKey
+from ledger.schema.identity import OWNER, PRINCIPAL, organization_owner_key, principal_key
+from ledger.schema.policies import policies
+from ledger.schema.record import CATEGORY, RELEASE, category_key, release_key
+from ledger.schema.record import ReleaseEntry as Release
+from ledger.schema.succession import FORMER_MEMBER, former_member_key
+from ledger.state import EntryReader
+
+
+def grant(request: Request, action: ConsentGrant) -> None:
+    """Adds a consent. A denial also ends the epochs whose keys the grantee may have."""
+    patient, grantee = owner_of(action.consent), grantee_of(action.consent)
+    require_patient(request, patient, "consent", action.categories, "consent")
+    check_registered(request.state, patient, "consent")
+    check_open(request.state, patient, action.categories, "categories")
+    organization = _organization_of(request.state, grantee)
+    is_former = request.state.read(former_member_key(organization), FORMER_MEMBER) is not None
+    if is_former and action.effect == "permit":
+        raise Rejected("organization.former", "consent")
+    if request.state.read(consent_key(action.consent), CONSENT) is not None:
+        raise Rejected("consent.exists", "consent")
+    start_ms = check_start(request, action.valid_from_ms, "valid_from_ms")
+    check_end(start_ms, action.valid_until_ms, "valid_until_ms")
+    entry = ConsentEntry(
+        action.effect,
+        action.purposes,
+        action.categories,
+        action.data_period,
+        start_ms,
+        action.valid_until_ms,
+        request.sender,
+        request.block.timestamp_ms,
+        None,
+        None,
+    )
+    request.state.write(consent_key(action.consent), CONSENT, entry)
+    _list(request, action.consent)
+    for index, key in enumerate(action.standing):
+        _release(request, action, key, organization, f"standing[{index}]")
+    if action.effect == "deny":
+        end_epochs(request, patient, action.categories)
+        for other in same_person(request.state, patient):
+            if other != patient:
+                end_epochs(request, other, ())
+
+
+def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
+    """The owner id of the grantee's organisation; the grantee can be a clinician or an
+    organisation."""
+    principal = state.read(principal_key(grantee), PRINCIPAL)
+    if principal is not None and principal.kind == "clinician":
+        return organization_owner(principal.organization)
+    if state.read(organization_owner_key(grantee), OWNER) is not None:
+        return grantee
+    raise Rejected("consent.grantee_unknown", "consent")
+
+
+def _list(request: Request, consent: bytes) -> None:
+    """Adds a consent to the list that decisions read, and drops those that have ended."""
+    # The list and the entries of its consents change together: see `_unlist`.
+    key = consents_in_force_key(owner_of(consent), grantee_of(consent))
+    listed = request.state.read(key, CONSENTS)
+    kept = [
+        each
+        for each in (listed.consents if listed is not None else ())
+        if not _has_ended(request, each)
+    ]
+    if len(kept) >= policies(request.state).consents_in_force_max:
+        raise Rejected("consent.too_many", "consent")
+    request.state.write(key, CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
+
+
+def _has_ended(request: Request, consent: bytes) -> bool:
+    entry = request.state.read(consent_key(consent), CONSENT)
+    assert entry is not None, "listed consents are in the state"
+    until_ms = entry.valid_until_ms
+    return until_ms is not None and until_ms <= request.block.timestamp_ms
+
+
+def _release(
+    request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
+) -> None:
+    """A category key that the patient gives to the grantee directly, within the permission."""
+    patient = owner_of(action.consent)
+    if action.effect == "deny" or (action.categories and key.category not in action.categories):
+        raise Rejected("consent.standing_not_covered", f"{field}.category")
+    require_patient(request, patient, "consent", (key.category,), f"{field}.category")
+    check_open(request.state, patient, (key.category,), f"{field}.category")
+    current = request.state.read(category_key(patient, key.category, key.author), CATEGORY)
+    if current is None or key.epoch > current.epoch:
+        raise Rejected("key.unknown_epoch", f"{field}.epoch")
+    place = release_key(patient, key.category, key.author, key.epoch, organization)
+    if request.state.read(place, RELEASE) is not None:
+        raise Rejected("key.released_already", field)
+    released = Release(key.sealed, None, action.consent, request.block.timestamp_ms)
+    request.state.write(place, RELEASE, released)
+
+
+def revoke(request: Request, action: ConsentRevoke) -> None:
+    """Ends a consent and, if it was a permission, the epochs whose keys the grantee may have."""
+    entry = request.state.read(consent_key(action.consent), CONSENT)
+    if entry is None:
+        raise Rejected("consent.unknown", "consent")
+    patient = owner_of(action.consent)
+    require_patient(request, patient, "consent", entry.categories, "consent")
+    if entry.revoked_ms is not None:
+        raise Rejected("consent.revoked_already", "consent")
+    revoked = ConsentEntry(
+        entry.effect,
+        entry.purposes,
+        entry.categories,
+        entry.data_period,
+        entry.valid_from_ms,
+        entry.valid_until_ms,
+        entry.granted_by,
+        entry.granted_ms,
+        request.sender,
+        request.block.timestamp_ms,
+    )
+    request.state.write(consent_key(action.consent), CONSENT, revoked)
+    _unlist(request, action.consent)
+    if entry.effect == "permit":
+        end_epochs(request, patient, entry.categories)
+
+
+def _unlist(request: Request, consent: bytes) -> None:
+    key = consents_in_force_key(owner_of(consent), grantee_of(consent))
+    listed = request.state.read(key, CONSENTS)
+    kept = () if listed is None else tuple(each for each in listed.consents if each != consent)
+    request.state.write(key, CONSENTS, ConsentsEntry(kept) if kept else None)

@@ -1,0 +1,185 @@
+"""Rules for break-glass access: opened on the chain first, ended by time, and reviewed from outside
+(invariant 5 of docs/ledger.md)."""
+
+from itertools import islice
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.access.cases import list_case
+from ledger.authority import (
+    judge_of,
+    judge_owner,
+    may_judge,
+    sender_suspended,
+    treats_patients,
+)
+from ledger.identity.proxies import check_registered
+from ledger.ids import (
+    OWNER_BYTES,
+    TIME_BYTES,
+    emergency_summary,
+    organization_owner,
+    owner_of,
+)
+from ledger.notes import keep_note
+from ledger.records.scopes import check_open, end_epochs
+from ledger.request import Request
+from ledger.schema.care import (
+    CASE,
+    EMERGENCY,
+    EMERGENCY_REVIEW_PREFIX,
+    EMERGENCY_UNREVIEWED_PREFIX,
+    CaseEntry,
+    EmergencyClose,
+    EmergencyEntry,
+    EmergencyOpen,
+    EmergencyReview,
+    emergency_key,
+    emergency_latest_key,
+    emergency_review_key,
+    emergency_unreviewed_key,
+)
+from ledger.schema.policies import Policies, policies
+from ledger.state import EntryScanner
+
+
+def open_emergency(request: Request, action: EmergencyOpen) -> None:
+    """A clinician starts break-glass access, which ends by itself after the policy's time."""
+    if request.action_index > 0:
+        # So a transaction opens one, for one patient.
+        raise Rejected("emergency.not_first", "emergency")
+    if request.organization is None or request.principal.kind != "clinician":
+        raise Rejected("emergency.not_clinician", "emergency")
+    if not treats_patients(request.state, request.organization):
+        raise Rejected("emergency.not_treating", "emergency")
+    if sender_suspended(request):
+        raise Rejected("access.reader_suspended", "emergency")
+    patient = owner_of(action.emergency)
+    home = check_registered(request.state, patient, "emergency").organization
+    summary = emergency_summary(patient)
+    rules, now_ms = policies(request.state), request.block.timestamp_ms
+    if not set(action.categories) <= {summary} and not rules.emergency_beyond_summary:
+        raise Rejected("emergency.beyond_summary", "categories")
+    categories = action.categories or (summary,)
+    check_open(request.state, patient, categories, "categories")
+    if request.state.read(emergency_key(action.emergency), EMERGENCY) is not None:
+        raise Rejected("emergency.exists", "emergency")
+    if overdue_review(request.state, request.author, now_ms) is not None:
+        raise Rejected("emergency.review_overdue", "emergency")
+    _check_none_open(request, patient, now_ms)
+    entry = EmergencyEntry(
+        request.organization,
+        judge_of(request.state, home, request.organization),
+        _recent(request, rules, now_ms) + 1,
+        request.sender,
+        now_ms,
+        now_ms + rules.emergency_ms,
+        now_ms + rules.emergency_ms + rules.emergency_review_ms,
+        categories,
+        action.note,
+        None,
+        None,
+        None,
+        None,
+        None,
+    )
+    _write(request, action.emergency, entry)
+    named = CaseEntry(action.emergency)
+    request.state.write(emergency_latest_key(patient, request.author), CASE, named)
+    for key in _unreviewed_keys(action.emergency, entry):
+        request.state.write(key, CASE, named)
+    list_case(request, "emergency", action.emergency, home, request.organization)
+    keep_note(request, patient, action.note)
+
+
+def _unreviewed_keys(emergency: bytes, entry: EmergencyEntry) -> tuple[bytes, bytes]:
+    """The two indexes in which an emergency stands until it is reviewed: under the organisation
+    that owes the review, and under the one that opened it."""
+    opener = organization_owner(entry.organization)
+    return (
+        emergency_review_key(judge_owner(entry.reviewer), entry.review_by_ms, emergency),
+        emergency_unreviewed_key(opener, entry.opened_ms, emergency),
+    )
+
+
+def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> bytes | None:
+    """The emergency whose review the organisation has owed for longest; None if none is overdue.
+
+    Only who owes a review can do something about it, so nobody else is refused for it.
+    """
+    # The first key has the earliest deadline.
+    for key, named in state.scan(EMERGENCY_REVIEW_PREFIX + organization, CASE):
+        start = len(EMERGENCY_REVIEW_PREFIX) + OWNER_BYTES
+        overdue = int.from_bytes(key[start : start + TIME_BYTES], "big") < at_ms
+        return named.case if overdue else None
+    return None
+
+
+def _recent(request: Request, rules: Policies, now_ms: int) -> int:
+    """How many unreviewed emergencies the organisation has opened in a short time; refuses one that
+    has too many altogether."""
+    prefix = EMERGENCY_UNREVIEWED_PREFIX + request.author
+    listed = islice(request.state.scan(prefix, CASE), rules.emergencies_max)
+    times = [
+        int.from_bytes(key[len(prefix) : len(prefix) + TIME_BYTES], "big") for key, _ in listed
+    ]
+    if len(times) == rules.emergencies_max:
+        raise Rejected("emergency.too_many", "emergency")
+    return sum(now_ms - opened_ms < rules.emergency_surge_ms for opened_ms in times)
+
+
+def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:
+    latest = request.state.read(emergency_latest_key(patient, request.author), CASE)
+    if latest is not None and now_ms < _read(request, latest.case).ends_ms:
+        raise Rejected("emergency.open_already", "emergency")
+
+
+def close(request: Request, action: EmergencyClose) -> None:
+    """A clinician of the organisation ends its emergency early. Keys that it was given do not open
+    what is written afterwards."""
+    entry = _read(request, action.emergency)
+    if request.organization != entry.organization or request.principal.kind != "clinician":
+        raise Rejected("emergency.not_clinician", "emergency")
+    now_ms = request.block.timestamp_ms
+    if now_ms >= entry.ends_ms:
+        raise Rejected("emergency.not_open", "emergency")
+    closed = replace(entry, ends_ms=now_ms, closed_by=request.sender)
+    _write(request, action.emergency, closed)
+    end_epochs(request, owner_of(action.emergency), entry.categories)
+
+
+def review(request: Request, action: EmergencyReview) -> None:
+    """A privacy officer from outside of the organisation reviews its emergency after the end."""
+    entry = _read(request, action.emergency)
+    if not may_judge(request, entry.reviewer, entry.organization):
+        raise Rejected("emergency.not_reviewer", "emergency")
+    now_ms = request.block.timestamp_ms
+    if now_ms < entry.ends_ms:
+        raise Rejected("emergency.in_force", "emergency")
+    if entry.reviewed_by is not None:
+        raise Rejected("emergency.reviewed_already", "emergency")
+    reviewed = replace(
+        entry,
+        outcome=action.outcome,
+        reviewed_by=request.sender,
+        reviewed_ms=now_ms,
+        review=action.note,
+    )
+    _write(request, action.emergency, reviewed)
+    for key in _unreviewed_keys(action.emergency, entry):
+        request.state.write(key, CASE, None)
+    keep_note(request, owner_of(action.emergency), action.note)
+    if entry.closed_by is None:
+        end_epochs(request, owner_of(action.emergency), entry.categories)
+
+
+def _read(request: Request, emergency: bytes) -> EmergencyEntry:
+    entry = request.state.read(emergency_key(emergency), EMERGENCY)
+    if entry is None:
+        raise Rejected("emergency.unknown", "emergency")
+    return entry
+
+
+def _write(request: Request, emergency: bytes, entry: EmergencyEntry) -> None:
+    request.state.write(emergency_key(emergency), EMERGENCY, entry)

@@ -1,0 +1,407 @@
+"""Queries about one patient: consents, accesses, care plans, erasures. Each works on any
+`StateReader`.
+
+Pages are sorted by key: accesses by time, everything else by id. Ids are those of
+`ledger.schema.fields`, which begin with the patient's.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from typing import Any, Final, NamedTuple
+
+from chain.codec import Codec
+from ledger.access.decision import (
+    Actor,
+    Decision,
+    Exemption,
+    Target,
+    decide,
+    exemptions,
+    target_of,
+)
+from ledger.access.local_log import EMPTY
+from ledger.identity.moved_accesses import moved_accesses
+from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
+from ledger.queries import members, members_since, organizations
+from ledger.records.erasure_scope import START, walk_scope
+from ledger.schema.care import (
+    ATTESTATION,
+    CARE_PLAN,
+    CAREPLAN_PREFIX,
+    EMERGENCY,
+    EMERGENCY_PREFIX,
+    ERASURE,
+    ERASURE_PREFIX,
+    GOAL_REPORT,
+    GOAL_REPORT_PREFIX,
+    HOLD,
+    HOLD_PREFIX,
+    TOMBSTONE,
+    AttestationEntry,
+    CarePlanEntry,
+    EmergencyEntry,
+    ErasureEntry,
+    GoalReportEntry,
+    HoldEntry,
+    attestation_key,
+    careplan_key,
+    careplan_version_key,
+    emergency_key,
+    erasure_key,
+    tombstone_key,
+)
+from ledger.schema.consent import (
+    ACCESS,
+    ACCESS_PREFIX,
+    ACCESS_REQUEST_PREFIX,
+    APPOINTMENT,
+    CONSENT,
+    CONSENT_PREFIX,
+    DISPUTE,
+    LOCAL_LOG,
+    PROXY_FOR,
+    PROXY_FOR_PREFIX,
+    PROXY_PREFIX,
+    READER,
+    REQUEST,
+    AccessEntry,
+    AppointmentEntry,
+    ConsentEntry,
+    DisputeEntry,
+    LocalLogEntry,
+    ReaderEntry,
+    RequestEntry,
+    access_dispute_key,
+    access_key,
+    consent_key,
+    local_log_key,
+    proxy_key,
+    reader_key,
+)
+from ledger.schema.encoding import time_bytes
+from ledger.schema.fields import ALWAYS, Period, Purpose
+from ledger.schema.policies import policies
+from ledger.schema.record import (
+    CATEGORY,
+    EPOCH,
+    RELEASE,
+    RELEASE_PREFIX,
+    EpochEntry,
+    ReleaseEntry,
+    category_key,
+    epoch_key,
+)
+from ledger.state import ScannedState, StateReader, decoded
+
+_EPOCH_BYTES: Final = 4
+_FIRST_WINDOW_MS: Final = 3_600_000
+
+
+class Release(NamedTuple):
+    """A category key that was sealed to a reader: an organisation's owner id, or a person's."""
+
+    category: bytes
+    author: bytes
+    epoch: int
+    reader: bytes
+    entry: ReleaseEntry
+
+
+def decision(
+    state: StateReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
+) -> Decision:
+    """Whether `actor` may read `target` at block time `at_ms`, and why:
+    `ledger.access.decision.decide`."""
+    return decide(decoded(state), actor, target, purpose, at_ms)
+
+
+def target(state: StateReader, record: bytes) -> Target | None:
+    """The target of an access to `record`; None if the record is unknown."""
+    return target_of(decoded(state), record)
+
+
+def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
+    """The consent with this id, in force or not."""
+    return decoded(state).read(consent_key(consent), CONSENT)
+
+
+def exemptions_from(
+    state: StateReader, consent: bytes, entry: ConsentEntry
+) -> tuple[Exemption, ...]:
+    """What a denial does not stop: `ledger.access.decision.exemptions`."""
+    return exemptions(decoded(state), consent, entry)
+
+
+def consents_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, ConsentEntry], ...]:
+    """Up to `limit` of (consent id, entry) of `patient`, ended ones included, by grantee."""
+    return _page(state, CONSENT_PREFIX, patient, CONSENT, limit, after)
+
+
+def requests_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, RequestEntry], ...]:
+    """Up to `limit` of (request id, entry): who asked `patient` for access, and the answers."""
+    return _page(state, ACCESS_REQUEST_PREFIX, patient, REQUEST, limit, after)
+
+
+def access(state: StateReader, access: bytes) -> AccessEntry | None:
+    """The logged access with this id."""
+    return decoded(state).read(access_key(access), ACCESS)
+
+
+def accesses_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b"", period: Period = ALWAYS
+) -> tuple[tuple[bytes, AccessEntry], ...]:
+    """Up to `limit` of (access id, entry): who read what of `patient` in `period`, oldest first.
+
+    Among them are accesses to records that were another patient's by mistake, under the ids with
+    which they were logged for that patient.
+    """
+    low = max(time_bytes(period.start_ms), _position(after))
+    high = time_bytes(period.end_ms)
+    own = list(islice(_logged(state, patient, low, high), limit))
+    return tuple(_with_moved(state, patient, own, low, high)[:limit])
+
+
+def newest_accesses_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
+) -> tuple[tuple[bytes, AccessEntry], ...]:
+    """As `accesses_of`, newest first. `period` should not end far in the future: the state can only
+    be read forwards, so this reads ever longer spans of time before its end until it has enough."""
+    low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
+    end_ms = period.end_ms
+    if after:
+        high, end_ms = min(high, _position(after)), min(end_ms, logged_ms(after))
+    own: list[tuple[bytes, bytes]] = []
+    end, window_ms = high, _FIRST_WINDOW_MS
+    while len(own) < limit and end > low:
+        start = time_bytes(max(end_ms - window_ms, period.start_ms))
+        own += deque(_logged(state, patient, start, end), maxlen=limit - len(own))
+        end, window_ms = start, 4 * window_ms
+    return tuple(_with_moved(state, patient, own, low, high)[::-1][:limit])
+
+
+def _position(access: bytes) -> bytes:
+    """Sorts accesses by time, for whichever patient they were logged."""
+    return access[OWNER_BYTES:] + access[:OWNER_BYTES]
+
+
+def _logged(
+    state: StateReader, patient: bytes, low: bytes, high: bytes
+) -> Iterator[tuple[bytes, bytes]]:
+    """(access id, encoded entry) of `patient` between two positions, both excluded."""
+    prefix = ACCESS_PREFIX + patient
+    found = (
+        (key.removeprefix(ACCESS_PREFIX), raw)
+        for key, raw in state.scan(prefix, prefix + low[:TIME_BYTES])
+    )
+    below = takewhile(lambda each: _position(each[0]) < high, found)
+    return (each for each in below if _position(each[0]) > low)
+
+
+def _with_moved(
+    state: StateReader, patient: bytes, own: list[tuple[bytes, bytes]], low: bytes, high: bytes
+) -> list[tuple[bytes, AccessEntry]]:
+    """`own` and the accesses to moved records between two positions, oldest first. An access to a
+    record that was moved away and back is among both, and is listed as it was logged."""
+    moved = moved_accesses(decoded(state), patient)
+    found = {access: entry for access, entry in moved if low < _position(access) < high}
+    found |= {access: ACCESS.decode(raw) for access, raw in own}
+    return sorted(found.items(), key=lambda each: _position(each[0]))
+
+
+def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:
+    """The sealed name of somebody who has read the data of `patient`, if their organisation has
+    told it."""
+    return decoded(state).read(reader_key(patient, reader), READER)
+
+
+def dispute(state: StateReader, access: bytes) -> DisputeEntry | None:
+    """The dispute about an access; None if it is not disputed."""
+    return decoded(state).read(access_dispute_key(access), DISPUTE)
+
+
+def proxies_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, AppointmentEntry], ...]:
+    """Up to `limit` of (proxy's id, appointment) of `patient`, ended ones included."""
+    start = patient + after if after else b""
+    found = _page(state, PROXY_PREFIX, patient, APPOINTMENT, limit, start)
+    return tuple((key[OWNER_BYTES:], entry) for key, entry in found)
+
+
+def appointments_of(
+    state: StateReader, proxy: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, AppointmentEntry], ...]:
+    """Up to `limit` of (patient, appointment) of `proxy`, ended ones included."""
+    start = proxy + after if after else b""
+    found = []
+    for _, pointer in _page(state, PROXY_FOR_PREFIX, proxy, PROXY_FOR, limit, start):
+        entry = decoded(state).read(proxy_key(pointer.patient, proxy), APPOINTMENT)
+        assert entry is not None, "the index is written with the appointment"
+        found.append((pointer.patient, entry))
+    return tuple(found)
+
+
+def epoch(
+    state: StateReader, owner: bytes, category: bytes, author: bytes, epoch: int
+) -> EpochEntry | None:
+    """An epoch of K(owner, category, author), current or earlier; None if it does not exist."""
+    found = decoded(state).read(epoch_key(owner, category, author, epoch), EPOCH)
+    if found is not None or epoch > 0:
+        return found
+    first = decoded(state).read(category_key(owner, category, author), CATEGORY)
+    return None if first is None else EpochEntry(0, first.seals)
+
+
+def releases_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b"", category: bytes = b""
+) -> tuple[Release, ...]:
+    """Up to `limit` category keys of `patient` that were released, by category and author; only
+    those of `category` if one is given.
+
+    `after` is what `release_cursor` gives for the last one of the page before.
+    """
+    found = _page(state, RELEASE_PREFIX, patient + category, RELEASE, limit, after)
+    return tuple(_release(key, entry) for key, entry in found)
+
+
+def release_cursor(patient: bytes, release: Release) -> bytes:
+    """The value of `after` that continues after `release`."""
+    number = release.epoch.to_bytes(_EPOCH_BYTES, "big")
+    return b"".join((patient, release.category, release.author, number, release.reader))
+
+
+def _release(key: bytes, entry: ReleaseEntry) -> Release:
+    category, author = key[OWNER_BYTES : 2 * OWNER_BYTES], key[2 * OWNER_BYTES : 3 * OWNER_BYTES]
+    number = key[3 * OWNER_BYTES : 3 * OWNER_BYTES + _EPOCH_BYTES]
+    return Release(category, author, int.from_bytes(number, "big"), key[-OWNER_BYTES:], entry)
+
+
+def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
+    """The emergency with this id."""
+    return decoded(state).read(emergency_key(emergency), EMERGENCY)
+
+
+def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
+    """True for an emergency of an organisation that had opened unusually many in a short time."""
+    return entry.recent >= policies(decoded(state)).emergency_surge
+
+
+def emergencies_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, EmergencyEntry], ...]:
+    """Up to `limit` of (emergency id, entry) of `patient`, by id."""
+    return _page(state, EMERGENCY_PREFIX, patient, EMERGENCY, limit, after)
+
+
+def care_plan(state: StateReader, plan: bytes, version: int | None = None) -> CarePlanEntry | None:
+    """A version of a care plan; the current one if `version` is None."""
+    current = decoded(state).read(careplan_key(plan), CARE_PLAN)
+    if current is None or version in {None, current.version}:
+        return current
+    assert version is not None, "None is the current one"
+    return decoded(state).read(careplan_version_key(plan, version), CARE_PLAN)
+
+
+def care_plan_versions(
+    state: StateReader, plan: bytes, limit: int, after: int = 0
+) -> tuple[CarePlanEntry, ...]:
+    """Up to `limit` versions of a care plan above version `after`, oldest first."""
+    current = decoded(state).read(careplan_key(plan), CARE_PLAN)
+    if current is None:
+        return ()
+    wanted = range(after + 1, min(current.version, after + limit) + 1)
+    found = (care_plan(state, plan, version) for version in wanted)
+    return tuple(each for each in found if each is not None)
+
+
+def care_plans_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, CarePlanEntry], ...]:
+    """Up to `limit` of (plan id, current version) of `patient`, by id."""
+    return _page(state, CAREPLAN_PREFIX, patient, CARE_PLAN, limit, after)
+
+
+def goal_reports_of(
+    state: StateReader, plan: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, GoalReportEntry], ...]:
+    """Up to `limit` of (report id, entry) on a care plan, by id."""
+    start = plan + after if after else b""
+    found = _page(state, GOAL_REPORT_PREFIX, plan, GOAL_REPORT, limit, start)
+    return tuple((key[len(plan) :], entry) for key, entry in found)
+
+
+def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
+    """The erasure with this id."""
+    return decoded(state).read(erasure_key(erasure), ERASURE)
+
+
+def erasures_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, ErasureEntry], ...]:
+    """Up to `limit` of (erasure id, entry) of `patient`, by id."""
+    return _page(state, ERASURE_PREFIX, patient, ERASURE, limit, after)
+
+
+def attestations(
+    state: StateReader, erasure: bytes
+) -> tuple[tuple[str, AttestationEntry | None], ...]:
+    """The attestations of an erasure, by organisation; None for a member that owes one.
+
+    Members with a node owe one, unless they were admitted after the content was erased.
+    """
+    view = decoded(state)
+    entry = view.read(erasure_key(erasure), ERASURE)
+    ended_ms = None if entry is None else entry.ended_ms
+    storing = members(state) if ended_ms is None else members_since(state, ended_ms)
+    owing = {each.id for each in storing if each.node is not None}
+    found = (
+        (each.id, view.read(attestation_key(erasure, organization_owner(each.id)), ATTESTATION))
+        for each in organizations(state)
+    )
+    return tuple((name, said) for name, said in found if said is not None or name in owing)
+
+
+def erased_hashes(
+    state: StateReader, erasure_id: bytes, limit: int, after: bytes = b""
+) -> tuple[bytes, ...]:
+    """Up to `limit` distinct hashes that an erasure covers, sorted, above `after`.
+
+    Empty until the erasure is complete. A node deletes these attachments, then attests.
+    """
+    entry = erasure(state, erasure_id)
+    if entry is None or entry.status != "erased":
+        return ()
+    found = walk_scope(ScannedState(state), erasure_id, entry, START)
+    hashes = sorted({each.hash for each in found if each.hash is not None and each.hash > after})
+    return tuple(hashes[:limit])
+
+
+def is_erased(state: StateReader, digest: bytes) -> bool:
+    """True for the hash of an erased attachment."""
+    return decoded(state).read(tombstone_key(digest), TOMBSTONE) is not None
+
+
+def holds_of(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, HoldEntry], ...]:
+    """Up to `limit` of (hold id, entry) on `patient`, released ones included, by id."""
+    return _page(state, HOLD_PREFIX, patient, HOLD, limit, after)
+
+
+def local_log(state: StateReader, member: str) -> LocalLogEntry:
+    """How much of an organisation's local log of deferred accesses is committed."""
+    key = local_log_key(organization_owner(member))
+    return decoded(state).read(key, LOCAL_LOG) or EMPTY
+
+
+def _page(
+    state: StateReader, kind: bytes, owner: bytes, codec: Codec[Any], limit: int, after: bytes
+) -> tuple[tuple[bytes, Any], ...]:
+    """Up to `limit` of (id, entry) of one kind below `owner`, above the id `after`."""
+    found = state.scan(kind + owner, kind + after if after else b"")
+    return tuple((key[len(kind) :], codec.decode(raw)) for key, raw in islice(found, limit))

@@ -1,0 +1,1 @@
+"""Rules for proposals, votes and changes to the consortium."""

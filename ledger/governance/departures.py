@@ -1,0 +1,147 @@
+"""How an organisation stops being a member, and hands its keys to a successor (invariant 20 of
+docs/ledger.md). Must not know how votes are counted."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from chain.validators import VALIDATORS
+from ledger.authority import is_organization_suspended, organization_of, treats_patients
+from ledger.governance.succession import acting_for, check_not_former
+from ledger.identity import recoveries
+from ledger.identity.rekeying import end_all_epochs
+from ledger.ids import organization_owner
+from ledger.queries import highest_parameters_in
+from ledger.records import categories
+from ledger.request import Request
+from ledger.schema.consortium import PROPOSAL, OrganizationRelease, proposal_key
+from ledger.schema.goods import NUMBER, shipments_from_prefix, shipments_to_prefix, stocked_key
+from ledger.schema.identity import (
+    ORGANIZATION,
+    SUSPENSION,
+    SUSPENSION_PREFIX,
+    VALIDATORS_KEY,
+    SuspensionEntry,
+    organization_key,
+    suspension_key,
+)
+from ledger.schema.record import KeyRelease
+from ledger.schema.succession import (
+    FORMER_MEMBER,
+    HANDOVER,
+    FormerMemberEntry,
+    HandoverAccept,
+    HandoverEntry,
+    HandoverOffer,
+    KeyInherited,
+    former_member_key,
+    handover_key,
+)
+from ledger.state import EntryReader, Overlay
+
+HANDOVER_KINDS: Final = ("administrator", "service")
+
+
+def check_departure(state: Overlay, subject: OrganizationRelease, field: str) -> None:
+    """Refuses to release a member that has a seat or goods, or whose successor cannot take over."""
+    member, here = subject.organization, f"{field}.organization"
+    seats = state.read(VALIDATORS_KEY, VALIDATORS)
+    assert seats is not None, "genesis writes validators"
+    if any(each.member == member for each in seats.validators):
+        raise Rejected("organization.has_seat", here)
+    if state.read(stocked_key(member), NUMBER) is not None:
+        raise Rejected("organization.has_goods", here)
+    for prefix in (shipments_from_prefix(member), shipments_to_prefix(member)):
+        if next(state.scan(prefix, NUMBER), None) is not None:
+            raise Rejected("organization.has_shipments", here)
+    if subject.successor is not None:
+        _check_successor(state, member, subject.successor, f"{field}.successor")
+
+
+def _check_successor(state: EntryReader, member: str, successor: str, field: str) -> None:
+    entry = state.read(organization_key(successor), ORGANIZATION)
+    if entry is None:
+        raise Rejected("organization.unknown", field)
+    check_not_former(state, successor, field)
+    if is_organization_suspended(state, successor):
+        raise Rejected("successor.suspended", field)
+    both_treat = treats_patients(state, member) and treats_patients(state, successor)
+    if successor == member or not (both_treat or entry.role == organization_of(state, member).role):
+        raise Rejected("successor.unsuitable", field)
+
+
+def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> None:
+    """Makes the organisation a former member. Its entry stays, without a node, for the history that
+    names it."""
+    state, member, now_ms = request.state, subject.organization, request.block.timestamp_ms
+    owner, entry = organization_owner(member), organization_of(state, member)
+    sealed = None
+    if subject.successor is not None:
+        handover = state.read(handover_key(proposal), HANDOVER)
+        if handover is None or handover.encryption_key != entry.encryption_key:
+            raise Rejected("handover.missing", "proposal")
+        if not handover.accepted:
+            raise Rejected("handover.not_accepted", "proposal")
+        sealed = handover.sealed
+    left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
+    state.write(former_member_key(owner), FORMER_MEMBER, left)
+    state.write(organization_key(member), ORGANIZATION, replace(entry, node=None))
+    # A suspension that no vote can lift: every rule that stops a suspended organisation stops a
+    # former member too, and no transaction has to read one more entry.
+    state.write_rare(SUSPENSION_PREFIX, suspension_key(owner), SUSPENSION, SuspensionEntry(now_ms))
+    # Transactions that were sealed to it before this block can be committed while they are valid.
+    end_all_epochs(request, member, highest_parameters_in(state).validity_ms_max)
+
+
+def offer(request: Request, action: HandoverOffer) -> None:
+    """The leaving member hands its keys over. Replaces an earlier offer, accepted or not."""
+    subject = _succession(request, action.proposal)
+    if not _signs_for(request, subject.organization):
+        raise Rejected("handover.not_party", "proposal")
+    if action.encryption_key != organization_of(request.state, subject.organization).encryption_key:
+        raise Rejected("handover.other_key", "encryption_key")
+    entry = HandoverEntry(action.encryption_key, action.sealed, accepted=False)
+    request.state.write(handover_key(action.proposal), HANDOVER, entry)
+
+
+def accept(request: Request, action: HandoverAccept) -> None:
+    """The successor confirms the latest offer. The rules cannot read an attachment, so without this
+    a member could leave behind one that opens nothing."""
+    if not _signs_for(request, _succession(request, action.proposal).successor):
+        raise Rejected("handover.not_party", "proposal")
+    entry = request.state.read(handover_key(action.proposal), HANDOVER)
+    if entry is None or entry.sealed != action.sealed:
+        raise Rejected("handover.missing", "sealed")
+    request.state.write(handover_key(action.proposal), HANDOVER, replace(entry, accepted=True))
+
+
+def _succession(request: Request, proposal: bytes) -> OrganizationRelease:
+    """The subject of an open proposal that names a successor."""
+    entry = request.state.read(proposal_key(proposal), PROPOSAL)
+    if entry is None:
+        raise Rejected("proposal.unknown", "proposal")
+    if not entry.is_open(request.block.timestamp_ms):
+        raise Rejected("proposal.ended", "proposal")
+    if not isinstance(entry.subject, OrganizationRelease) or entry.subject.successor is None:
+        raise Rejected("handover.not_party", "proposal")
+    return entry.subject
+
+
+def _signs_for(request: Request, member: str | None) -> bool:
+    return request.principal.kind in HANDOVER_KINDS and request.organization == member
+
+
+def give_inherited(request: Request, action: KeyInherited) -> None:
+    """The successor releases or reseals a key of a former member."""
+    heir = acting_for(request.state, action.author)
+    if heir is None or heir == action.author or heir != request.organization:
+        raise Rejected("successor.other", "author")
+    author = organization_owner(action.author)
+    try:
+        if isinstance(action.action, KeyRelease):
+            categories.release(request, action.action, author)
+        else:
+            recoveries.reseal(request, action.action, author)
+    except Rejected as refusal:
+        raise Rejected(refusal.code, f"action.{refusal.field}") from None

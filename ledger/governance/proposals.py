@@ -1,0 +1,244 @@
+"""Rules for proposals: one vote for each member, a threshold and a deadline (invariants 15 and 16
+of docs/ledger.md).
+
+Each vote counts all votes again, by the current members: the vote of a member that was suspended in
+the meantime no longer counts.
+"""
+
+from typing import Any, assert_never
+
+from chain.codec import Codec
+from chain.errors import Rejected
+from ledger.authority import is_organization_suspended
+from ledger.governance import amendments, departures, membership, organizations
+from ledger.governance.succession import check_not_former
+from ledger.governance.voting import VOTES_MIN, Count, count
+from ledger.ids import OWNER_BYTES, organization_owner
+from ledger.request import Request
+from ledger.schema.consortium import (
+    PROPOSAL,
+    VOTE,
+    OrganizationAdmit,
+    OrganizationReinstate,
+    OrganizationRelease,
+    OrganizationSuspend,
+    ParametersChange,
+    ProposalEntry,
+    ProposalOpen,
+    ProposalVote,
+    RulesActivate,
+    Subject,
+    ValidatorAdmit,
+    ValidatorRemove,
+    VoteEntry,
+    concerned,
+    proposal_key,
+    vote_key,
+    votes_prefix,
+)
+from ledger.schema.identity import (
+    ORGANIZATION,
+    ORGANIZATION_OWNER_PREFIX,
+    OWNER,
+    SUSPENSION,
+    SUSPENSION_PREFIX,
+    SuspensionEntry,
+    organization_key,
+    suspension_key,
+)
+from ledger.schema.policies import VotingRules, voting_rules
+from ledger.schema.succession import (
+    ADMISSION,
+    FORMER_MEMBER,
+    FORMER_MEMBER_PREFIX,
+    AdmissionEntry,
+    admission_key,
+)
+from ledger.state import EntryScanner
+
+
+def open_proposal(request: Request, action: ProposalOpen) -> None:
+    """An administrator opens a proposal, if it would change something and enough members can
+    vote."""
+    member = _administrated(request)
+    if request.state.read(proposal_key(action.proposal), PROPOSAL) is not None:
+        raise Rejected("proposal.exists", "proposal")
+    _check_subject(request, action.subject, "subject")
+    rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
+    if count_votes(request.state, action.proposal, action.subject, rules).status == "declined":
+        raise Rejected("proposal.too_few_voters", "subject")
+    entry = ProposalEntry(
+        action.subject,
+        member,
+        request.sender,
+        now_ms,
+        now_ms + rules.proposal_ms,
+        "open",
+        None,
+    )
+    request.state.write(proposal_key(action.proposal), PROPOSAL, entry)
+
+
+def vote(request: Request, action: ProposalVote) -> None:
+    """A member votes, once. The vote that reaches the threshold enacts the proposal. If it changes
+    the validators or the rules and does not show enough readiness, the vote is rejected and can be
+    cast again."""
+    member = _administrated(request)
+    entry = request.state.read(proposal_key(action.proposal), PROPOSAL)
+    if entry is None:
+        raise Rejected("proposal.unknown", "proposal")
+    now_ms = request.block.timestamp_ms
+    if not entry.is_open(now_ms):
+        raise Rejected("proposal.ended", "proposal")
+    if member == _abstainer(entry.subject, len(_members(request.state))):
+        raise Rejected("proposal.concerned", "proposal")
+    key = vote_key(action.proposal, request.author)
+    if request.state.read(key, VOTE) is not None:
+        raise Rejected("proposal.voted_already", "proposal")
+    _check_subject(request, entry.subject, "proposal")
+    ready = membership.count_ready(request, entry.subject, action.readiness)
+    request.state.write(key, VOTE, VoteEntry(member, request.sender, action.side, now_ms))
+    rules = voting_rules(request.state)
+    status = count_votes(request.state, action.proposal, entry.subject, rules).status
+    if member == _successor(entry.subject) and action.side == "against":
+        status = "declined"
+    if status == "open":
+        return
+    if status == "enacted":
+        _enact(request, action.proposal, entry.subject, ready)
+    decided = ProposalEntry(
+        entry.subject,
+        entry.organization,
+        entry.opened_by,
+        entry.opened_ms,
+        entry.expires_ms,
+        status,
+        now_ms,
+    )
+    request.state.write(proposal_key(action.proposal), PROPOSAL, decided)
+
+
+def count_votes(
+    state: EntryScanner, proposal: bytes, subject: Subject, rules: VotingRules
+) -> Count:
+    """Counts the votes on a proposal. Neither the member that it concerns nor suspended members
+    vote."""
+    members = _members(state)
+    barred = set(_last_parts(state, SUSPENSION_PREFIX, SUSPENSION))
+    if (member := _abstainer(subject, len(members))) is not None:
+        barred.add(organization_owner(member))
+    cast = state.scan(votes_prefix(proposal), VOTE)
+    votes = {key[-OWNER_BYTES:]: entry.side for key, entry in cast}
+    return count(members, barred, votes, rules)
+
+
+def _members(state: EntryScanner) -> list[bytes]:
+    """The owner ids of the present members."""
+    former = set(_last_parts(state, FORMER_MEMBER_PREFIX, FORMER_MEMBER))
+    known = _last_parts(state, ORGANIZATION_OWNER_PREFIX, OWNER)
+    return [each for each in known if each not in former]
+
+
+def _abstainer(subject: Subject, members: int) -> str | None:
+    """The member that does not vote on `subject`. One of two votes on its own seat and departure:
+    no member decides alone, so neither could change otherwise."""
+    both = OrganizationRelease | ValidatorAdmit | ValidatorRemove
+    if isinstance(subject, both) and members == VOTES_MIN:
+        return None
+    return concerned(subject)
+
+
+def _successor(subject: Subject) -> str | None:
+    return subject.successor if isinstance(subject, OrganizationRelease) else None
+
+
+def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject) -> None:
+    """Nobody is given the duties of another member against their will."""
+    successor = _successor(subject)
+    if successor is None:
+        return
+    # Its vote against would have declined the proposal.
+    if request.state.read(vote_key(proposal, organization_owner(successor)), VOTE) is None:
+        raise Rejected("successor.not_agreed", "proposal")
+
+
+def _last_parts(state: EntryScanner, prefix: bytes, codec: Codec[Any]) -> list[bytes]:
+    return [key[len(prefix) :] for key, _ in state.scan(prefix, codec)]
+
+
+def _administrated(request: Request) -> str:
+    """The member whose administrator the sender is."""
+    if request.principal.kind != "administrator":
+        raise Rejected("proposal.not_administrator", "proposal")
+    assert request.organization is not None, "administrators act for their organisation"
+    return request.organization
+
+
+def _check_subject(request: Request, subject: Subject, field: str) -> None:
+    """Refuses a subject that cannot be enacted on the present state, or would change nothing."""
+    state, member = request.state, concerned(subject)
+    if member is not None and not isinstance(subject, OrganizationAdmit):
+        _check_member(request, member, f"{field}.organization")
+    match subject:
+        case OrganizationAdmit():
+            organizations.check_admissible(state, subject.card, f"{field}.card")
+        case OrganizationRelease():
+            departures.check_departure(state, subject, field)
+        case OrganizationSuspend():
+            _check_changes(not is_organization_suspended(state, subject.organization), field)
+        case OrganizationReinstate():
+            _check_changes(is_organization_suspended(state, subject.organization), field)
+        case ValidatorAdmit():
+            membership.check_admissible(request, subject.organization, field)
+        case ValidatorRemove():
+            membership.check_removable(request, subject.organization, field)
+        case ParametersChange():
+            amendments.check_change(request, subject, field)
+        case RulesActivate():
+            amendments.check_activation(request, subject, field)
+        case _:
+            assert_never(subject)
+
+
+def _check_member(request: Request, member: str, field: str) -> None:
+    if request.state.read(organization_key(member), ORGANIZATION) is None:
+        raise Rejected("organization.unknown", field)
+    check_not_former(request.state, member, field)
+
+
+def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the whole question
+    if not changes:
+        raise Rejected("proposal.no_change", field)
+
+
+def _enact(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:
+    match subject:
+        case OrganizationAdmit():
+            organizations.add_member(request.state, subject.card)
+            admitted = AdmissionEntry(request.block.timestamp_ms)
+            key = admission_key(organization_owner(subject.card.id))
+            request.state.write(key, ADMISSION, admitted)
+        case OrganizationRelease():
+            _check_successor_agrees(request, proposal, subject)
+            departures.depart(request, proposal, subject)
+        case OrganizationSuspend():
+            since = SuspensionEntry(request.block.timestamp_ms)
+            _set_suspension(request, subject.organization, since)
+        case OrganizationReinstate():
+            _set_suspension(request, subject.organization, None)
+        case ValidatorAdmit():
+            membership.admit(request, subject, ready)
+        case ValidatorRemove():
+            membership.remove(request, subject, ready)
+        case ParametersChange():
+            amendments.change(request, subject)
+        case RulesActivate():
+            membership.check_upgraded(request, subject, ready)
+            amendments.schedule(request, subject)
+        case _:
+            assert_never(subject)
+
+
+def _set_suspension(request: Request, member: str, entry: SuspensionEntry | None) -> None:
+    key = suspension_key(organization_owner(member))
+    request.state.write_rare(SUSPENSION_PREFIX, key, SUSPENSION, entry)

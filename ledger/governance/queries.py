@@ -1,0 +1,50 @@
+"""Queries about proposals, votes and suspended members. Each works on any `StateReader`."""
+
+from itertools import islice
+
+from ledger.authority import is_organization_suspended
+from ledger.governance.proposals import count_votes
+from ledger.governance.voting import Count
+from ledger.queries import members
+from ledger.schema.consortium import (
+    PROPOSAL,
+    PROPOSAL_PREFIX,
+    VOTE,
+    ProposalEntry,
+    VoteEntry,
+    proposal_key,
+    votes_prefix,
+)
+from ledger.schema.policies import voting_rules
+from ledger.state import ScannedState, StateReader, decoded
+
+
+def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
+    """The proposal with this id."""
+    return decoded(state).read(proposal_key(proposal), PROPOSAL)
+
+
+def proposals(
+    state: StateReader, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, ProposalEntry], ...]:
+    """Up to `limit` of (proposal id, entry), decided and expired ones included, by id."""
+    found = state.scan(PROPOSAL_PREFIX, proposal_key(after) if after else b"")
+    return tuple(
+        (key[len(PROPOSAL_PREFIX) :], PROPOSAL.decode(raw)) for key, raw in islice(found, limit)
+    )
+
+
+def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
+    """All votes on a proposal, including those that no longer count."""
+    return tuple(VOTE.decode(raw) for _, raw in state.scan(votes_prefix(proposal)))
+
+
+def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:
+    """How the votes on a proposal would be counted now."""
+    return count_votes(ScannedState(state), proposal, entry.subject, voting_rules(decoded(state)))
+
+
+def suspended_members(state: StateReader) -> tuple[str, ...]:
+    """The present members that are suspended, by id."""
+    view = decoded(state)
+    return tuple(each.id for each in members(state) if is_organization_suspended(view, each.id))

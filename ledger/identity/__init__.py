@@ -1,0 +1,1 @@
+"""Rules for principals, patients, proxies and their keys."""

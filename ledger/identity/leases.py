@@ -1,0 +1,72 @@
+"""Signing keys that count for minutes, for staff who sign in with their organisation's identity
+provider (invariant 19 of docs/ledger.md).
+
+An administrator says for which kinds of staff a service may lease keys. The service asks the
+provider before each lease; the ledger knows nothing of that, and only lets every lease end.
+"""
+
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.authority import organization_of
+from ledger.identity.principals import add_staff, check_lasting
+from ledger.request import Request
+from ledger.schema.identity import (
+    DELEGATION,
+    PRINCIPAL,
+    SIGNING_KEYS_MAX,
+    DelegationEntry,
+    KeyLease,
+    LeaseDelegate,
+    PrincipalEntry,
+    ValidKey,
+    delegation_key,
+    principal_key,
+)
+
+LEASE_MS_MAX: Final = 300_000
+
+
+def delegate(request: Request, action: LeaseDelegate) -> None:
+    """By an administrator with a wallet, for a service of their organisation."""
+    if request.principal.kind != "administrator":
+        raise Rejected("principal.not_administrator", "service")
+    check_lasting(request, "service")
+    service = request.state.read(principal_key(action.service), PRINCIPAL)
+    if service is None or (service.kind, service.organization) != ("service", request.organization):
+        raise Rejected("lease.not_own_service", "service")
+    entry = DelegationEntry(action.kinds) if action.kinds else None
+    request.state.write(delegation_key(action.service), DELEGATION, entry)
+
+
+def lease(request: Request, action: KeyLease) -> None:
+    """Sets the end of one key, and enrols its principal if they are new. If they have too many
+    keys, the one that was leased longest ago ends."""
+    delegation = request.state.read(delegation_key(request.sender), DELEGATION)
+    if delegation is None or action.kind not in delegation.kinds:
+        raise Rejected("lease.not_delegated", "kind")
+    now_ms = request.block.timestamp_ms
+    leased = ValidKey(action.signing_key, min(action.valid_until_ms, now_ms + LEASE_MS_MAX))
+    member = request.principal.organization
+    # They keep no key from one day to the next: their organisation opens what is for them.
+    encryption_key = organization_of(request.state, member).encryption_key
+    before = request.state.read(principal_key(action.principal), PRINCIPAL)
+    if before is None:
+        entry = PrincipalEntry(member, action.kind, (leased,), encryption_key)
+        add_staff(request.state, action.principal, entry)
+        return
+    if not may_lease(before, member, action.kind):
+        raise Rejected("principal.exists", "principal")
+    others = [
+        each
+        for each in before.signing_keys
+        if each.public_key != leased.public_key and (each.valid_until_ms or 0) > now_ms
+    ]
+    keys = (*others, leased)[-SIGNING_KEYS_MAX:]
+    entry = PrincipalEntry(member, action.kind, keys, encryption_key)
+    request.state.write(principal_key(action.principal), PRINCIPAL, entry)
+
+
+def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:
+    """True if `member` has enrolled this principal by a lease, as `kind`."""
+    return entry.leased and (entry.organization, entry.kind) == (member, kind)

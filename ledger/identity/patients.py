@@ -1,0 +1,67 @@
+"""Rules for patients: who registers them, and who may write about whom."""
+
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.identity.principals import check_new
+from ledger.records.scopes import note_opening
+from ledger.request import Request
+from ledger.schema.identity import (
+    ORGANIZATION,
+    OWNER,
+    PRINCIPAL,
+    PatientRegister,
+    PrincipalEntry,
+    ValidKey,
+    organization_key,
+    organization_owner_key,
+    principal_key,
+)
+from ledger.schema.record import CATEGORY, CategoryEntry, category_key
+
+REGISTRAR_KINDS: Final = ("administrator", "clinician", "service")
+REGISTRAR_ROLES: Final = ("hospital", "clinic")
+FIRST_EPOCH: Final = 0
+
+
+def register(request: Request, action: PatientRegister) -> None:
+    """Adds a patient and a first category, whose author is the organisation that registers."""
+    _check_registrar(request)
+    check_new(request.state, action.patient, "patient")
+    if (action.signing_key is None) != (action.encryption_key is None):
+        raise Rejected("patient.incomplete_keys", "signing_key")
+    if action.signing_key is not None:
+        request.require_proof(action.patient, action.signing_key, "signing_key")
+    entry = PrincipalEntry(
+        request.principal.organization,
+        "patient",
+        () if action.signing_key is None else (ValidKey(action.signing_key, None),),
+        action.encryption_key,
+    )
+    request.state.write(principal_key(action.patient), PRINCIPAL, entry)
+    key = category_key(action.patient, action.category, request.author)
+    request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
+    note_opening(request, action.patient, action.category, action.seals)
+
+
+def _check_registrar(request: Request) -> None:
+    sender = request.principal
+    organization = request.state.read(organization_key(sender.organization), ORGANIZATION)
+    assert organization is not None, "principals belong to members"
+    if sender.kind not in REGISTRAR_KINDS or organization.role not in REGISTRAR_ROLES:
+        raise Rejected("patient.not_registrar", "patient")
+
+
+def check_owner(request: Request, owner: bytes, field: str) -> None:
+    """Checks that the sender may write about `owner`: staff about any patient and about their own
+    organisation, patients about themselves."""
+    if owner == request.author:
+        return
+    if request.organization is None:
+        raise Rejected("owner.foreign", field)
+    entry = request.state.read(principal_key(owner), PRINCIPAL)
+    if entry is not None and entry.kind == "patient":
+        return
+    if request.state.read(organization_owner_key(owner), OWNER) is not None:
+        raise Rejected("owner.foreign", field)
+    raise Rejected("owner.unknown", field)

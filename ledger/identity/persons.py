@@ -1,0 +1,194 @@
+"""Rules for patients who are one person, and for two people who were taken for one (invariant 17 of
+docs/ledger.md).
+
+After a merge each id keeps its records, consents and proxies, so nobody reads more than before; but
+a denial counts for all of them, so their epochs end. A separation ends the epochs that both could
+read; then the authors move what is about the other.
+"""
+
+from collections.abc import Iterable
+
+from chain.errors import Rejected
+from ledger.governance.succession import acting_for
+from ledger.identity.patients import REGISTRAR_KINDS
+from ledger.identity.proxies import check_registered
+from ledger.ids import owner_of
+from ledger.records.legal_holds import is_held
+from ledger.records.scopes import check_open, end_epochs, is_record_erased, set_tombstone
+from ledger.request import Request
+from ledger.schema.care import TOMBSTONE, TombstoneEntry, erased_record_key
+from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.person import (
+    LINKS_MAX,
+    MOVED,
+    PATIENT_LINKS,
+    LinkKind,
+    MovedEntry,
+    PatientLink,
+    PatientLinksEntry,
+    PatientMerge,
+    PatientSeparate,
+    RecordMove,
+    moved_key,
+    patient_links_key,
+)
+from ledger.schema.record import RECORD, RecordEntry, record_key, record_version_key
+from ledger.state import EntryReader
+
+
+def merge(request: Request, action: PatientMerge) -> None:
+    """Links two patients of the sender's hospital, and everybody whom the first one replaces."""
+    _check_staff(request, action.actor, (action.patient, action.into))
+    if action.patient == action.into:
+        raise Rejected("patient.same", "into")
+    for patient, field in ((action.patient, "patient"), (action.into, "into")):
+        if survivor(request.state, patient) != patient:
+            raise Rejected("patient.merged_already", field)
+    check_open(request.state, action.into, (), "into")
+    if _has_keys(request.state, action.patient) and not _has_keys(request.state, action.into):
+        raise Rejected("patient.merge_loses_keys", "into")
+    earlier = same_person(request.state, action.patient)[1:]
+    _check_not_separated(request, action, earlier)
+    for patient in (action.patient, *earlier):
+        _link(request, patient, action.into, "replaced-by", action.actor)
+        _link(request, action.into, patient, "replaces", action.actor)
+    for patient in earlier:
+        _unlink(request, action.patient, patient)
+        _unlink(request, patient, action.patient)
+    for patient in same_person(request.state, action.into):
+        end_epochs(request, patient, ())
+
+
+def _has_keys(state: EntryReader, patient: bytes) -> bool:
+    return check_registered(state, patient, "patient").encryption_key is not None
+
+
+def _check_not_separated(request: Request, action: PatientMerge, earlier: Iterable[bytes]) -> None:
+    """Refuses to join, through others, two people who were separated. That the two of `action` were
+    separated was a mistake."""
+    joined = same_person(request.state, action.into)
+    for patient in (action.patient, *earlier):
+        for link in links_of(request.state, patient):
+            corrected = patient == action.patient and link.other == action.into
+            if link.kind == "separated" and link.other in joined and not corrected:
+                raise Rejected("patient.separated_already", "into")
+
+
+def separate(request: Request, action: PatientSeparate) -> None:
+    """Says that two patients are two people, whether they were merged or shared one id."""
+    _check_staff(request, action.actor, (action.patient, action.other))
+    if action.patient == action.other:
+        raise Rejected("patient.same", "other")
+    if are_separated(request.state, action.patient, action.other):
+        raise Rejected("patient.separated_already", "other")
+    used = survivor(request.state, action.patient)
+    if used == survivor(request.state, action.other) not in {action.patient, action.other}:
+        raise Rejected("patient.merged_already", "other")
+    for one, other in ((action.patient, action.other), (action.other, action.patient)):
+        _link(request, one, other, "separated", action.actor)
+        end_epochs(request, one, ())
+
+
+def move(request: Request, action: RecordMove) -> None:
+    """Erases a record whose author has put it again for the right patient."""
+    if request.principal.kind not in REGISTRAR_KINDS:
+        raise Rejected("record.not_mover", "record")
+    old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
+    patient = owner_of(action.record)
+    if not are_separated(request.state, patient, owner_of(action.to)):
+        raise Rejected("record.not_separated", "to")
+    for record, field in ((action.record, "record"), (action.to, "to")):
+        if is_record_erased(request.state, record):
+            raise Rejected("scope.erased", field)
+    if not old.version == new.version == action.version or old.retracted != new.retracted:
+        raise Rejected("record.not_copied", "version")
+    if request.state.read(moved_key(action.to), MOVED) is not None:
+        raise Rejected("record.not_copied", "to")
+    if is_held(request.state, patient, None):
+        raise Rejected("erasure.on_hold", "record")
+    tombstone = TombstoneEntry(action.to)
+    request.state.write(erased_record_key(action.record), TOMBSTONE, tombstone)
+    for content in ciphertexts(request.state, action.record, old):
+        set_tombstone(request, content, tombstone)
+    moved = MovedEntry(action.record, request.block.timestamp_ms)
+    request.state.write(moved_key(action.to), MOVED, moved)
+
+
+def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iterable[bytes]:
+    """The hashes of what all versions of `record` contain."""
+    for version in range(1, current.version):
+        earlier = state.read(record_version_key(record, version), RECORD)
+        if earlier is not None and earlier.content is not None:
+            yield earlier.content.ciphertext
+    if current.content is not None:
+        yield current.content.ciphertext
+
+
+def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
+    """The links of `patient` to others."""
+    entry = state.read(patient_links_key(patient), PATIENT_LINKS)
+    return () if entry is None else entry.links
+
+
+def survivor(state: EntryReader, patient: bytes) -> bytes:
+    """The id that is used for the person whom `patient` stands for."""
+    links = links_of(state, patient)
+    return next((each.other for each in links if each.kind == "replaced-by"), patient)
+
+
+def same_person(state: EntryReader, patient: bytes) -> tuple[bytes, ...]:
+    """All ids of the person whom `patient` stands for, the one that is used first."""
+    used = survivor(state, patient)
+    return (used, *(each.other for each in links_of(state, used) if each.kind == "replaces"))
+
+
+def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
+    """True if a hospital has said that the two are two people."""
+    return any(each.other == other and each.kind == "separated" for each in links_of(state, one))
+
+
+def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> None:
+    """Requires that the sender may decide who is who, and decides or signs for a colleague."""
+    for patient in patients:
+        home = check_registered(request.state, patient, "patient").organization
+        if request.organization is None or acting_for(request.state, home) != request.organization:
+            raise Rejected("patient.other_hospital", "patient")
+    kind = request.principal.kind
+    if kind not in REGISTRAR_KINDS or not (actor == request.sender or kind == "service"):
+        raise Rejected("patient.not_registrar", "actor")
+    colleague = request.state.read(principal_key(actor), PRINCIPAL)
+    if colleague is None or colleague.organization != request.organization:
+        raise Rejected("patient.not_registrar", "actor")
+    if colleague.kind not in REGISTRAR_KINDS:
+        raise Rejected("patient.not_registrar", "actor")
+
+
+def _own(request: Request, record: bytes, field: str) -> RecordEntry:
+    """A record of the sender's organisation."""
+    entry = request.state.read(record_key(record), RECORD)
+    if entry is None:
+        raise Rejected("record.unknown", field)
+    if request.organization is None or request.organization != entry.organization:
+        raise Rejected("record.not_author", field)
+    return entry
+
+
+def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, actor: bytes) -> None:
+    """Replaces whatever link `patient` has to `other`."""
+    assert request.organization is not None, "staff decides"
+    kept = [each for each in links_of(request.state, patient) if each.other != other]
+    if len(kept) == LINKS_MAX:
+        raise Rejected("patient.too_many_links", "patient")
+    now_ms = request.block.timestamp_ms
+    added = PatientLink(other, kind, request.organization, actor, now_ms)
+    _write(request, patient, [*kept, added])
+
+
+def _unlink(request: Request, patient: bytes, other: bytes) -> None:
+    links = links_of(request.state, patient)
+    _write(request, patient, [each for each in links if each.other != other])
+
+
+def _write(request: Request, patient: bytes, links: list[PatientLink]) -> None:
+    entry = PatientLinksEntry(tuple(sorted(links, key=lambda each: each.other)))
+    request.state.write(patient_links_key(patient), PATIENT_LINKS, entry)

@@ -1,0 +1,136 @@
+"""Rules for enrolling principals and replacing their keys."""
+
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.identity import key_changes
+from ledger.ids import organization_owner
+from ledger.request import Request, valid_keys
+from ledger.schema.identity import (
+    DELEGATION,
+    OWNER,
+    PRINCIPAL,
+    SIGNING_KEYS_MAX,
+    STAFF,
+    KeyRotate,
+    PrincipalEnrol,
+    PrincipalEntry,
+    StaffEntry,
+    ValidKey,
+    delegation_key,
+    organization_owner_key,
+    principal_key,
+    staff_prefix,
+)
+from ledger.state import Overlay
+
+STAFF_KINDS: Final = ("administrator", "clinician", "device", "service", "auditor")
+"""Kinds that act for their organisation."""
+
+
+def enrol(request: Request, action: PrincipalEnrol) -> None:
+    """An administrator adds a principal to its own organisation."""
+    if request.principal.kind != "administrator":
+        raise Rejected("principal.not_administrator", "principal")
+    if action.kind == "administrator":
+        check_lasting(request, "kind")
+    entry = PrincipalEntry(
+        request.principal.organization,
+        action.kind,
+        (ValidKey(action.signing_key, None),),
+        action.encryption_key,
+    )
+    add_staff(request.state, action.principal, entry)
+
+
+def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
+    """Adds a new principal to the state, and to the list of their organisation's staff."""
+    check_new(state, principal, "principal")
+    state.write(principal_key(principal), PRINCIPAL, entry)
+    listed = staff_prefix(organization_owner(entry.organization)) + principal
+    state.write(listed, STAFF, StaffEntry(entry.kind))
+
+
+def check_lasting(request: Request, field: str) -> None:
+    """Refuses a sender with a leased key: they must not make their power outlast the lease, nor
+    lock out the administrators who can end it."""
+    if request.principal.leased:
+        raise Rejected("lease.needs_wallet", field)
+
+
+def check_new(state: Overlay, principal: bytes, field: str) -> None:
+    """Refuses an id that belongs to a principal, or is the owner id of an organisation."""
+    if state.read(principal_key(principal), PRINCIPAL) is not None:
+        raise Rejected("principal.exists", field)
+    if state.read(organization_owner_key(principal), OWNER) is not None:
+        raise Rejected("principal.id_reserved", field)
+
+
+def rotate(request: Request, action: KeyRotate) -> None:
+    """Replaces keys of a principal; old signing keys end after the overlap."""
+    key = principal_key(action.principal)
+    entry = request.state.read(key, PRINCIPAL)
+    if entry is None:
+        raise Rejected("principal.unknown", "principal")
+    _check_not_just_replaced(request)
+    if action.principal != request.sender:
+        _check_administrator_of(request, action.principal, entry)
+    if entry.leased:
+        raise Rejected("key.leased", "principal")
+    if action.overlap_ms > request.parameters.key_overlap_ms_max:
+        raise Rejected("key.overlap_too_long", "overlap_ms")
+    signing_keys = entry.signing_keys
+    if action.signing_key is not None:
+        if action.principal == request.sender:
+            request.require_proof(action.principal, action.signing_key, "signing_key")
+        signing_keys = _succeeded(
+            signing_keys, action.signing_key, request.block.timestamp_ms, action.overlap_ms
+        )
+    encryption_key = action.encryption_key or entry.encryption_key
+    renewed = PrincipalEntry(entry.organization, entry.kind, signing_keys, encryption_key)
+    request.state.write(key, PRINCIPAL, renewed)
+    if entry.kind not in STAFF_KINDS and action.encryption_key is not None:
+        key_changes.record_change(request, action.principal, entry.kind)
+
+
+def _check_not_just_replaced(request: Request) -> None:
+    """Signatures are checked against the state before the block. So a stolen key still signs in the
+    block that ends it, and must not undo that there."""
+    before = request.state.read_before(principal_key(request.sender), PRINCIPAL)
+    assert before is not None, "admissible"
+    now_ms = request.block.timestamp_ms
+    remaining = valid_keys(request.principal, now_ms)
+    if any(key not in remaining for key in valid_keys(before, now_ms)):
+        raise Rejected("key.just_replaced", "principal")
+
+
+def _check_administrator_of(request: Request, principal: bytes, entry: PrincipalEntry) -> None:
+    """Only keys of staff: a hospital replaces a patient's keys only by a recovery."""
+    administrator = request.principal
+    if (
+        administrator.kind != "administrator"
+        or entry.organization != administrator.organization
+        or entry.kind not in STAFF_KINDS
+    ):
+        raise Rejected("key.not_permitted", "principal")
+    # With the key of a service that leases, they could renew their own lease for ever.
+    leases = request.state.read(delegation_key(principal), DELEGATION) is not None
+    if entry.kind == "administrator" or leases:
+        check_lasting(request, "principal")
+
+
+def _succeeded(
+    keys: tuple[ValidKey, ...], new: bytes, now_ms: int, overlap_ms: int
+) -> tuple[ValidKey, ...]:
+    """`keys` that are still valid, at most until the end of the overlap, followed by `new`."""
+    end_ms = now_ms + overlap_ms
+    overlapping = []
+    for key in keys:
+        until_ms = end_ms if key.valid_until_ms is None else min(key.valid_until_ms, end_ms)
+        if until_ms > now_ms:
+            overlapping.append(ValidKey(key.public_key, until_ms))
+    if any(key.public_key == new for key in keys):
+        raise Rejected("key.in_use", "signing_key")
+    if len(overlapping) >= SIGNING_KEYS_MAX:
+        raise Rejected("key.too_many_overlapping", "signing_key")
+    return (*overlapping, ValidKey(new, None))

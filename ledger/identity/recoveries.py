@@ -1,0 +1,234 @@
+"""Rules for a patient's first keys, and for the way back from a lost device (ADR 0040).
+
+A hospital never replaces a patient's keys at once: it announces the new ones, and waits.
+"""
+
+from heapq import merge
+from itertools import islice, takewhile
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.authority import may_judge
+from ledger.governance.succession import acting_for
+from ledger.identity import key_changes
+from ledger.identity.patients import REGISTRAR_KINDS
+from ledger.identity.proxies import check_registered, in_force
+from ledger.ids import organization_owner
+from ledger.queries import predecessors
+from ledger.records.categories import RELEASER_KINDS
+from ledger.records.scopes import check_open
+from ledger.request import Request
+from ledger.schema.consent import APPOINTMENT, proxy_key
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
+from ledger.schema.record import CATEGORY, ReleaseEntry, category_key, release_key
+from ledger.schema.recovery import (
+    GIVEN_KEYS,
+    RECOVERY,
+    WAITING,
+    GivenKeysEntry,
+    KeyReseal,
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryEntry,
+    RecoveryOpen,
+    RecoveryOverrule,
+    RecoveryStatus,
+    WaitingEntry,
+    given_keys_key,
+    recovery_key,
+    waiting_key,
+    waiting_prefix,
+)
+from ledger.state import EntryReader, StateReader
+
+OVERRULE_MS_MAX: Final = 30 * 24 * 3_600_000
+"""How long an objection can be overruled. The announced keys may be an impostor's, and must not
+stay one signature away from counting."""
+
+
+def activate(request: Request, action: PatientActivate) -> None:
+    """Gives a patient their first keys. Nobody could object yet, so nothing waits."""
+    check_may_give_keys(request.state, request.principal, action.patient, first=True)
+    request.require_proof(action.patient, action.signing_key, "signing_key")
+    _install(request, action.patient, action)
+    _list(request, action.patient, is_recovery=False)
+
+
+def open_recovery(request: Request, action: RecoveryOpen) -> None:
+    """Starts the waiting time. The old keys stay valid during it, so that they can object."""
+    check_may_give_keys(request.state, request.principal, action.patient, first=False)
+    request.require_proof(action.patient, action.signing_key, "signing_key")
+    entry = RecoveryEntry(
+        request.principal.organization,
+        request.sender,
+        action.signing_key,
+        action.encryption_key,
+        request.block.timestamp_ms,
+        _due_ms(request),
+        "waiting",
+        None,
+        None,
+    )
+    _write(request, action.patient, entry)
+    _list(request, action.patient, is_recovery=True)
+
+
+def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
+    """For the hospital's privacy officers: whoever has a patient's keys reads without a log."""
+    entry = GivenKeysEntry(patient, request.sender, request.block.timestamp_ms, is_recovery)
+    request.state.write(given_keys_key(request.author, entry), GIVEN_KEYS, entry)
+
+
+def check_may_give_keys(
+    state: EntryReader, sender: PrincipalEntry, patient: bytes, *, first: bool
+) -> None:
+    """Requires that `sender` acts for the patient's hospital, and that the patient has no keys if
+    and only if these are to be the `first`."""
+    entry = check_registered(state, patient, "patient")
+    if not _acts_for(state, sender, entry.organization):
+        raise Rejected("recovery.not_hospital", "patient")
+    if first and entry.signing_keys:
+        raise Rejected("patient.has_keys", "patient")
+    if not first and not entry.signing_keys:
+        raise Rejected("patient.has_no_keys", "patient")
+
+
+def cancel(request: Request, action: RecoveryCancel) -> None:
+    """Ends a recovery that waits; the patient keeps their keys. The hospital can also withdraw one
+    after an objection, so that nobody can overrule that."""
+    entry = request.state.read(recovery_key(action.patient), RECOVERY)
+    if (
+        entry is not None
+        and entry.status in {"waiting", "objected"}
+        and _acts_for(request.state, request.principal, entry.organization)
+    ):
+        _end(request, action.patient, entry, "withdrawn")
+        return
+    entry = _waiting(request, action.patient)
+    if not may_object(request.state, action.patient, request.sender, request.block.timestamp_ms):
+        raise Rejected("recovery.not_party", "patient")
+    if entry.overruled_by is not None:
+        raise Rejected("recovery.overruled", "patient")
+    _end(request, action.patient, entry, "objected")
+
+
+def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
+    """True for the patient and for their guardians."""
+    entry = state.read(proxy_key(patient, person), APPOINTMENT)
+    return person == patient or (entry is not None and entry.guardian and in_force(entry, at_ms))
+
+
+def overrule(request: Request, action: RecoveryOverrule) -> None:
+    """Starts the waiting time again, without the right to object. Otherwise a thief could lock the
+    patient out for ever."""
+    entry = request.state.read(recovery_key(action.patient), RECOVERY)
+    if entry is None or entry.status != "objected":
+        raise Rejected("recovery.not_objected", "patient")
+    if not may_judge(request, None, entry.organization):
+        raise Rejected("recovery.not_judge", "patient")
+    _check_same(entry, action.signing_key)
+    assert entry.ended_ms is not None, "an objection has its time"
+    if request.block.timestamp_ms >= entry.ended_ms + OVERRULE_MS_MAX:
+        raise Rejected("recovery.objection_final", "patient")
+    again = replace(
+        entry,
+        due_ms=_due_ms(request),
+        status="waiting",
+        ended_ms=None,
+        overruled_by=request.organization,
+    )
+    _write(request, action.patient, again)
+
+
+def complete(request: Request, action: RecoveryComplete) -> None:
+    """Replaces the patient's keys by the announced ones, without an overlap."""
+    entry = _waiting(request, action.patient)
+    _check_same(entry, action.signing_key)
+    if request.sender != action.patient:
+        if not _acts_for(request.state, request.principal, entry.organization):
+            raise Rejected("recovery.not_hospital", "patient")
+        if request.block.timestamp_ms < entry.due_ms:
+            raise Rejected("recovery.not_due", "patient")
+    _end(request, action.patient, entry, "completed")
+    _install(request, action.patient, entry)
+
+
+def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None) -> None:
+    """Releases an epoch to the patient's present key. They may read everything of their own, so no
+    access has to be logged. For `predecessor`, see `categories.release`."""
+    author = predecessor or request.author
+    if request.principal.kind not in RELEASER_KINDS:
+        raise Rejected("key.not_author", "patient")
+    patient = action.patient
+    check_open(request.state, patient, (action.category,), "category")
+    current = request.state.read(category_key(patient, action.category, author), CATEGORY)
+    if current is None or action.epoch > current.epoch:
+        raise Rejected("key.unknown_epoch", "epoch")
+    if not 0 < action.changed_ms == key_changes.changed_ms(request.state, patient):
+        raise Rejected("key.not_present", "changed_ms")
+    place = release_key(patient, action.category, author, action.epoch, patient)
+    if key_changes.is_released(request.state, place, patient):
+        raise Rejected("key.released_already", "epoch")
+    entry = ReleaseEntry(action.sealed, None, None, request.block.timestamp_ms)
+    key_changes.write_release(request, patient, place, entry)
+
+
+def due(state: StateReader, member: str, at_ms: int, limit: int) -> tuple[WaitingEntry, ...]:
+    """Up to `limit` recoveries of a hospital and its predecessors whose waiting time is over at
+    block time `at_ms`."""
+    ranges = (
+        (WAITING.decode(raw) for _, raw in state.scan(waiting_prefix(organization_owner(each))))
+        for each in (member, *predecessors(state, member))
+    )
+    waiting = islice(merge(*ranges, key=lambda each: each.due_ms), limit)
+    return tuple(takewhile(lambda each: each.due_ms <= at_ms, waiting))
+
+
+def _acts_for(state: EntryReader, sender: PrincipalEntry, hospital: str) -> bool:
+    return sender.kind in REGISTRAR_KINDS and sender.organization == acting_for(state, hospital)
+
+
+def _due_ms(request: Request) -> int:
+    return request.block.timestamp_ms + request.parameters.recovery_wait_ms
+
+
+def _waiting(request: Request, patient: bytes) -> RecoveryEntry:
+    entry = request.state.read(recovery_key(patient), RECOVERY)
+    if entry is None or entry.status != "waiting":
+        raise Rejected("recovery.not_waiting", "patient")
+    return entry
+
+
+def _check_same(entry: RecoveryEntry, signing_key: bytes) -> None:
+    if entry.signing_key != signing_key:
+        raise Rejected("recovery.other_keys", "signing_key")
+
+
+def _end(request: Request, patient: bytes, entry: RecoveryEntry, status: RecoveryStatus) -> None:
+    _write(request, patient, replace(entry, status=status, ended_ms=request.block.timestamp_ms))
+
+
+def _write(request: Request, patient: bytes, entry: RecoveryEntry) -> None:
+    """Writes a recovery, and keeps the index of those that wait."""
+    state, hospital = request.state, organization_owner(entry.organization)
+    before = state.read(recovery_key(patient), RECOVERY)
+    if before is not None and before.status == "waiting":
+        opener = organization_owner(before.organization)
+        state.write(waiting_key(opener, before.due_ms, patient), WAITING, None)
+    if entry.status == "waiting":
+        waiting = WaitingEntry(patient, entry.signing_key, entry.due_ms)
+        state.write(waiting_key(hospital, entry.due_ms, patient), WAITING, waiting)
+    state.write(recovery_key(patient), RECOVERY, entry)
+
+
+def _install(request: Request, patient: bytes, keys: PatientActivate | RecoveryEntry) -> None:
+    renewed = replace(
+        check_registered(request.state, patient, "patient"),
+        signing_keys=(ValidKey(keys.signing_key, None),),
+        encryption_key=keys.encryption_key,
+    )
+    request.state.write(principal_key(patient), PRINCIPAL, renewed)
+    key_changes.record_change(request, patient, "patient")

@@ -1,0 +1,1 @@
+"""Rules for records, category keys, erasure, legal holds and care plans."""

@@ -1,0 +1,132 @@
+"""Rules for category keys: opened, rotated to a new epoch, and released to readers whose access was
+logged before (invariant 4 of docs/ledger.md)."""
+
+from typing import Final
+
+from chain.errors import Rejected
+from chain.types import PrincipalKind
+from ledger.access.accesses import rests_on
+from ledger.access.decision import Actor, Target, target_of
+from ledger.identity import key_changes
+from ledger.identity.patients import FIRST_EPOCH, check_owner
+from ledger.identity.principals import STAFF_KINDS
+from ledger.ids import organization_owner, owner_of
+from ledger.records.scopes import check_open, note_opening
+from ledger.request import Request
+from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry, access_key
+from ledger.schema.record import (
+    CATEGORY,
+    EPOCH,
+    CategoryEntry,
+    CategoryOpen,
+    CategoryRotate,
+    EpochEntry,
+    KeyRelease,
+    ReleaseEntry,
+    category_key,
+    epoch_key,
+    release_key,
+)
+
+RELEASER_KINDS: Final[tuple[PrincipalKind, ...]] = (
+    "administrator",
+    "clinician",
+    "patient",
+    "service",
+)
+
+
+def open_category(request: Request, action: CategoryOpen) -> None:
+    """The first epoch of a category key between an owner and the sender as author."""
+    _check_author(request)
+    check_owner(request, action.owner, "owner")
+    check_open(request.state, action.owner, (action.category,), "category")
+    key = category_key(action.owner, action.category, request.author)
+    if request.state.read(key, CATEGORY) is not None:
+        raise Rejected("category.already_open", "category")
+    request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
+    note_opening(request, action.owner, action.category, action.seals)
+
+
+def _check_author(request: Request) -> None:
+    if request.organization is not None and request.principal.kind not in STAFF_KINDS:
+        raise Rejected("category.not_author", "owner")
+
+
+def rotate(request: Request, action: CategoryRotate) -> None:
+    """The next epoch. Holders of the previous key can still read what was written under it, but new
+    records need the new epoch."""
+    _check_author(request)
+    check_open(request.state, action.owner, (action.category,), "category")
+    key = category_key(action.owner, action.category, request.author)
+    current = request.state.read(key, CATEGORY)
+    if current is None:
+        raise Rejected("category.not_open", "category")
+    if action.epoch != current.epoch + 1:
+        raise Rejected("category.epoch_out_of_order", "epoch")
+    if current.epoch == FIRST_EPOCH:
+        _keep_first(request, action, current)
+    request.state.write(key, CATEGORY, CategoryEntry(action.epoch, action.seals))
+    entry = EpochEntry(request.block.timestamp_ms, action.seals)
+    place = epoch_key(action.owner, action.category, request.author, action.epoch)
+    request.state.write(place, EPOCH, entry)
+
+
+def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
+    """Writes the entry of epoch 0, which exists only if something was revoked before. Without it,
+    the seals of epoch 0 could not be found after the rotation."""
+    place = epoch_key(action.owner, action.category, request.author, FIRST_EPOCH)
+    if request.state.read(place, EPOCH) is None:
+        request.state.write(place, EPOCH, EpochEntry(0, current.seals))
+
+
+def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:
+    """Gives a category key to the reader of a committed access, while its basis is in force. The
+    key is the sender's, or that of a `predecessor` for which the sender acts."""
+    author = predecessor or request.author
+    if request.principal.kind not in RELEASER_KINDS:
+        raise Rejected("key.not_author", "access")
+    access = request.state.read(access_key(action.access), ACCESS)
+    if access is None:
+        raise Rejected("access.unknown", "access")
+    patient = owner_of(action.access)
+    check_open(request.state, patient, (action.category,), "category")
+    if AccessedContent(action.category, author) not in access.contents:
+        raise Rejected("key.not_logged", "category")
+    current = request.state.read(category_key(patient, action.category, author), CATEGORY)
+    if current is None or action.epoch > current.epoch:
+        raise Rejected("key.unknown_epoch", "epoch")
+    if not _still_rests(request, action, author, access):
+        raise Rejected("access.basis_not_in_force", "access")
+    reader = access.actor
+    if access.organization is not None:
+        reader = organization_owner(access.organization)
+    place = release_key(patient, action.category, author, action.epoch, reader)
+    if key_changes.is_released(request.state, place, reader):
+        raise Rejected("key.released_already", "access")
+    entry = ReleaseEntry(action.sealed, action.access, None, request.block.timestamp_ms)
+    key_changes.write_release(request, patient, place, entry)
+    if access.basis == "proxy":
+        key_changes.record_holder(request, reader, patient)
+
+
+def _still_rests(request: Request, action: KeyRelease, author: bytes, access: AccessEntry) -> bool:
+    """True if the cited basis still lets the reader see something that is sealed under this key."""
+    targets = [Target(owner_of(action.access), action.category, author, None, None)]
+    if access.records:
+        found = [target_of(request.state, record) for record in access.records]
+        targets = [
+            each
+            for each in found
+            if each is not None and (each.category, each.author) == (action.category, author)
+        ]
+    return any(
+        rests_on(
+            request.state,
+            Actor(access.actor, access.organization),
+            target,
+            access,
+            request.block.timestamp_ms,
+        )
+        for target in targets
+    )

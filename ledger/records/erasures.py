@@ -1,0 +1,215 @@
+"""Rules for erasure: requested by the patient, approved in steps, attested by every member
+(invariant 6 of docs/ledger.md).
+
+The chain keeps hashes for ever; the members delete what these name. An erasure closes its scope,
+writes a tombstone for every hash in it (the status `burying`), and is then attested by each member.
+"""
+
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.access.cases import list_case
+from ledger.access.decision import target_of
+from ledger.authority import is_steward, organization_of
+from ledger.identity.proxies import check_registered, require_patient
+from ledger.ids import organization_owner, owner_of
+from ledger.records.erasure_scope import START, Found, walk_scope
+from ledger.records.legal_holds import is_held
+from ledger.records.scopes import check_open, close, is_record_erased, set_tombstone
+from ledger.request import Request
+from ledger.schema.care import (
+    ATTESTATION,
+    CASE,
+    ERASURE,
+    TOMBSTONE,
+    AttestationEntry,
+    CaseEntry,
+    ErasureApprove,
+    ErasureAttest,
+    ErasureEntry,
+    ErasureRequest,
+    ErasureStatus,
+    TombstoneEntry,
+    Walk,
+    attestation_key,
+    erased_record_key,
+    erasure_key,
+    erasure_open_key,
+    tombstone_key,
+)
+from ledger.schema.fields import Categories
+from ledger.schema.policies import policies
+from ledger.schema.record import RecordEntry
+from ledger.state import EntryReader
+
+STEP_HASHES_MAX: Final = 64
+"""The most tombstones that one `erasure.approve` writes. Its weight in `ledger.rules` covers
+them."""
+STEP_ENTRIES_MAX: Final = 256
+"""The most entries of the scope that one `erasure.approve` reads."""
+ATTESTER_KINDS: Final = ("administrator", "service")
+
+
+def ask(request: Request, action: ErasureRequest) -> None:
+    """The patient, or a proxy, requests an erasure. A legal hold refuses it."""
+    patient = owner_of(action.erasure)
+    category = action.category
+    if action.record is not None:
+        target = target_of(request.state, action.record)
+        if target is None:
+            raise Rejected("record.unknown", "record")
+        category = target.category
+    named: Categories = () if category is None else (category,)
+    require_patient(request, patient, "erasure", named, "erasure")
+    home = check_registered(request.state, patient, "erasure").organization
+    check_open(request.state, patient, named, "category")
+    if action.record is not None and is_record_erased(request.state, action.record):
+        raise Rejected("scope.erased", "record")
+    if request.state.read(erasure_key(action.erasure), ERASURE) is not None:
+        raise Rejected("erasure.exists", "erasure")
+    if is_held(request.state, patient, category):
+        raise Rejected("erasure.on_hold", "erasure")
+    entry = ErasureEntry(
+        action.category,
+        action.record,
+        request.sender,
+        request.block.timestamp_ms,
+        "requested",
+        None,
+        START,
+        0,
+        None,
+    )
+    request.state.write(erasure_key(action.erasure), ERASURE, entry)
+    request.state.write(_open_key(home, action.erasure, entry), CASE, CaseEntry(action.erasure))
+    list_case(request, "erasure", action.erasure, home)
+
+
+def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
+    return erasure_open_key(organization_owner(home), entry.requested_ms, erasure)
+
+
+def approve(request: Request, action: ErasureApprove) -> None:
+    """Approves an erasure, or continues one that was approved."""
+    entry = request.state.read(erasure_key(action.erasure), ERASURE)
+    if entry is None:
+        raise Rejected("erasure.unknown", "erasure")
+    home = check_registered(request.state, owner_of(action.erasure), "erasure").organization
+    if not is_steward(request, home) or request.organization is None:
+        raise Rejected("erasure.not_approver", "erasure")
+    if entry.status == "requested":
+        entry = _begin(request, action.erasure, entry)
+    if entry.status == "examining":
+        entry = _examine(request, action.erasure, entry)
+    elif entry.status == "burying":
+        entry = _bury(request, action.erasure, entry)
+    else:
+        raise Rejected("erasure.not_pending", "erasure")
+    request.state.write(erasure_key(action.erasure), ERASURE, entry)
+    if entry.ended_ms is not None:
+        request.state.write(_open_key(home, action.erasure, entry), CASE, None)
+
+
+def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
+    """True if a legal hold prevents the approval of an erasure. One that has begun goes on."""
+    category = entry.category
+    if entry.record is not None:
+        target = target_of(state, entry.record)
+        assert target is not None, "records are never removed from the state"
+        category = target.category
+    return entry.status == "requested" and is_held(state, owner_of(erasure), category)
+
+
+def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
+    """Closes the scope first, so that nothing is added to it while its entries are processed."""
+    if is_on_hold(request.state, erasure, entry):
+        raise Rejected("erasure.on_hold", "erasure")
+    if entry.record is None:
+        close(request, owner_of(erasure), entry.category, erased=True)
+    else:
+        request.state.write(erased_record_key(entry.record), TOMBSTONE, TombstoneEntry(erasure))
+    retained = policies(request.state).retention_ms > 0
+    return _moved(request, entry, "examining" if retained else "burying", START)
+
+
+def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
+    """Looks for records whose retention period is not over. If the first step finds one, the action
+    is rejected; if a later step does, the erasure is refused and the scope opens again."""
+    walk = entry.walk
+    for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
+        if _is_retained(request, found):
+            if entry.walk == START:
+                raise Rejected("erasure.retention_unmet", "erasure")
+            return _refuse(request, erasure, entry)
+        walk = found.walk
+        if seen == STEP_ENTRIES_MAX:
+            return _moved(request, entry, "examining", walk)
+    return _moved(request, entry, "burying", START)
+
+
+def _is_retained(request: Request, found: Found) -> bool:
+    """True for a record of an organisation whose retention period is not over."""
+    record = found.entry
+    if found.hash is None or not isinstance(record, RecordEntry) or record.organization is None:
+        return False
+    kept_until_ms = record.timestamp_ms + policies(request.state).retention_ms
+    return request.block.timestamp_ms < kept_until_ms
+
+
+def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
+    if entry.record is None:
+        close(request, owner_of(erasure), entry.category, erased=False)
+    else:
+        request.state.write(erased_record_key(entry.record), TOMBSTONE, None)
+    return _moved(request, entry, "refused", START)
+
+
+def _bury(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
+    """Writes tombstones, up to the limits of one step."""
+    walk, hashes = entry.walk, entry.hashes
+    for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
+        if found.hash is not None:
+            key = tombstone_key(found.hash)
+            if request.state.read(key, TOMBSTONE) is None:
+                set_tombstone(request, found.hash, TombstoneEntry(erasure))
+                hashes += 1
+        walk = found.walk
+        if seen == STEP_ENTRIES_MAX or hashes - entry.hashes == STEP_HASHES_MAX:
+            return _moved(request, entry, "burying", walk, hashes)
+    return _moved(request, entry, "erased", walk, hashes)
+
+
+def _moved(
+    request: Request, entry: ErasureEntry, status: ErasureStatus, walk: Walk, hashes: int = 0
+) -> ErasureEntry:
+    ended = request.block.timestamp_ms if status in {"erased", "refused"} else None
+    return ErasureEntry(
+        entry.category,
+        entry.record,
+        entry.requested_by,
+        entry.requested_ms,
+        status,
+        entry.approved_by or request.organization,
+        walk,
+        hashes,
+        ended,
+    )
+
+
+def attest(request: Request, action: ErasureAttest) -> None:
+    """A member that runs a node states that it has deleted what was erased."""
+    entry = request.state.read(erasure_key(action.erasure), ERASURE)
+    if entry is None:
+        raise Rejected("erasure.unknown", "erasure")
+    if request.organization is None or request.principal.kind not in ATTESTER_KINDS:
+        raise Rejected("erasure.not_storing", "erasure")
+    if organization_of(request.state, request.organization).node is None:
+        raise Rejected("erasure.not_storing", "erasure")
+    if entry.status != "erased":
+        raise Rejected("erasure.not_erased", "erasure")
+    key = attestation_key(action.erasure, request.author)
+    if request.state.read(key, ATTESTATION) is not None:
+        raise Rejected("erasure.attested_already", "erasure")
+    now_ms = request.block.timestamp_ms
+    attestation = AttestationEntry(request.organization, request.sender, now_ms)
+    request.state.write(key, ATTESTATION, attestation)

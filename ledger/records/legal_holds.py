@@ -1,0 +1,97 @@
+"""Rules for legal holds, which prevent erasures."""
+
+from chain.errors import Rejected
+from ledger.authority import is_steward
+from ledger.governance.succession import acting_for
+from ledger.identity.proxies import check_registered
+from ledger.ids import organization_owner, owner_of
+from ledger.notes import keep_note
+from ledger.records.scopes import check_open
+from ledger.request import Request
+from ledger.schema.care import (
+    CASE,
+    HOLD,
+    HOLDS,
+    HOLDS_IN_FORCE_MAX,
+    CaseEntry,
+    HeldScope,
+    HoldEntry,
+    HoldPlace,
+    HoldRelease,
+    HoldsEntry,
+    hold_key,
+    hold_open_key,
+    holds_in_force_key,
+)
+from ledger.state import EntryReader
+
+
+def place(request: Request, action: HoldPlace) -> None:
+    """The patient's hospital or a regulator protects a category, or everything, from erasure."""
+    patient = owner_of(action.hold)
+    home = check_registered(request.state, patient, "hold").organization
+    if not is_steward(request, home) or request.organization is None:
+        raise Rejected("hold.not_permitted", "hold")
+    categories = () if action.category is None else (action.category,)
+    check_open(request.state, patient, categories, "category")
+    if request.state.read(hold_key(action.hold), HOLD) is not None:
+        raise Rejected("hold.exists", "hold")
+    listed = holds_on(request.state, patient)
+    if len(listed) >= HOLDS_IN_FORCE_MAX:
+        raise Rejected("hold.too_many", "hold")
+    now_ms = request.block.timestamp_ms
+    entry = HoldEntry(
+        action.category, request.organization, request.sender, now_ms, action.note, None, None
+    )
+    request.state.write(hold_key(action.hold), HOLD, entry)
+    held = (*listed, HeldScope(action.hold, action.category))
+    request.state.write(holds_in_force_key(patient), HOLDS, HoldsEntry(held))
+    open_key = hold_open_key(organization_owner(home), now_ms, action.hold)
+    request.state.write(open_key, CASE, CaseEntry(action.hold))
+    keep_note(request, patient, action.note)
+
+
+def release(request: Request, action: HoldRelease) -> None:
+    """Lifts a hold."""
+    entry = request.state.read(hold_key(action.hold), HOLD)
+    if entry is None:
+        raise Rejected("hold.unknown", "hold")
+    placer = entry.organization
+    if acting_for(request.state, placer) is None:
+        # Nobody has taken its place, so the hold passes to whoever decides for the patient.
+        placer = check_registered(request.state, owner_of(action.hold), "hold").organization
+    if not is_steward(request, placer):
+        raise Rejected("hold.not_permitted", "hold")
+    if entry.released_ms is not None:
+        raise Rejected("hold.released_already", "hold")
+    now_ms = request.block.timestamp_ms
+    released = HoldEntry(
+        entry.category,
+        entry.organization,
+        entry.placed_by,
+        entry.placed_ms,
+        entry.note,
+        request.sender,
+        now_ms,
+    )
+    request.state.write(hold_key(action.hold), HOLD, released)
+    patient = owner_of(action.hold)
+    held = tuple(each for each in holds_on(request.state, patient) if each.hold != action.hold)
+    left = HoldsEntry(held) if held else None
+    request.state.write(holds_in_force_key(patient), HOLDS, left)
+    home = organization_owner(check_registered(request.state, patient, "hold").organization)
+    request.state.write(hold_open_key(home, entry.placed_ms, action.hold), CASE, None)
+
+
+def holds_on(state: EntryReader, patient: bytes) -> tuple[HeldScope, ...]:
+    """The holds in force on a patient."""
+    entry = state.read(holds_in_force_key(patient), HOLDS)
+    return () if entry is None else entry.holds
+
+
+def is_held(state: EntryReader, patient: bytes, category: bytes | None) -> bool:
+    """True if a hold prevents the erasure of the category; without one, of everything."""
+    return any(
+        category is None or each.category is None or each.category == category
+        for each in holds_on(state, patient)
+    )

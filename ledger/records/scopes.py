@@ -1,0 +1,140 @@
+"""Which epochs of a patient's category keys are current, and which scopes are erased.
+
+A revocation has to end the epochs of all authors, in the same block and with a known number of
+writes (invariant 4 of docs/ledger.md). So it writes one time into the patient's `ScopeEntry`, and
+an epoch is current only if it was opened after that time. An erasure closes its scope in the same
+entry.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.identity.rekeying import rekeyings
+from ledger.request import Request
+from ledger.schema.care import (
+    TOMBSTONE,
+    TOMBSTONE_PREFIX,
+    TombstoneEntry,
+    erased_record_key,
+    tombstone_key,
+)
+from ledger.schema.fields import Categories
+from ledger.schema.record import (
+    EPOCH,
+    SCOPE,
+    SCOPED_CATEGORIES_MAX,
+    CategoryScope,
+    EpochEntry,
+    ScopeEntry,
+    epoch_key,
+    scope_key,
+)
+from ledger.state import EntryReader
+
+_UNTOUCHED: Final = ScopeEntry(0, False, ())
+
+
+def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
+    """The patient's `ScopeEntry`; an empty one if nothing was revoked or erased."""
+    return state.read(scope_key(patient), SCOPE) or _UNTOUCHED
+
+
+def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
+    """True if the category, or everything of the patient, is erased."""
+    if scope.erased:
+        return True
+    return category is not None and any(
+        each.erased for each in scope.categories if each.category == category
+    )
+
+
+def check_open(state: EntryReader, patient: bytes, categories: Categories, field: str) -> None:
+    """Refuses actions on an erased scope of `patient`."""
+    scope = state.read(scope_key(patient), SCOPE)
+    if scope is None:
+        return
+    if scope.erased or any(is_erased(scope, category) for category in categories):
+        raise Rejected("scope.erased", field)
+
+
+def is_record_erased(state: EntryReader, record: bytes) -> bool:
+    """True if this record was erased individually."""
+    return state.read(erased_record_key(record), TOMBSTONE) is not None
+
+
+def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> None:
+    """Marks the attachment with this hash as erased."""
+    request.state.write_rare(TOMBSTONE_PREFIX, tombstone_key(erased), TOMBSTONE, entry)
+
+
+def check_fresh(
+    state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
+) -> None:
+    """Refuses an epoch that has ended at block time `at_ms`, by a revocation or because a member
+    has replaced its key, and a category that is erased."""
+    fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
+    scope = state.read(scope_key(owner), SCOPE)
+    if scope is not None:
+        if is_erased(scope, category):
+            raise Rejected("scope.erased", "category")
+        fresh_after_ms = max(fresh_after_ms, revoked_ms(scope, category))
+    if fresh_after_ms == 0:
+        return
+    opened = state.read(epoch_key(owner, category, author, epoch), EPOCH)
+    if (0 if opened is None else opened.opened_ms) <= fresh_after_ms:
+        raise Rejected("category.epoch_not_current", "epoch")
+
+
+def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
+    """When the patient's epochs of `category` were last ended; 0 for never."""
+    own = [each.fresh_after_ms for each in scope.categories if each.category == category]
+    return max([scope.fresh_after_ms, *own])
+
+
+def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
+    """Records when epoch 0 was opened, if epochs were ended before: an epoch without an entry
+    counts as older than every such end."""
+    if request.state.read(scope_key(owner), SCOPE) is None and not rekeyings(request.state).members:
+        return
+    entry = EpochEntry(request.block.timestamp_ms, seals)
+    request.state.write(epoch_key(owner, category, request.author, 0), EPOCH, entry)
+
+
+def end_epochs(request: Request, patient: bytes, categories: Categories) -> None:
+    """Ends every epoch of `categories`, or of all if it is empty, that was opened until now."""
+    now_ms = request.block.timestamp_ms
+    scope = scope_of(request.state, patient)
+    if not categories:
+        changed = ScopeEntry(now_ms, scope.erased, _only_erased(scope))
+    else:
+        ended = [CategoryScope(each, now_ms, is_erased(scope, each)) for each in categories]
+        changed = _with(scope, ended)
+        if len(changed.categories) > SCOPED_CATEGORIES_MAX:
+            # Too many to list individually: end all epochs of the patient, which is always safe.
+            changed = ScopeEntry(now_ms, scope.erased, _only_erased(scope))
+    request.state.write(scope_key(patient), SCOPE, changed)
+
+
+def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
+    """Closes a scope for an erasure, or opens it again if the erasure is refused."""
+    scope = scope_of(request.state, patient)
+    if category is None:
+        changed = ScopeEntry(scope.fresh_after_ms, erased, scope.categories)
+    else:
+        before = [each for each in scope.categories if each.category == category]
+        fresh_after_ms = before[0].fresh_after_ms if before else 0
+        changed = _with(scope, [CategoryScope(category, fresh_after_ms, erased)])
+        if len(changed.categories) > SCOPED_CATEGORIES_MAX:
+            raise Rejected("erasure.too_many_categories", "erasure")
+    request.state.write(scope_key(patient), SCOPE, changed)
+
+
+def _only_erased(scope: ScopeEntry) -> tuple[CategoryScope, ...]:
+    return tuple(each for each in scope.categories if each.erased)
+
+
+def _with(scope: ScopeEntry, changed: Sequence[CategoryScope]) -> ScopeEntry:
+    known = {each.category: each for each in (*scope.categories, *changed)}
+    ordered = tuple(known[category] for category in sorted(known))
+    return ScopeEntry(scope.fresh_after_ms, scope.erased, ordered)

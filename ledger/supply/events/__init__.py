@@ -1,0 +1,1 @@
+"""The effects of EPCIS events on the ledger."""

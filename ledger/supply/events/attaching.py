@@ -1,0 +1,92 @@
+"""Attaching measuring devices and assets to items (EPCIS 2.0, association events).
+
+An associated asset behaves like a packed item. A device is the principal that signs its readings.
+It is attached to one item at a time. Its own organisation can detach it even when another member
+has received the item since.
+"""
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from chain.types import PrincipalId
+from ledger.schema.goods import ATTACHED, CONTAINER, AttachedEntry, container_key, device_key
+from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.supply_fields import DEVICES_MAX
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.packing import pack, parent_of, take_out, unpack
+from ledger.supply.quality.cold_chain import check_silence
+
+
+def attach(context: EventContext) -> None:
+    """Attaches devices and assets to the parent."""
+    pack(context)
+    parent, state = parent_of(context), context.state
+    container = context.container(parent)
+    devices = list(container.devices)
+    for index, device in enumerate(context.action.devices):
+        field = f"devices[{index}]"
+        principal = state.read(principal_key(device), PRINCIPAL)
+        if principal is None or principal.kind != "device":
+            raise Rejected("supply.unknown_device", field)
+        if state.read(device_key(device), ATTACHED) is not None:
+            raise Rejected("supply.device_attached", field)
+        since_ms = context.action.event_time_ms
+        state.write(device_key(device), ATTACHED, AttachedEntry(parent, since_ms))
+        devices.append(device)
+    if len(devices) > DEVICES_MAX:
+        raise Rejected("supply.too_many_devices", "devices")
+    if context.action.devices and container.reported_ms is None:
+        container = replace(container, reported_ms=context.action.event_time_ms)
+    container = replace(container, devices=tuple(sorted(devices)))
+    state.write(container_key(parent), CONTAINER, container)
+
+
+def detach(context: EventContext) -> None:
+    """Detaches devices and assets from the parent: those that are named, or all."""
+    action, parent = context.action, parent_of(context)
+    if action.items or action.quantities or not _owns(context):
+        unpack_named(context)
+    else:
+        context.at("parent", lambda item: _release(context, item), parent)
+    devices = action.devices
+    if not (action.items or action.quantities or devices):
+        devices = context.container(parent).devices
+    take_off(context, parent, devices)
+
+
+def unpack_named(context: EventContext) -> None:
+    """Detaches the assets that the event names; all of them if it names no device either."""
+    if context.action.devices:
+        take_out(context)
+    else:
+        unpack(context)
+
+
+def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
+    """Detaches devices from the parent. With the last one, the record of their reports ends."""
+    state, container = context.state, context.container(parent)
+    for index, device in enumerate(devices):
+        if device not in container.devices:
+            raise Rejected("supply.device_not_attached", f"devices[{index}]")
+        state.write(device_key(device), ATTACHED, None)
+    left = tuple(each for each in container.devices if each not in devices)
+    container = replace(container, devices=left)
+    if not left:
+        container = replace(container, reported_ms=None, outside=())
+    state.write(container_key(parent), CONTAINER, container)
+
+
+def _release(context: EventContext, parent: str) -> None:
+    """Lets an organisation detach its devices, whoever has custody of the item."""
+    check_silence(context.state, parent, context.now_ms)
+    context.write(parent, context.known(parent))
+
+
+def _owns(context: EventContext) -> bool:
+    """True if the event names devices, and all belong to the organisation."""
+    found = [
+        context.state.read(principal_key(device), PRINCIPAL) for device in context.action.devices
+    ]
+    return bool(found) and all(
+        each is not None and each.organization == context.organization for each in found
+    )

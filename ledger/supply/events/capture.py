@@ -1,0 +1,213 @@
+"""Captures an EPCIS event: checks who may, that it is new, applies its effect, and records it.
+
+A binding event must agree with the state and changes it, or is rejected; any other is recorded as a
+statement, which only recalls consider: the patients of a site that states what it dispenses have to
+be found as well. Both get a number. Ids belong to the organisation that captured the event, and
+those of binding events are apart from those of statements: no member can take an id from another,
+and no statement can keep an event from taking effect.
+"""
+
+from typing import Final, assert_never
+
+from chain.errors import Rejected
+from chain.types import PrincipalKind
+from ledger.records.scopes import check_fresh
+from ledger.request import Request
+from ledger.schema.goods import (
+    EVENT,
+    EVENTS_KEY,
+    NUMBER,
+    EventEntry,
+    NumberEntry,
+    SupplyCapture,
+    event_key,
+    event_number_key,
+    event_numbers_prefix,
+)
+from ledger.schema.record import CATEGORY, category_key
+from ledger.supply.events import (
+    attaching,
+    commissioning,
+    finishing,
+    observing,
+    packing,
+    receiving,
+    shipping,
+    transforming,
+    undoing,
+)
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.facts import facts_of
+from ledger.supply.events.steps import rule_of
+from ledger.supply.quality.cold_chain import measure
+from ledger.supply.quality.verdicts import judge
+
+CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
+    "administrator",
+    "clinician",
+    "device",
+    "service",
+)
+_BRINGING: Final = ("commission", "pack", "attach")
+"""Effects that are applied before the readings of the event: they add the item or the device."""
+_TAKING_OUT: Final = ("unpack", "detach")
+"""Effects before which the container is held or released, because what comes out inherits that."""
+
+_NOTHING: Final = NumberEntry(0)
+
+
+def capture(request: Request, action: SupplyCapture) -> None:
+    """Records an event and applies its effect."""
+    organization = request.organization
+    if organization is None or request.principal.kind not in CAPTURER_KINDS:
+        raise Rejected("supply.not_capturer", "event")
+    _check_content(request, action)
+    number = (request.state.read(EVENTS_KEY, NUMBER) or _NOTHING).number + 1
+    rule = rule_of(action)
+    context = EventContext(request, organization, action, rule, number)
+    _check_new(context)
+    if action.event_time_ms > context.now_ms + context.policies.future_ms:
+        raise Rejected("supply.future_event", "event_time_ms")
+    try:
+        taken_back = _take(context)
+    except Rejected:
+        if action.binding and _stands_elsewhere(context):
+            # Partners pass on the files that they get. That is no attempt against the rules, and
+            # must not be recorded as one (`ledger.supply.queries.evidence`).
+            raise Rejected("supply.captured_by_another", "event") from None
+        raise
+    _record(context, taken_back)
+
+
+def _check_content(request: Request, action: SupplyCapture) -> None:
+    """Requires that the document is sealed under a current category key of the organisation."""
+    content = action.content
+    place = category_key(request.author, content.category, request.author)
+    category = request.state.read(place, CATEGORY)
+    if category is None:
+        raise Rejected("category.not_open", "content.category")
+    if category.epoch != content.epoch:
+        raise Rejected("category.epoch_not_current", "content.epoch")
+    author, now_ms = request.author, request.block.timestamp_ms
+    try:
+        check_fresh(request.state, author, content.category, author, content.epoch, now_ms)
+    except Rejected as refusal:
+        raise Rejected(refusal.code, f"content.{refusal.field}") from None
+
+
+def _check_new(context: EventContext) -> None:
+    """Refuses an id that another event, or another error declaration, of the organisation has."""
+    field = "event" if context.action.declaration is None else "declaration"
+    if context.state.read(_number_key(context), NUMBER) is not None:
+        raise Rejected("supply.event_exists", field)
+
+
+def _stands_elsewhere(context: EventContext) -> bool:
+    """True if another organisation has captured the same event, with the same effect."""
+    state, facts = context.state, facts_of(context.action)
+    for _, found in state.scan(event_numbers_prefix(_own_key(context.action)), NUMBER):
+        entry = state.read(event_key(found.number), EVENT)
+        assert entry is not None, "the index names events that exist"
+        if entry.binding and entry.error is None and entry.facts == facts:
+            return True
+    return False
+
+
+def _number_key(context: EventContext) -> bytes:
+    action = context.action
+    return event_number_key(_own_key(action), context.request.author, binding=action.binding)
+
+
+def _own_key(action: SupplyCapture) -> bytes:
+    return action.event if action.declaration is None else action.declaration
+
+
+def _take(context: EventContext) -> int | None:
+    """Applies the effect of an event; returns the number of the event that it takes back, if
+    any."""
+    if context.action.declares_error:
+        number = undoing.undo(context)
+        context.settle()
+        return number
+    if context.action.binding:
+        effect = context.rule.effect
+        if effect not in _BRINGING:
+            measure(context)
+        if effect in _TAKING_OUT:
+            judge(context)
+        _perform(context)
+        context.settle()
+        if effect in _BRINGING:
+            measure(context)
+        if effect not in _TAKING_OUT:
+            judge(context)
+    else:
+        finishing.state_dispensing(context)
+    return None
+
+
+def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visible match
+    effect = context.rule.effect
+    match effect:
+        case "commission":
+            commissioning.commission(context)
+        case "pack":
+            packing.pack(context)
+        case "unpack":
+            packing.unpack(context)
+        case "ship":
+            shipping.ship(context)
+        case "receive":
+            receiving.receive(context)
+        case "accept":
+            receiving.accept(context)
+        case "void":
+            receiving.void(context)
+        case "finish":
+            finishing.finish(context)
+        case "use":
+            finishing.use(context)
+        case "transform":
+            transforming.transform(context)
+        case "attach":
+            attaching.attach(context)
+        case "detach":
+            attaching.detach(context)
+        case "observe":
+            observing.observe(context)
+        case _:
+            assert_never(effect)
+
+
+def _record(context: EventContext, error: int | None) -> None:
+    action, request, state = context.action, context.request, context.state
+    entry = EventEntry(
+        transaction=request.transaction_id,
+        action_index=request.action_index,
+        organization=context.organization,
+        recorded_ms=context.now_ms,
+        event=_own_key(action),
+        kind=action.kind,
+        action=action.action,
+        step=action.step,
+        disposition=action.disposition,
+        conditions=action.conditions,
+        binding=action.binding,
+        event_time_ms=action.event_time_ms,
+        parent=action.parent,
+        receiver=action.receiver,
+        shipment=context.shipment,
+        min_mc=min((each.min_mc for each in action.readings), default=None),
+        max_mc=max((each.max_mc for each in action.readings), default=None),
+        tag=action.tag,
+        declares_error=action.declares_error,
+        error=error,
+        facts=facts_of(action),
+        before=context.before,
+        content=action.content,
+    )
+    # Last, because `holds.next_event` computes the number of this event from `EVENTS_KEY`.
+    number = NumberEntry(context.number)
+    state.write(event_key(context.number), EVENT, entry)
+    state.write(_number_key(context), NUMBER, number)
+    state.write(EVENTS_KEY, NUMBER, number)

@@ -1,0 +1,279 @@
+"""Commissioning: items are created once, and lots grow (invariant 7 of docs/ledger.md).
+
+A pack is commissioned by the manufacturer of its GTIN, which names its lot. A container or an asset
+is commissioned by whoever labels it, and again after it was decommissioned. An amount without
+serial numbers is added to its lot. An item that is commissioned again keeps its holds and its
+exposure.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import (
+    HOLDING,
+    ITEM,
+    LOT,
+    NUMBER,
+    History,
+    HoldingEntry,
+    ItemEntry,
+    LotEntry,
+    NumberEntry,
+    ProductEntry,
+    holding_key,
+    item_key,
+    lot_expiry_key,
+    lot_key,
+)
+from ledger.schema.supply_fields import (
+    ClassQuantities,
+    ClassQuantity,
+    ItemGroups,
+    LotFacts,
+)
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
+from ledger.supply.custody import gtin_of, lot_of, product_of
+from ledger.supply.events.event_context import EventContext, is_empty
+from ledger.supply.histories import NO_HISTORY, touched
+from ledger.supply.holdings import NOWHERE
+from ledger.supply.outcomes import own_lot
+from ledger.supply.tallies import Tally
+
+_LISTED: Final = NumberEntry(0)
+
+
+def commission(context: EventContext) -> None:
+    """Commissions everything that an event names, into the custody of its organisation."""
+    make(context, context.action.items, context.action.quantities, "items", "quantities")
+
+
+def make(
+    context: EventContext,
+    groups: ItemGroups,
+    quantities: ClassQuantities,
+    items_field: str,
+    quantities_field: str,
+) -> list[str]:
+    """Commissions `groups` and `quantities`, and returns their lots. A rejection names their
+    fields."""
+    maker = _Maker(context)
+    context.each(groups, items_field, maker.make)
+    for index, quantity in enumerate(quantities):
+        maker.pour(quantity, f"{quantities_field}[{index}]")
+    return maker.close()
+
+
+def class_of(gtin: str, lot: LotFacts | None) -> str:
+    """The lot of a pack."""
+    return f"01/{gtin}" if lot is None else f"01/{gtin}/10/{lot.lot}"
+
+
+def label(context: EventContext, item: str) -> ItemEntry:
+    """The entry of a container or an asset that gets a new label."""
+    known = context.state.read(item_key(item), ITEM)
+    new = ItemEntry("", context.organization, None, None, "active", 0, 0, False, NO_HISTORY)
+    if known is None:
+        return new
+    if known.status not in {"decommissioned", "undone"}:
+        raise Rejected("supply.already_commissioned")
+    return _anew(new, known, known.history)
+
+
+def _anew(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
+    """`new` for an item that existed before. It keeps its holds, because a new label must not lift
+    a quarantine, and its exposure, because that of earlier contents is relative to it."""
+    return replace(
+        new,
+        holds=known.holds,
+        exposure_ms=known.exposure_ms,
+        contains=known.contains,
+        history=history,
+    )
+
+
+def unmake(
+    context: EventContext,
+    groups: ItemGroups,
+    quantities: ClassQuantities,
+    items_field: str,
+    quantities_field: str,
+) -> list[str]:
+    """Takes back what an event commissioned, so that it can be commissioned again, and returns its
+    lots. A lot of which nothing is left loses its expiry date."""
+    pieces, loose = Tally(), Tally()
+
+    def take_back(item: str) -> None:
+        entry = context.in_hand(item)
+        if entry.contains and not is_empty(context.container(item)):
+            raise Rejected("supply.not_empty")
+        if entry.lot:
+            pieces.count(entry.lot)
+        context.write(item, replace(entry, status="undone"))
+
+    context.each(groups, items_field, take_back)
+    for index, quantity in enumerate(quantities):
+        place = holding_key(quantity.item_class, context.organization)
+        holding = context.state.read(place, HOLDING)
+        loose.pour(quantity.item_class, quantity.amount)
+        if _loose_in(holding) < loose.amounts[quantity.item_class]:
+            raise Rejected("supply.not_enough", f"{quantities_field}[{index}].amount")
+    lots = list(dict.fromkeys([*pieces.pieces, *loose.amounts]))
+    for item_class in lots:
+        _shrink(context, item_class, pieces, loose)
+    context.moves.carry(pieces, context.organization, NOWHERE)
+    context.moves.pour(loose, context.organization, NOWHERE)
+    return lots
+
+
+def _loose_in(holding: HoldingEntry | None) -> int:
+    if holding is None or holding.amount is None:
+        return 0
+    packed = 0 if holding.packed is None else millionths(holding.packed)
+    return millionths(holding.amount) - packed
+
+
+def _shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally) -> None:
+    lot = lot_of(context.state, item_class)
+    assert lot is not None, "commissioned packs have a lot"
+    count = 0 if lot.amount is None else millionths(lot.amount)
+    amount = amount_of(count - loose.amounts.get(item_class, 0), lot.unit or "")
+    shrunk = replace(
+        lot,
+        pieces=lot.pieces - pieces.pieces.get(item_class, 0),
+        amount=amount,
+        unit=lot.unit if amount is not None else None,
+        history=context.history(item_class, lot.history),
+    )
+    if lot.expires_ms is not None and not shrunk.pieces and amount is None:
+        context.state.write(lot_expiry_key(lot.expires_ms, item_class), NUMBER, None)
+        shrunk = replace(shrunk, expires_ms=None)
+    context.state.write(lot_key(item_class), LOT, shrunk)
+
+
+class _Maker:
+    """Commissions the items of an event. Looks up each product and each lot once."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._packs: dict[str, ItemEntry] = {}
+        """The entry of a new pack, by GTIN."""
+        self._lots: dict[str, LotEntry] = {}
+        self._pieces = Tally()
+        self._loose = Tally()
+
+    def make(self, item: str) -> None:
+        """Commissions one item."""
+        context = self._context
+        gtin = gtin_of(item)
+        if not gtin:
+            self._label(item)
+            return
+        pack = self._packs.get(gtin) or self._first(gtin)
+        key = item_key(item)
+        known = context.state.read(key, ITEM)
+        if known is not None:
+            if known.status != "undone":
+                raise Rejected("supply.already_commissioned")
+            history = touched(context.state, item, known.history, context.number)
+            context.state.write(key, ITEM, _anew(pack, known, history))
+        else:
+            context.state.write(key, ITEM, pack)
+        self._pieces.count(pack.lot)
+
+    def _label(self, item: str) -> None:
+        """Commissions a container or an asset. What a transformation makes has a lot, by which a
+        recall of the inputs reaches it."""
+        context = self._context
+        entry = label(context, item)
+        if context.rule.effect == "transform":
+            item_class, facts = own_lot(context.number), context.action.lot
+            if item_class not in self._lots:
+                expires_ms = None if facts is None else facts.expires_ms
+                lot = LotEntry(None, expires_ms, None, 0, None, 0, (), NO_HISTORY)
+                self._lots[item_class] = lot
+                if expires_ms is not None:
+                    context.state.write(lot_expiry_key(expires_ms, item_class), NUMBER, _LISTED)
+            entry = replace(entry, lot=item_class)
+            self._pieces.count(item_class)
+        context.write(item, entry)
+
+    def pour(self, quantity: ClassQuantity, field: str) -> None:
+        """Commissions an amount of a lot."""
+        item_class, amount = quantity.item_class, quantity.amount
+        lot = self._open(item_class, f"{field}.item_class")
+        if lot.unit not in {None, amount.unit}:
+            raise Rejected("supply.unit_differs", f"{field}.amount.unit")
+        self._loose.pour(item_class, amount)
+        total = self._loose.amounts[item_class]
+        if lot.amount is not None:
+            total += millionths(lot.amount)
+        if total > LOT_MILLIONTHS_MAX:
+            raise Rejected("supply.amount_too_large", f"{field}.amount")
+
+    def close(self) -> list[str]:
+        """Writes the lots, adds everything to the holdings of the organisation, and returns the
+        names of the lots."""
+        context = self._context
+        for item_class, lot in self._lots.items():
+            pieces = lot.pieces + self._pieces.pieces.get(item_class, 0)
+            history = context.history(item_class, lot.history)
+            grown = replace(lot, pieces=pieces, history=history)
+            if item_class in self._loose.amounts:
+                unit = self._loose.units[item_class]
+                before = 0 if lot.amount is None else millionths(lot.amount)
+                amount = amount_of(before + self._loose.amounts[item_class], unit)
+                grown = replace(grown, unit=unit, amount=amount)
+            context.state.write(lot_key(item_class), LOT, grown)
+        context.check_lots(len(self._lots))
+        context.moves.carry(self._pieces, NOWHERE, context.organization)
+        context.moves.pour(self._loose, NOWHERE, context.organization)
+        return list(self._lots)
+
+    def _first(self, gtin: str) -> ItemEntry:
+        """The entry that all new packs of a GTIN share."""
+        context = self._context
+        item_class = class_of(gtin, context.action.lot)
+        lot, product = self._open(item_class), product_of(context.state, item_class)
+        assert product is not None, "`_open` has looked it up"
+        if product.packs_expire and (context.action.lot is None or lot.expires_ms is None):
+            raise Rejected("supply.no_expiry", "lot")
+        history = History((context.number,), 0)
+        pack = ItemEntry(
+            item_class, context.organization, None, None, "active", 0, 0, False, history
+        )
+        self._packs[gtin] = pack
+        return pack
+
+    def _open(self, item_class: str, field: str = "") -> LotEntry:
+        """The lot, after checking that the sender makes the product. Adds a new expiry date to the
+        index by expiry."""
+        opened = self._lots.get(item_class)
+        if opened is not None:
+            return opened
+        context, facts = self._context, self._context.action.lot
+        product = product_of(context.state, item_class)
+        if product is None:
+            raise Rejected("supply.unknown_product", field)
+        if product.manufacturer != context.organization:
+            raise Rejected("supply.not_manufacturer", field)
+        gtin = gtin_of(item_class)
+        named = facts is not None and item_class == class_of(gtin, facts)
+        expires_ms = facts.expires_ms if named and facts is not None else None
+        lot = lot_of(context.state, item_class) or LotEntry(
+            gtin, None, None, 0, None, 0, (), NO_HISTORY
+        )
+        if expires_ms is not None and lot.expires_ms != expires_ms:
+            self._check_expiry(lot, product, expires_ms)
+            lot = replace(lot, expires_ms=expires_ms)
+            context.state.write(lot_expiry_key(expires_ms, item_class), NUMBER, _LISTED)
+        self._lots[item_class] = lot
+        return lot
+
+    def _check_expiry(self, lot: LotEntry, product: ProductEntry, expires_ms: int) -> None:
+        if lot.expires_ms is not None:
+            raise Rejected("supply.lot_expiry_differs", "lot.expires_ms")
+        life_ms = product.shelf_life_ms
+        if life_ms is not None and expires_ms > self._context.action.event_time_ms + life_ms:
+            raise Rejected("supply.beyond_shelf_life", "lot.expires_ms")

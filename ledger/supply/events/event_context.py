@@ -1,0 +1,283 @@
+"""The state of one event during its execution, and what all effects share.
+
+That is: reading and writing items, checking custody and holds, naming the field of a rejection, and
+adding up what moves. The effects are the modules beside this one.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.request import Request
+from ledger.schema.goods import (
+    CONTAINER,
+    ITEM,
+    LOT,
+    ContainerEntry,
+    History,
+    ItemEntry,
+    SupplyCapture,
+    container_key,
+    item_key,
+    lot_key,
+)
+from ledger.schema.policies import SupplyPolicies, supply_policies
+from ledger.schema.supply_fields import EVENT_LOTS_MAX, Hold, ItemGroups, Status
+from ledger.state import Overlay
+from ledger.supply.custody import ORDER, holds_in, holds_of_class, loosened, lot_of
+from ledger.supply.events.steps import RETURNED, Rule
+from ledger.supply.histories import touched
+from ledger.supply.holdings import Moves
+from ledger.supply.naming import names_in
+from ledger.supply.quality.conditions import verdict_of
+from ledger.supply.quality.holds import refuse
+from ledger.supply.tallies import Tally
+
+_PACKING: Final = ("pack", "unpack", "attach", "detach")
+EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
+
+
+class EventContext:
+    """An event during its execution. `number` is that of the event, `organization` the sender's."""
+
+    __slots__ = (
+        "_class_holds",
+        "action",
+        "before",
+        "guard",
+        "moves",
+        "now_ms",
+        "number",
+        "organization",
+        "policies",
+        "request",
+        "rule",
+        "shipment",
+        "state",
+        "verdict",
+    )
+
+    def __init__(
+        self, request: Request, organization: str, action: SupplyCapture, rule: Rule, number: int
+    ) -> None:
+        self.request = request
+        self.state: Overlay = request.state
+        self.organization = organization
+        self.action = action
+        self.rule = rule
+        self.number = number
+        self.now_ms = request.block.timestamp_ms
+        self.policies: SupplyPolicies = supply_policies(request.state)
+        self.moves = Moves()
+        self.verdict = verdict_of(action)
+        """What the event says about its goods (`ledger.supply.quality.verdicts`)."""
+        self.shipment: int | None = None
+        """The shipment that the event is about, if it is exactly one."""
+        self.before: Status | None = None
+        """The status that all items had before a final event, if it was the same."""
+        self.guard: Callable[[str], None] | None = None
+        """Called with every item before it is touched."""
+        self._class_holds: dict[str, Hold | None] = {}
+
+    def named(self) -> Iterator[str]:
+        """The parent that an event names, and its items."""
+        if self.action.parent is not None:
+            yield self.action.parent
+        yield from names_in(self.action.items)
+
+    def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:
+        """Calls `touch` with every item; a rejection names its position below `field`."""
+        touch = self._guarded(touch)
+        for index, group in enumerate(groups):
+            stem = f"{group.stem}/" if group.stem else ""
+            at = 0
+            try:
+                for at, name in enumerate(group.names):  # noqa: B007 - where it stopped
+                    touch(stem + name)
+            except Rejected as refusal:
+                place = refusal.field or f"{field}[{index}].names[{at}]"
+                raise Rejected(refusal.code, place) from None
+
+    def at(self, field: str, touch: Callable[[str], None], item: str) -> None:
+        """Calls `touch` with `item`; a rejection names `field`."""
+        touch = self._guarded(touch)
+        try:
+            touch(item)
+        except Rejected as refusal:
+            raise Rejected(refusal.code, refusal.field or field) from None
+
+    def _guarded(self, touch: Callable[[str], None]) -> Callable[[str], None]:
+        guard = self.guard
+        if guard is None:
+            return touch
+
+        def guarded(item: str) -> None:
+            guard(item)
+            touch(item)
+
+        return guarded
+
+    def each_subject(self, touch: Callable[[str], None]) -> None:
+        """Calls `touch` with what an event is about: the parent if it names one, else its items.
+
+        Items beside a parent have to be inside it, and only get the event in their history.
+        """
+        parent = self.action.parent
+        if parent is None:
+            self.each(self.action.items, "items", touch)
+        else:
+            self.at("parent", touch, parent)
+            self.each(self.action.items, "items", self._seen_inside)
+
+    def _seen_inside(self, item: str) -> None:
+        entry = self.find(item)
+        outer = entry
+        while outer.packed is not None and outer.packed.container != self.action.parent:
+            outer = self.known(outer.packed.container)
+        if outer.packed is None:
+            raise Rejected("supply.not_in_container")
+        self.write(item, entry)
+
+    def amounts(self, *, check_held: bool) -> Tally:
+        """The amounts without serial numbers that an event names, of known lots. Those beside a
+        parent must be inside of it, and go along with it without being counted here; unless the
+        event is about what goes into it, or comes out."""
+        tally = Tally()
+        for index, quantity in enumerate(self.action.quantities):
+            item_class, field = quantity.item_class, f"quantities[{index}]"
+            lot = lot_of(self.state, item_class)
+            if lot is None or lot.amount is None:
+                raise Rejected("supply.unknown_item", f"{field}.item_class")
+            if lot.unit != quantity.amount.unit:
+                raise Rejected("supply.unit_differs", f"{field}.amount.unit")
+            if check_held:
+                self.check_class(item_class, f"{field}.item_class")
+            tally.pour(item_class, quantity.amount)
+            history = self.history(item_class, lot.history)
+            self.state.write(lot_key(item_class), LOT, replace(lot, history=history))
+        parent = self.action.parent
+        if parent is None or self.rule.effect in _PACKING:
+            return tally
+        inside = Tally(self.container(parent).contents).amounts
+        for index, item_class in enumerate(tally.amounts):
+            if inside.get(item_class, 0) < tally.amounts[item_class]:
+                raise Rejected("supply.not_in_container", f"quantities[{index}].amount")
+        return Tally()
+
+    def find(self, item: str) -> ItemEntry:
+        """The entry of an item. Refuses an unknown one, and one with a final status."""
+        entry = self.known(item)
+        if entry.status != "active":
+            raise Rejected("supply.final")
+        return entry
+
+    def known(self, item: str) -> ItemEntry:
+        """The entry of an item, whatever its status. Refuses an unknown one."""
+        entry = self.state.read(item_key(item), ITEM)
+        if entry is None or entry.status == "undone":
+            raise Rejected("supply.unknown_item")
+        packed = entry.packed
+        return entry if packed is None else loosened(self.state, entry, packed)
+
+    def in_hand(self, item: str) -> ItemEntry:
+        """The entry of an unpacked item in the custody of the organisation."""
+        entry = self.find(item)
+        self.check_loose(entry)
+        if entry.custodian != self.organization:
+            raise Rejected("supply.not_custodian")
+        return entry
+
+    def check_loose(self, entry: ItemEntry) -> None:
+        """Requires that an item is not packed, and not in transit."""
+        if entry.packed is not None:
+            raise Rejected("supply.packed")
+        if entry.shipment is not None:
+            raise Rejected("supply.in_transit")
+
+    def history(self, thing: str, history: History) -> History:
+        """The history of `thing`, with this event."""
+        return touched(self.state, thing, history, self.number)
+
+    def write(self, item: str, entry: ItemEntry) -> None:
+        """Writes an item, with this event in its history."""
+        history = touched(self.state, item, entry.history, self.number)
+        self.state.write(item_key(item), ITEM, replace(entry, history=history))
+
+    def container(self, item: str) -> ContainerEntry:
+        """The contents of an item."""
+        return self.state.read(container_key(item), CONTAINER) or EMPTY
+
+    def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
+        """Counts an item and everything in it."""
+        if entry.lot:
+            tally.count(entry.lot)
+        if entry.contains:
+            tally.add(self.container(item).contents)
+
+    def check_free(self, item: str, entry: ItemEntry) -> None:
+        """Requires that nothing holds an unpacked item or anything in it, and that nobody sells
+        what patients got a part of."""
+        if entry.holds:
+            found = [holds_in(entry.holds)[0], self._class_hold(entry.lot) if entry.lot else None]
+            refuse(min((each for each in found if each is not None), key=ORDER.index))
+        if entry.uses and self.rule.effect == "ship":
+            raise Rejected("supply.in_use")
+        if entry.lot:
+            self.check_class(entry.lot)
+        if entry.contains:
+            container = self.container(item)
+            for content in container.contents:
+                self.check_class(content.item_class)
+            if container.held:
+                raise Rejected("supply.held_inside")
+
+    def check_class(self, item_class: str, field: str = "") -> None:
+        """Requires that nothing holds a lot."""
+        hold = self._class_hold(item_class)
+        if hold is not None:
+            refuse(hold, field)
+
+    def _class_hold(self, item_class: str) -> Hold | None:
+        """The most serious hold on a lot; looked up once for each."""
+        if item_class not in self._class_holds:
+            holds = holds_of_class(self.state, item_class, self.now_ms)
+            self._class_holds[item_class] = holds[0] if holds else None
+        return self._class_holds[item_class]
+
+    def settle(self) -> None:
+        """Writes what was moved so far. Raises `Rejected` if there was not enough of it."""
+        fields = {
+            each.item_class: f"quantities[{index}].amount"
+            for index, each in enumerate(self.action.quantities)
+        }
+        self.moves.write(self.state, fields, held_too=self._moves_held)
+        self.moves = Moves()
+
+    @property
+    def _moves_held(self) -> bool:
+        """True if amounts that are held may be moved. A container could not keep them held."""
+        rule, action = self.rule, self.action
+        if rule.effect == "ship":
+            return action.declares_error or self.ships_held
+        may_be = rule.held and rule.effect not in {"pack", "attach"}
+        return action.declares_error or may_be
+
+    @property
+    def ships_held(self) -> bool:
+        """True if a shipment may contain held goods: its sender says that they are returned, or
+        that they must not be sold, and they stay held where they arrive."""
+        returned = self.action.disposition == RETURNED
+        return self.action.receiver is not None and (returned or self.verdict == "hold")
+
+    def check_lots(self, lots: int) -> None:
+        """Limits the number of lots that one event moves, and so what it writes beside its
+        items."""
+        if lots > EVENT_LOTS_MAX:
+            raise Rejected("supply.too_many_lots", "items")
+
+
+def is_empty(container: ContainerEntry) -> bool:
+    """True if a container has no contents."""
+    return not container.children and not container.loose

@@ -1,0 +1,118 @@
+"""Observations: events that move nothing and are added to the history of the items.
+
+The custodian can observe its items: in transit too, where the event says something against them.
+For steps of transport (`ledger.supply.events.steps`), so can both
+sides of a shipment, carriers and regulators. An organisation whose device measured an item can
+observe it wherever it is.
+"""
+
+from typing import Final
+
+from chain.errors import Rejected
+from chain.types import Role
+from ledger.authority import organization_of
+from ledger.schema.goods import (
+    ATTACHED,
+    HOLDING,
+    SHIPMENT,
+    ItemEntry,
+    device_key,
+    holding_key,
+    shipment_key,
+)
+from ledger.supply.amounts import millionths
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.tallies import Tally
+
+WITNESS_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
+
+
+def observe(context: EventContext) -> None:
+    """Records an observation of everything that an event names."""
+    context.each_subject(Witness(context).see)
+    see_amounts(context)
+
+
+def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
+    """Requires that the organisation has the amounts that an event names, and returns them."""
+    amounts = context.amounts(check_held=check_held)
+    for index, quantity in enumerate(context.action.quantities):
+        place = holding_key(quantity.item_class, context.organization)
+        holding = context.state.read(place, HOLDING)
+        wanted, there, held = amounts.amounts.get(quantity.item_class, 0), 0, 0
+        if holding is not None and holding.amount is not None:
+            there = millionths(holding.amount)
+            held = millionths(holding.held) if check_held and holding.held is not None else 0
+        if there < wanted:
+            raise Rejected("supply.not_enough", f"quantities[{index}].amount")
+        if there - held < wanted:
+            raise Rejected("supply.quarantined", f"quantities[{index}].amount")
+    return amounts
+
+
+class Witness:
+    """Checks whether the organisation may observe items. Reads each container once."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._outermost: dict[str, ItemEntry] = {}
+        self._party = context.rule.who == "party"
+        role = organization_of(context.state, context.organization).role
+        self._anywhere = self._party and role in WITNESS_ROLES
+        self._measured = _measured(context)
+
+    def see(self, item: str) -> None:
+        """Records an observation of one item."""
+        context = self._context
+        entry = context.find(item)
+        outer = entry if entry.packed is None else self._outer(entry.packed.container)
+        if outer.status != "active":
+            raise Rejected("supply.final")
+        if not self._anywhere and not (self._measured and self._is_measured(item, entry)):
+            self._check(outer)
+        context.write(item, entry)
+
+    def _outer(self, container: str) -> ItemEntry:
+        """The entry of the outermost container around `container`, or its own."""
+        found = self._outermost.get(container)
+        if found is None:
+            found = self._context.known(container)
+            if found.packed is not None:
+                found = self._outer(found.packed.container)
+            self._outermost[container] = found
+        return found
+
+    def _is_measured(self, item: str, entry: ItemEntry) -> bool:
+        """True if a device of the event is attached to the item or to a container around it."""
+        while item not in self._measured:
+            if entry.packed is None:
+                return False
+            item = entry.packed.container
+            entry = self._context.known(item)
+        return True
+
+    def _check(self, outer: ItemEntry) -> None:
+        context = self._context
+        is_ours = outer.custodian == context.organization
+        if is_ours and (outer.shipment is None or context.verdict == "hold"):
+            return
+        if outer.shipment is None:
+            raise Rejected("supply.not_custodian")
+        if not self._party:
+            raise Rejected("supply.in_transit")
+        shipment = context.state.read(shipment_key(outer.shipment), SHIPMENT)
+        assert shipment is not None, "items in transit are in a shipment"
+        if context.organization not in {shipment.sender, shipment.receiver}:
+            raise Rejected("supply.not_custodian")
+
+
+def _measured(context: EventContext) -> dict[str, None]:
+    """The items to which the devices are attached whose readings the event has."""
+    found: dict[str, None] = {}
+    for reading in context.action.readings:
+        if reading.device is None:
+            continue
+        attached = context.state.read(device_key(reading.device), ATTACHED)
+        if attached is not None:
+            found[attached.container] = None
+    return found

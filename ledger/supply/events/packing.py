@@ -1,0 +1,273 @@
+"""Packing and unpacking of containers (invariant 9 of docs/ledger.md).
+
+A container that is itself packed can be neither filled nor emptied. So an item has one container at
+a time, no container contains itself, and only the outermost one has a custodian. The contents of a
+container are summed by lot, which is all that moving it needs.
+"""
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import (
+    CONTAINER,
+    EMPTIED,
+    HELD_BY_EVENT,
+    HELD_EXCURSION,
+    ITEM,
+    ContainerEntry,
+    EmptiedEntry,
+    ItemEntry,
+    Packed,
+    container_key,
+    emptied_key,
+    item_key,
+)
+from ledger.schema.quality import EXCURSION, excursion_key
+from ledger.schema.supply_fields import MIXED_LOTS_MAX, NESTED_LEVELS_MAX
+from ledger.supply.custody import exposure_inside, gtin_of
+from ledger.supply.events.commissioning import label
+from ledger.supply.events.event_context import EventContext, is_empty
+from ledger.supply.quality.cold_chain import check_silence, worst_of
+from ledger.supply.quality.holds import check_bits, place_excursion
+from ledger.supply.tallies import Tally
+
+
+def pack(context: EventContext) -> None:
+    """Packs items and unpacked amounts into the parent, which is commissioned if it is unknown."""
+    filling = Filling(context)
+    context.each(context.action.items, "items", filling.add)
+    filling.pour(context.amounts(check_held=False))
+    filling.close()
+
+
+def unpack(context: EventContext) -> None:
+    """Takes what an event names out of the parent; everything if it names nothing."""
+    if context.action.items or context.action.quantities:
+        take_out(context)
+    else:
+        Emptying(context).empty()
+
+
+def take_out(context: EventContext) -> None:
+    """Takes what an event names out of the parent."""
+    emptying = Emptying(context)
+    context.each(context.action.items, "items", emptying.take)
+    emptying.pour(context.amounts(check_held=False))
+    emptying.close()
+
+
+def parent_of(context: EventContext) -> str:
+    """The container that an event names."""
+    assert context.action.parent is not None, "wellformed"
+    return context.action.parent
+
+
+class Filling:
+    """A container that is being filled."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._parent = parent_of(context)
+        context.at("parent", self._open, self._parent)
+
+    def _open(self, parent: str) -> None:
+        context = self._context
+        known = context.state.read(item_key(parent), ITEM)
+        is_new = known is None or known.status in {"decommissioned", "undone"}
+        if is_new and not gtin_of(parent):
+            self._entry = label(context, parent)
+        else:
+            self._entry = context.in_hand(parent)
+        self._container = context.container(parent)
+        self._packed = Packed(parent, self._container.filling, self._entry.exposure_ms)
+        self._tally = Tally(self._container.contents)
+        self._children = self._container.children
+        self._levels = self._container.levels
+        self._held = self._container.held
+        self._worst_ms = None if is_empty(self._container) else self._container.worst_ms
+
+    def add(self, item: str) -> None:
+        """Packs one item."""
+        if item == self._parent:
+            raise Rejected("supply.packed_in_itself")
+        context = self._context
+        entry = context.in_hand(item)
+        if entry.uses:
+            raise Rejected("supply.in_use")
+        levels, inner = 1, None
+        if entry.contains:
+            inner = context.container(item)
+            levels += inner.levels
+            self._held += inner.held
+            self._tally.add(inner.contents)
+        if entry.lot:
+            self._tally.count(entry.lot)
+        if entry.holds:
+            self._held += 1
+        if levels > self._levels:
+            if levels > NESTED_LEVELS_MAX:
+                raise Rejected("supply.too_deep")
+            self._levels = levels
+        worst_ms = worst_of(entry, inner)
+        if worst_ms is not None:
+            more_ms = worst_ms - self._packed.exposure_ms
+            if self._worst_ms is None or more_ms > self._worst_ms:
+                self._worst_ms = more_ms
+        self._children += 1
+        context.write(item, replace(entry, packed=self._packed))
+
+    def pour(self, loose: Tally) -> None:
+        """Packs amounts."""
+        self._context.moves.pack(loose, self._context.organization)
+        contents = loose.contents()
+        self._tally.add(contents)
+        inside = Tally(self._container.loose)
+        inside.add(contents)
+        self._loose = inside.contents()
+
+    def close(self) -> None:
+        """Writes the container."""
+        context = self._context
+        contents = self._tally.contents()
+        if len(contents) > MIXED_LOTS_MAX:
+            raise Rejected("supply.too_many_lots", "parent")
+        container = replace(
+            self._container,
+            children=self._children,
+            levels=self._levels,
+            held=self._held,
+            contents=contents,
+            loose=self._loose,
+            worst_ms=self._worst_ms or 0,
+        )
+        context.state.write(container_key(self._parent), CONTAINER, container)
+        context.write(self._parent, replace(self._entry, contains=True))
+
+
+class Emptying:
+    """A container that is being emptied, wholly or in part."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._parent = parent_of(context)
+        context.at("parent", self._open, self._parent)
+
+    def _open(self, parent: str) -> None:
+        context = self._context
+        if context.in_hand(parent).contains:
+            check_silence(context.state, parent, context.now_ms)
+        self._entry: ItemEntry = context.in_hand(parent)
+        self._container: ContainerEntry = context.container(parent)
+        self._taken = Tally()
+        self._children = self._container.children
+        self._held = self._container.held
+
+    def take(self, item: str) -> None:
+        """Takes out one item, which inherits the holds and the exposure of the container."""
+        context, parent = self._context, self._entry
+        entry = context.find(item)
+        packed = entry.packed
+        if packed is None or packed.container != self._parent:
+            raise Rejected("supply.not_in_container")
+        if entry.holds:
+            self._held -= 1
+        if entry.contains:
+            self._held -= context.container(item).held
+        context.tally(item, entry, self._taken)
+        self._children -= 1
+        cleared_ms = self._container.cleared_ms
+        exposure_ms = exposure_inside(entry, packed, parent.exposure_ms, cleared_ms)
+        freed = replace(
+            entry,
+            custodian=context.organization,
+            shipment=None,
+            packed=None,
+            holds=entry.holds | parent.holds,
+            exposure_ms=exposure_ms,
+        )
+        context.write(item, freed)
+        if parent.holds & HELD_EXCURSION:
+            excursion = context.state.read(excursion_key(self._parent), EXCURSION)
+            if excursion is not None:
+                place_excursion(context.state, item, excursion)
+
+    def pour(self, loose: Tally) -> None:
+        """Takes out amounts. Of all holds they can inherit only that by an event, so a container
+        that is held otherwise keeps them."""
+        context = self._context
+        inside = Tally(self._container.loose)
+        for index, quantity in enumerate(context.action.quantities):
+            self._check_loose()
+            item_class = quantity.item_class
+            if inside.amounts.get(item_class, 0) < loose.amounts[item_class]:
+                raise Rejected("supply.not_enough", f"quantities[{index}].amount")
+        self._free(loose)
+        contents = loose.contents()
+        inside.add(contents, -1)
+        self._taken.add(contents)
+        self._loose = inside.contents()
+
+    def close(self) -> None:
+        """Writes the container."""
+        left = Tally(self._container.contents)
+        left.add(self._taken.contents(), -1)
+        container = replace(
+            self._container,
+            children=self._children,
+            held=self._held,
+            contents=left.contents(),
+            loose=self._loose,
+        )
+        if is_empty(container):
+            container = replace(container, levels=0, worst_ms=0)
+        self._write(container)
+
+    def empty(self) -> None:
+        """Takes out everything at once, without writing the entries of the items.
+
+        They follow from the `EmptiedEntry` and the new number of the filling: see
+        `custody.loosened`.
+        """
+        context, container = self._context, self._container
+        if container.loose:
+            self._check_loose()
+        self._free(Tally(container.loose))
+        emptied = EmptiedEntry(
+            context.organization,
+            self._entry.holds,
+            self._entry.exposure_ms,
+            container.cleared_ms,
+            context.number,
+        )
+        context.state.write(emptied_key(self._parent, container.filling), EMPTIED, emptied)
+        self._write(
+            replace(
+                container,
+                filling=container.filling + 1,
+                children=0,
+                levels=0,
+                held=0,
+                contents=(),
+                loose=(),
+                worst_ms=0,
+            )
+        )
+
+    def _check_loose(self) -> None:
+        check_bits(self._entry.holds & ~HELD_BY_EVENT, "parent")
+
+    def _free(self, loose: Tally) -> None:
+        context = self._context
+        context.moves.pack(loose, context.organization, -1)
+        if self._entry.holds & HELD_BY_EVENT:
+            context.moves.judge(loose, context.organization)
+
+    def _write(self, container: ContainerEntry) -> None:
+        """Writes the container. When it is empty its excursion ends, because that concerned the
+        contents."""
+        context, entry = self._context, self._entry
+        if not entry.lot and is_empty(container):
+            context.state.write(excursion_key(self._parent), EXCURSION, None)
+            entry = replace(entry, holds=entry.holds & ~HELD_EXCURSION)
+        context.state.write(container_key(self._parent), CONTAINER, container)
+        context.write(self._parent, replace(entry, contains=True))

@@ -1,0 +1,225 @@
+"""Receiving: custody moves when the named receiver says so (invariant 8 of docs/ledger.md).
+
+Each item is received once; what a receipt does not name stays in transit. The sender may void what
+nobody has received.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import (
+    LOOSE,
+    LooseEntry,
+    ShipmentEntry,
+    shipment_loose_key,
+    shipments_loose_prefix,
+)
+from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.observing import Witness, see_amounts
+from ledger.supply.events.shipping import read_shipment, write_shipment
+from ledger.supply.holdings import under_way
+from ledger.supply.tallies import Tally
+
+RECEIPTS_MAX: Final = 16
+"""The latest receiving events in the entry of a shipment."""
+LOOSE_SHIPMENTS_MAX: Final = 64
+"""Shipments from which one received amount can be taken, the oldest first."""
+
+
+def receive(context: EventContext) -> None:
+    """Receives items and amounts; what the event does not name stays open in the shipment."""
+    arrivals = Arrivals(context, returning=False)
+    context.each_subject(arrivals.take)
+    arrivals.pour(context.organization)
+    arrivals.close()
+
+
+def accept(context: EventContext) -> None:
+    """Receives what is in transit, or observes what the organisation has already. One event cannot
+    do both."""
+    under = [False, False]
+    arrivals, witness = Arrivals(context, returning=False), Witness(context)
+
+    def take(item: str) -> None:
+        entry = context.find(item)
+        moving = entry.packed is None and entry.shipment is not None
+        under[moving] = True
+        if all(under):
+            raise Rejected("supply.not_in_transit")
+        if moving:
+            arrivals.take(item)
+        else:
+            witness.see(item)
+
+    context.each_subject(take)
+    if under[True] or not under[False]:
+        arrivals.pour(context.organization)
+    else:
+        see_amounts(context)
+    arrivals.close()
+
+
+def void(context: EventContext) -> None:
+    """Takes back what was shipped and not received."""
+    arrivals = Arrivals(context, returning=True)
+    context.each_subject(arrivals.take)
+    if context.action.quantities:
+        if context.action.receiver is None:
+            raise Rejected("supply.no_receiver", "receiver")
+        arrivals.pour(context.action.receiver)
+    arrivals.close()
+
+
+class _Arrival:
+    """The part of one shipment that arrives."""
+
+    def __init__(self, shipment: ShipmentEntry) -> None:
+        self.shipment = shipment
+        self.items = 0
+        self.carried = Tally()
+        self.loose = Tally()
+
+
+class Arrivals:
+    """What arrives with an event, by shipment: with the receiver or, if `returning`, back with the
+    sender."""
+
+    def __init__(self, context: EventContext, *, returning: bool) -> None:
+        self._context = context
+        self._returning = returning
+        self._arrivals: dict[int, _Arrival] = {}
+
+    def take(self, item: str) -> None:
+        """Receives, or returns, one item."""
+        context = self._context
+        entry = context.find(item)
+        if entry.packed is not None:
+            raise Rejected("supply.packed")
+        if entry.shipment is None:
+            raise Rejected("supply.not_in_transit")
+        arrival = self._arrival(entry.shipment)
+        if self._returning:
+            if arrival.shipment.sender != context.organization:
+                raise Rejected("supply.not_sender")
+        elif arrival.shipment.receiver != context.organization:
+            raise Rejected("supply.not_receiver")
+        context.tally(item, entry, arrival.carried)
+        arrival.items += 1
+        context.write(item, replace(entry, custodian=context.organization, shipment=None))
+
+    def pour(self, receiver: str) -> None:
+        """Receives, or returns, the amounts that the event names, which were in transit to
+        `receiver`."""
+        wanted = self._context.amounts(check_held=False)
+        for index, quantity in enumerate(self._context.action.quantities):
+            count = wanted.amounts.get(quantity.item_class, 0)
+            if count and self._pour(receiver, quantity.item_class, count) < count:
+                raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
+
+    def _pour(self, receiver: str, item_class: str, wanted: int) -> int:
+        """Takes up to `wanted` millionths from the oldest shipments, and returns how many it
+        found."""
+        state, found, looked = self._context.state, 0, 0
+        prefix = shipments_loose_prefix(receiver, item_class)
+        for key, entry in list(state.scan(prefix, LOOSE)):
+            arrival = self._arrival(int.from_bytes(key[len(prefix) :], "big"))
+            if self._returning and arrival.shipment.sender != self._context.organization:
+                continue
+            there = millionths(entry.amount)
+            part = min(there, wanted - found)
+            taken, left = (
+                amount_of(part, entry.amount.unit),
+                amount_of(there - part, entry.amount.unit),
+            )
+            assert taken is not None, "`part` is positive"
+            arrival.loose.pour(item_class, taken)
+            state.write(key, LOOSE, None if left is None else LooseEntry(left))
+            found += part
+            looked += 1
+            if found == wanted or looked == LOOSE_SHIPMENTS_MAX:
+                break
+        return found
+
+    def _arrival(self, number: int) -> _Arrival:
+        arrival = self._arrivals.get(number)
+        if arrival is None:
+            shipment = read_shipment(self._context.state, number)
+            arrival = self._arrivals[number] = _Arrival(shipment)
+        return arrival
+
+    def close(self) -> None:
+        """Writes the shipments, and moves the holdings."""
+        context, lots = self._context, 0
+        numbers = [number for number, each in self._arrivals.items() if each.items or each.loose]
+        for number in numbers:
+            arrival = self._arrivals[number]
+            shipment = arrival.shipment
+            way = under_way(shipment.sender, shipment.receiver)
+            context.moves.carry(arrival.carried, way, context.organization)
+            context.moves.pour(arrival.loose, way, context.organization)
+            lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
+            self._write(number, arrival)
+        context.check_lots(lots)
+        if len(numbers) == 1:
+            context.shipment = numbers[0]
+
+    def _write(self, number: int, arrival: _Arrival) -> None:
+        context, shipment = self._context, arrival.shipment
+        still = Tally(shipment.open)
+        still.add(arrival.carried.contents(), -1)
+        still.add(arrival.loose.contents(), -1)
+        left, items = still.contents(), shipment.items - arrival.items
+        received = shipment.received
+        if not self._returning:
+            received = (*received[1 - RECEIPTS_MAX :], context.number)
+        after = replace(
+            shipment,
+            open=left,
+            items=items,
+            received=received,
+            void=shipment.void or self._returning,
+        )
+        write_shipment(context.state, number, after)
+
+
+def return_all(context: EventContext, number: int, receipt: int) -> None:
+    """Takes back the receiving event `receipt`: what it received is in transit again."""
+    shipment, carried, count = read_shipment(context.state, number), Tally(), 0
+    sender, receiver = shipment.sender, shipment.receiver
+
+    def send_on(item: str) -> None:
+        nonlocal count
+        entry = context.in_hand(item)
+        context.tally(item, entry, carried)
+        count += 1
+        context.write(item, replace(entry, custodian=sender, shipment=number))
+
+    context.each_subject(send_on)
+    loose = context.amounts(check_held=False)
+    way = under_way(sender, receiver)
+    context.moves.carry(carried, context.organization, way)
+    context.moves.pour(loose, context.organization, way)
+    for content in loose.contents():
+        assert content.amount is not None, "`loose` has amounts only"
+        place = shipment_loose_key(receiver, content.item_class, number)
+        there, still = context.state.read(place, LOOSE), Tally()
+        still.pour(content.item_class, content.amount)
+        if there is not None:
+            still.pour(content.item_class, there.amount)
+        amount = amount_of(still.amounts[content.item_class], content.amount.unit)
+        assert amount is not None, "the sum is positive"
+        context.state.write(place, LOOSE, LooseEntry(amount))
+    is_open = Tally(shipment.open)
+    is_open.add(carried.contents())
+    is_open.add(loose.contents())
+    back = replace(
+        shipment,
+        open=is_open.contents(),
+        items=shipment.items + count,
+        received=tuple([each for each in shipment.received if each != receipt]),
+    )
+    write_shipment(context.state, number, back)
+    context.shipment = number

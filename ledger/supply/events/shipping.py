@@ -1,0 +1,126 @@
+"""Shipping: custody moves from one member towards another (invariant 8 of docs/ledger.md).
+
+It never moves by time: an overdue shipment only causes an alert. Only an outermost container or an
+unpacked item can be shipped; what is packed in it goes along without a write.
+"""
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.governance.succession import check_not_former
+from ledger.schema.goods import (
+    LOOSE,
+    NUMBER,
+    SHIPMENT,
+    LooseEntry,
+    NumberEntry,
+    ShipmentEntry,
+    shipment_due_key,
+    shipment_from_key,
+    shipment_key,
+    shipment_loose_key,
+    shipment_to_key,
+)
+from ledger.schema.identity import ORGANIZATION, organization_key
+from ledger.state import Overlay
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.finishing import finish_all
+from ledger.supply.events.steps import EXPORTED
+from ledger.supply.holdings import under_way
+from ledger.supply.tallies import Tally
+
+
+def ship(context: EventContext) -> None:
+    """Ships items and amounts to the named receiver, or exports them out of the consortium."""
+    receiver = context.action.receiver
+    if receiver is None:
+        if context.action.disposition != EXPORTED:
+            raise Rejected("supply.no_receiver", "receiver")
+        finish_all(context, "exported", before=("active",))
+        return
+    if context.state.read(organization_key(receiver), ORGANIZATION) is None:
+        raise Rejected("supply.unknown_receiver", "receiver")
+    check_not_former(context.state, receiver, "receiver")
+    may_be_held = context.ships_held
+    carried, count = Tally(), 0
+
+    def send(item: str) -> None:
+        nonlocal count
+        entry = context.in_hand(item)
+        if not may_be_held:
+            context.check_free(item, entry)
+        context.tally(item, entry, carried)
+        count += 1
+        context.write(item, replace(entry, shipment=context.number))
+
+    context.each_subject(send)
+    loose = context.amounts(check_held=not may_be_held)
+    way = under_way(context.organization, receiver)
+    context.moves.carry(carried, context.organization, way)
+    context.moves.pour(loose, context.organization, way)
+    _open(context, receiver, count, carried, loose)
+
+
+def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:
+    number, state = context.number, context.state
+    for quantity in loose.contents():
+        assert quantity.amount is not None, "`loose` has amounts only"
+        place = shipment_loose_key(receiver, quantity.item_class, number)
+        state.write(place, LOOSE, LooseEntry(quantity.amount))
+    carried.add(loose.contents())
+    contents = carried.contents()
+    context.check_lots(len(contents))
+    due_ms = context.now_ms + context.policies.transit_ms
+    shipment = ShipmentEntry(
+        sender=context.organization,
+        receiver=receiver,
+        shipped_ms=context.now_ms,
+        due_ms=due_ms,
+        shipped=contents,
+        open=contents,
+        items=count,
+        received=(),
+        void=False,
+    )
+    write_shipment(state, number, shipment)
+    context.shipment = number
+
+
+def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
+    """The shipment with this number."""
+    shipment = state.read(shipment_key(number), SHIPMENT)
+    assert shipment is not None, "items in transit are in a shipment"
+    return shipment
+
+
+def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None:
+    """Writes a shipment, and its three index entries while something of it is in transit."""
+    is_open = bool(shipment.open or shipment.items)
+    due = NumberEntry(shipment.due_ms) if is_open else None
+    place = shipment_due_key(shipment.due_ms, number)
+    state.write(shipment_key(number), SHIPMENT, shipment)
+    state.write(place, NUMBER, NumberEntry(number) if is_open else None)
+    state.write(shipment_from_key(shipment.sender, number), NUMBER, due)
+    state.write(shipment_to_key(shipment.receiver, number), NUMBER, due)
+
+
+def take_back(context: EventContext, number: int) -> None:
+    """Takes back the event that shipped a shipment, of which nothing was received."""
+    shipment, carried = read_shipment(context.state, number), Tally()
+    if shipment.received or shipment.void or shipment.open != shipment.shipped:
+        raise Rejected("supply.not_undoable", "event")
+
+    def return_one(item: str) -> None:
+        entry = context.find(item)
+        context.tally(item, entry, carried)
+        context.write(item, replace(entry, shipment=None))
+
+    context.each_subject(return_one)
+    loose = context.amounts(check_held=False)
+    way = under_way(shipment.sender, shipment.receiver)
+    context.moves.carry(carried, way, context.organization)
+    context.moves.pour(loose, way, context.organization)
+    for item_class in loose.amounts:
+        context.state.write(shipment_loose_key(shipment.receiver, item_class, number), LOOSE, None)
+    write_shipment(context.state, number, replace(shipment, open=(), items=0, void=True))
+    context.shipment = number

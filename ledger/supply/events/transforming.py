@@ -1,0 +1,49 @@
+"""Transformations: inputs are consumed, outputs commissioned (EPCIS 2.0, transformation events).
+
+Held inputs are refused, so that a recalled product cannot become one that is not. Outputs that have
+a GTIN must be products of the organisation. The ratio between inputs and outputs is not checked,
+because the units of different products cannot be compared.
+"""
+
+from ledger.schema.goods import LOT, LotEntry, lot_key
+from ledger.supply.custody import lot_of
+from ledger.supply.events.commissioning import make, unmake
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.finishing import finish_all, restore_all
+from ledger.supply.histories import NO_HISTORY
+from ledger.supply.outcomes import link, shared_lot
+
+
+def transform(context: EventContext) -> None:
+    """Consumes the inputs of an event and commissions its outputs."""
+    used = finish_all(context, "consumed", before=("active",)).classes()
+    context.settle()
+    action = context.action
+    made = make(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
+    _link(context, used, made, 1)
+
+
+def take_back_transformation(context: EventContext) -> None:
+    """Takes back what an event made, and restores what it consumed."""
+    action = context.action
+    made = unmake(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
+    context.settle()
+    used = restore_all(context, "consumed", "active").classes()
+    _link(context, used, made, -1)
+
+
+def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
+    """Links inputs to outputs: directly, or through the transformation that other events of the
+    organisation describe as well."""
+    state, transformation = context.state, context.action.transformation
+    if transformation is None:
+        link(state, used, made, change)
+        return
+    shared = shared_lot(context.organization, transformation)
+    if lot_of(state, shared) is None:
+        entry = LotEntry(None, None, None, 0, None, 0, (), NO_HISTORY)
+        state.write(lot_key(shared), LOT, entry)
+    if change > 0 and made:
+        context.check_class(shared, "transformation")
+    link(state, used, [shared], change)
+    link(state, [shared], made, change)

@@ -1,0 +1,149 @@
+"""Error declarations: an organisation takes back one of its events (invariant 13 of
+docs/ledger.md).
+
+The declaration is a copy of the event that says so (EPCIS 2.0, 7.4.1.4). An event is taken back as
+a whole, within the policy's time, and only while no later event about its items is in effect.
+Exposure and holds that the items got meanwhile stay. Event and declaration remain in the history
+and name each other.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import (
+    EVENT,
+    EVENTS_AT_HAND_MAX,
+    NUMBER,
+    EventEntry,
+    event_key,
+    event_number_key,
+)
+from ledger.supply.events.attaching import attach, take_off
+from ledger.supply.events.commissioning import unmake
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.facts import facts_of
+from ledger.supply.events.finishing import (
+    restore_all,
+    take_back_finish,
+    take_back_statement,
+    take_back_use,
+)
+from ledger.supply.events.packing import pack, parent_of, take_out
+from ledger.supply.events.receiving import return_all
+from ledger.supply.events.shipping import take_back
+from ledger.supply.events.transforming import take_back_transformation
+from ledger.supply.histories import latest
+
+EVENTS_LOOKED_AT_MAX: Final = EVENTS_AT_HAND_MAX
+"""How many of the latest events of an item are searched for the one to take back."""
+
+
+def undo(context: EventContext) -> int | None:
+    """Takes back the event of the organisation that a declaration names, and returns its number.
+
+    If there is none, the declaration is rejected or, if it is not binding, recorded as a statement.
+    """
+    action = context.action
+    key = event_number_key(action.event, context.request.author, binding=action.binding)
+    number = context.state.read(key, NUMBER)
+    if number is None:
+        if not action.binding:
+            return None
+        raise Rejected("supply.unknown_event", "event")
+    entry = context.state.read(event_key(number.number), EVENT)
+    assert entry is not None, "the index names events that exist"
+    _check(context, entry)
+    context.state.write(event_key(number.number), EVENT, replace(entry, error=context.number))
+    if entry.binding:
+        context.guard = _Guard(context, number.number).check
+        _reverse(context, number.number, entry)
+    else:
+        take_back_statement(context, number.number)
+    return number.number
+
+
+def _check(context: EventContext, entry: EventEntry) -> None:
+    if entry.error is not None or entry.declares_error:
+        raise Rejected("supply.declared_already", "event")
+    if entry.tag is not None and context.action.tag is None:
+        raise Rejected("supply.no_tag", "tag")
+    if entry.facts != facts_of(context.action):
+        raise Rejected("supply.declaration_differs", "event")
+    if context.now_ms > entry.recorded_ms + context.policies.undo_ms:
+        raise Rejected("supply.undo_too_late", "event")
+
+
+class _Guard:
+    """Requires that no later event about the items is in effect."""
+
+    def __init__(self, context: EventContext, number: int) -> None:
+        self._context = context
+        self._number = number
+        self._taken_back: dict[int, bool] = {}
+
+    def check(self, item: str) -> None:
+        """Requires that all later events of one item were taken back, or are declarations of
+        that."""
+        history = self._context.known(item).history
+        for number in latest(self._context.state, item, history, EVENTS_LOOKED_AT_MAX):
+            if number == self._number:
+                return
+            if not self._is_taken_back(number):
+                break
+        raise Rejected("supply.not_undoable")
+
+    def _is_taken_back(self, number: int) -> bool:
+        found = self._taken_back.get(number)
+        if found is None:
+            entry = self._context.state.read(event_key(number), EVENT)
+            assert entry is not None, "histories name events"
+            found = self._taken_back[number] = entry.error is not None
+        return found
+
+
+def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # noqa: C901, PLR0912 - one match
+    action = context.action
+    named = bool(action.items or action.quantities)
+    match context.rule.effect:
+        case "commission":
+            unmake(context, action.items, action.quantities, "items", "quantities")
+        case "pack":
+            take_out(context)
+        case "unpack" if named:
+            pack(context)
+        case "ship" if action.receiver is None:
+            restore_all(context, "exported", "active")
+        case "ship":
+            take_back(context, number)
+        case "receive" | "accept" if entry.shipment is not None:
+            return_all(context, entry.shipment, number)
+        case "finish" if entry.before is not None:
+            take_back_finish(context, number, entry.before)
+        case "use":
+            take_back_use(context, number)
+        case "transform":
+            take_back_transformation(context)
+        case "attach":
+            take_out(context)
+            take_off(context, parent_of(context), action.devices)
+        case "detach" if named or action.devices:
+            attach(context)
+        case "observe" | "accept":
+            _mark(context)
+        case _:
+            raise Rejected("supply.not_undoable", "event")
+
+
+def _mark(context: EventContext) -> None:
+    """Takes back an observation, which changed nothing: adds the declaration to the histories."""
+    context.guard = None
+
+    def touch(item: str) -> None:
+        context.write(item, context.known(item))
+
+    if context.action.parent is not None:
+        context.at("parent", touch, context.action.parent)
+    context.each(context.action.items, "items", touch)
+    context.amounts(check_held=False)

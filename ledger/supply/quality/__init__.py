@@ -1,0 +1,1 @@
+"""Recalls, quarantines, suspect reports and the cold chain."""

@@ -1,0 +1,260 @@
+"""The cold chain: what devices measured, and how long an item was outside of its temperature range.
+
+Readings of a device count for the item that it is attached to and everything in it. Time outside of
+the strictest range of the products inside adds to the exposure of that item, once, however many
+devices reported it; `ledger.supply.custody` adds it to the exposure of the contents. An item is
+held when its exposure exceeds the budget of a product, or when it was not measured for longer than
+a product allows (invariant 12 of docs/ledger.md).
+"""
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import (
+    ATTACHED,
+    CONTAINER,
+    ITEM,
+    ContainerEntry,
+    ItemEntry,
+    Span,
+    container_key,
+    device_key,
+    item_key,
+)
+from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.quality import ExcursionEntry
+from ledger.schema.supply_fields import Reading
+from ledger.state import EntryReader, Overlay
+from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
+from ledger.supply.events.event_context import EventContext, is_empty
+from ledger.supply.quality.holds import place_excursion
+
+OUTSIDE_MAX = 8
+"""The latest separate times outside that an item remembers, so that overlapping reports count
+once."""
+
+
+class Limits(NamedTuple):
+    """The strictest limits of all products in an item; see `ProductEntry`."""
+
+    low_mc: int
+    high_mc: int
+    excursion_ms_max: int
+    gap_ms_max: int | None
+
+
+def measure(context: EventContext) -> None:
+    """Applies the readings of an event to the items that it names.
+
+    Without a device that counts for them, a reading within the range of the products proves
+    nothing. One outside of it is a word of the custodian against the goods.
+    """
+    around: dict[str, None] = {}
+    for index, reading in enumerate(context.action.readings):
+        if not around:
+            around = _around(context)
+        field = f"readings[{index}]"
+        if reading.to_ms > context.now_ms + context.policies.future_ms:
+            raise Rejected("supply.future_event", f"{field}.to_ms")
+        device = reading.device
+        attached = None if device is None else context.state.read(device_key(device), ATTACHED)
+        is_there = attached is not None and attached.container in around
+        if attached is not None and is_there and _is_signed(context, reading):
+            if reading.to_ms > attached.since_ms:
+                from_ms = max(reading.from_ms, attached.since_ms)
+                take(context.state, attached.container, replace(reading, from_ms=from_ms))
+        elif _is_outside(context, reading):
+            context.verdict = "hold"
+        elif is_there:
+            raise Rejected("supply.foreign_device", f"{field}.device")
+        elif device is not None:
+            raise Rejected("supply.device_not_attached", f"{field}.device")
+
+
+def _is_signed(context: EventContext, reading: Reading) -> bool:
+    """True if the device signed its reading, or a service of its organisation."""
+    request, device = context.request, reading.device
+    principal = None if device is None else context.state.read(principal_key(device), PRINCIPAL)
+    assert principal is not None, "attached devices are enrolled"
+    serves = request.principal.kind == "service"
+    return request.sender == device or (serves and principal.organization == context.organization)
+
+
+def _is_outside(context: EventContext, reading: Reading) -> bool:
+    """True if a temperature is outside of the range of anything that an event names."""
+    looked_at: dict[str, None] = {}
+    for item in context.named():
+        entry = context.known(item)
+        if entry.contains or entry.lot not in looked_at:
+            looked_at[entry.lot] = None
+            inside = context.container(item) if entry.contains else None
+            limits = limits_of(context.state, entry, inside)
+            if limits is not None and _exceeds(reading, limits):
+                return True
+    return False
+
+
+def _exceeds(reading: Reading, limits: Limits) -> bool:
+    return reading.min_mc < limits.low_mc or reading.max_mc > limits.high_mc
+
+
+def _around(context: EventContext) -> dict[str, None]:
+    """The items that an event names, and all containers around them."""
+    found: dict[str, None] = {}
+
+    def add(item: str) -> None:
+        while item not in found:
+            entry = context.known(item)
+            found[item] = None
+            if entry.packed is None:
+                return
+            item = entry.packed.container
+
+    if context.action.parent is not None:
+        context.at("parent", add, context.action.parent)
+    context.each(context.action.items, "items", add)
+    return found
+
+
+def limits_of(
+    state: EntryReader, entry: ItemEntry, container: ContainerEntry | None
+) -> Limits | None:
+    """The limits of an item and everything in it; None if no product has a temperature range."""
+    classes = [entry.lot] if entry.lot else []
+    if container is not None:
+        classes.extend(content.item_class for content in container.contents)
+    found: Limits | None = None
+    for gtin in dict.fromkeys(gtin_of(each) for each in classes):
+        product = product_of(state, f"01/{gtin}")
+        if product is not None and product.range_mc is not None:
+            low_mc, high_mc = product.range_mc
+            limits = Limits(low_mc, high_mc, product.excursion_ms_max, product.gap_ms_max)
+            found = limits if found is None else _stricter(found, limits)
+    return found
+
+
+def _stricter(left: Limits, right: Limits) -> Limits:
+    gaps = [each.gap_ms_max for each in (left, right) if each.gap_ms_max is not None]
+    return Limits(
+        max(left.low_mc, right.low_mc),
+        min(left.high_mc, right.high_mc),
+        min(left.excursion_ms_max, right.excursion_ms_max),
+        min(gaps, default=None),
+    )
+
+
+def take(state: Overlay, item: str, reading: Reading) -> None:
+    """Applies a reading of a device at `item`. A single point in time that is outside counts for
+    the whole time since the previous report."""
+    entry, container = item_of(state, item), container_of(state, item)
+    assert entry is not None, "devices are attached to known items"
+    limits = limits_of(state, entry, container)
+    reported_ms = container.reported_ms
+    measured = replace(container, reported_ms=max(reported_ms or 0, reading.to_ms))
+    if limits is None:
+        state.write(container_key(item), CONTAINER, measured)
+        return
+    gap = _is_gap(limits, reported_ms, reading.from_ms)
+    outside = _exceeds(reading, limits)
+    since_ms = reading.from_ms
+    if outside:
+        if reading.from_ms == reading.to_ms and reported_ms is not None:
+            since_ms = min(since_ms, reported_ms)
+        spans, more_ms = added(container.outside, since_ms, reading.to_ms)
+        measured = replace(measured, outside=spans)
+        entry = replace(entry, exposure_ms=entry.exposure_ms + more_ms)
+        state.write(item_key(item), ITEM, entry)
+    state.write(container_key(item), CONTAINER, measured)
+    if outside:
+        _raise_worst(state, entry, measured)
+    _hold_if_exceeded(state, item, reading, limits, outside=outside, gap=gap, since_ms=since_ms)
+
+
+def _is_gap(limits: Limits, reported_ms: int | None, until_ms: int) -> bool:
+    return (
+        limits.gap_ms_max is not None
+        and reported_ms is not None
+        and until_ms > reported_ms + limits.gap_ms_max
+    )
+
+
+def _hold_if_exceeded(
+    state: Overlay,
+    item: str,
+    reading: Reading,
+    limits: Limits,
+    *,
+    outside: bool,
+    gap: bool,
+    since_ms: int,
+) -> None:
+    custody, container = custody_of(state, item), container_of(state, item)
+    assert custody is not None, "it was there a moment ago"
+    around_ms = custody.exposure_ms - custody.entry.exposure_ms
+    exposure_ms = around_ms + (worst_of(custody.entry, container) or 0)
+    if gap or (outside and exposure_ms > limits.excursion_ms_max):
+        excursion = ExcursionEntry(
+            custodian=custody.custodian,
+            device=reading.device,
+            since_ms=since_ms,
+            exposure_ms=max(exposure_ms, 0),
+            unmeasured=gap,
+            disposal=None,
+            disposed_ms=None,
+        )
+        place_excursion(state, item, excursion)
+
+
+def check_silence(state: Overlay, item: str, now_ms: int) -> None:
+    """Holds an item whose devices were silent for too long. Called before anything is taken out."""
+    entry, container = item_of(state, item), state.read(container_key(item), CONTAINER)
+    if entry is None or container is None or not container.devices:
+        return
+    limits = limits_of(state, entry, container)
+    if limits is not None and _is_gap(limits, container.reported_ms, now_ms):
+        assert container.reported_ms is not None, "`attach` sets it"
+        since_ms = container.reported_ms
+        silent = Reading(container.devices[0], since_ms, now_ms, limits.low_mc, limits.high_mc)
+        _hold_if_exceeded(state, item, silent, limits, outside=False, gap=True, since_ms=since_ms)
+
+
+def added(outside: tuple[Span, ...], from_ms: int, to_ms: int) -> tuple[tuple[Span, ...], int]:
+    """`outside` with another time, sorted and without overlaps, and by how much that adds to it."""
+    start_ms, end_ms, known_ms = from_ms, to_ms, 0
+    apart: list[Span] = []
+    for span in outside:
+        if span.to_ms < start_ms or span.from_ms > end_ms:
+            apart.append(span)
+        else:
+            known_ms += span.to_ms - span.from_ms
+            start_ms, end_ms = min(start_ms, span.from_ms), max(end_ms, span.to_ms)
+    spans = sorted([*apart, Span(start_ms, end_ms)], key=lambda span: span.from_ms)
+    return tuple(spans[-OUTSIDE_MAX:]), end_ms - start_ms - known_ms
+
+
+def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
+    """The longest exposure of an item and anything in it, by their own entries; None for an empty
+    container."""
+    own_ms = entry.exposure_ms if entry.lot else None
+    if container is None or is_empty(container):
+        return own_ms
+    inside_ms = entry.exposure_ms + container.worst_ms
+    return inside_ms if own_ms is None else max(own_ms, inside_ms)
+
+
+def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) -> None:
+    """Raises `worst_ms` of the containers around a packed item to its exposure."""
+    worst_ms = worst_of(entry, container)
+    if worst_ms is None:
+        return
+    while entry.packed is not None:
+        place = entry.packed.container
+        around, outer = container_of(state, place), item_of(state, place)
+        assert outer is not None, "containers are commissioned"
+        more_ms = worst_ms - entry.packed.exposure_ms
+        if more_ms <= around.worst_ms:
+            return
+        state.write(container_key(place), CONTAINER, replace(around, worst_ms=more_ms))
+        entry, worst_ms = outer, outer.exposure_ms + more_ms

@@ -1,0 +1,163 @@
+"""Rules for quarantines of items, lots and products.
+
+Every organisation places its own, so the custodian cannot end one that the manufacturer or a
+regulator ordered. The bits of the held item say in which role it was placed (`HELD_BY_CUSTODIAN`,
+…), and what is taken out of a held container inherits them. The entries say who placed it, why and
+when.
+"""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.authority import is_regulator
+from ledger.ids import organization_owner
+from ledger.request import Request
+from ledger.schema.goods import (
+    HELD_BY_CUSTODIAN,
+    HELD_BY_EVENT,
+    HELD_BY_MAKER,
+    HELD_BY_REGULATOR,
+)
+from ledger.schema.quality import (
+    QUARANTINE,
+    QuarantineEntry,
+    QuarantinePlace,
+    QuarantineRelease,
+    quarantine_key,
+    quarantines_prefix,
+)
+from ledger.schema.supply_fields import Right
+from ledger.supply.custody import custody_of, item_of
+from ledger.supply.holdings import hold_amount
+from ledger.supply.naming import is_class
+from ledger.supply.quality.classes import change_holds
+from ledger.supply.quality.holds import lift_hold, place_hold
+from ledger.supply.quality.roles import (
+    PERSON_KINDS,
+    SITE_KINDS,
+    active,
+    decides_for,
+    maker_of_class,
+    maker_of_item,
+    signs_for,
+)
+
+BITS: Final[Mapping[Right, int]] = MappingProxyType(
+    {
+        "custodian": HELD_BY_CUSTODIAN,
+        "manufacturer": HELD_BY_MAKER,
+        "regulator": HELD_BY_REGULATOR,
+    }
+)
+
+
+def place(request: Request, action: QuarantinePlace) -> None:
+    """The custodian holds an item; a manufacturer or regulator an item, a lot or a product."""
+    organization = signs_for(request, SITE_KINDS)
+    if organization is None:
+        raise Rejected("quarantine.not_permitted", "subject")
+    rights = _rights(request, action.subject, organization)
+    if not rights:
+        raise Rejected("quarantine.not_permitted", "subject")
+    key = quarantine_key(action.subject, request.author)
+    if request.state.read(key, QUARANTINE) is not None:
+        raise Rejected("quarantine.in_force", "subject")
+    now_ms = request.block.timestamp_ms
+    entry = QuarantineEntry(organization, rights[0], action.reason, now_ms, action.note)
+    request.state.write(key, QUARANTINE, entry)
+    if is_class(action.subject):
+        change_holds(request, action.subject, bit=BITS[rights[0]], held=True)
+    else:
+        place_hold(request.state, action.subject, BITS[rights[0]])
+
+
+def release(request: Request, action: QuarantineRelease) -> None:
+    """A person of the organisation that placed it, or of a regulator, lifts a quarantine.
+
+    An item that inherited the hold from a container has no entry. An organisation that has the same
+    role for the item now can lift it, and names itself in the action. Whatever a custodian releases
+    is no longer held by its events either (`ledger.supply.quality.conditions`): an item, or the unpacked
+    amount of a lot that `action.organization` has in hand.
+    """
+    organization = signs_for(request, PERSON_KINDS)
+    if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
+        raise Rejected("quarantine.not_permitted", "subject")
+    key = quarantine_key(action.subject, organization_owner(action.organization))
+    entry = request.state.read(key, QUARANTINE)
+    by_event = _is_held_by_event(request, action.subject, organization)
+    amount_released = is_class(action.subject) and hold_amount(
+        request.state, action.subject, action.organization, held=False
+    )
+    lifted: tuple[Right, ...] = ()
+    if entry is not None:
+        request.state.write(key, QUARANTINE, None)
+        lifted = (entry.right,)
+    elif not amount_released:
+        lifted = _brought(request, action.subject, organization)
+        if not (lifted or by_event):
+            raise Rejected("quarantine.unknown", "subject")
+    placed = _placed(request, action.subject)
+    for right in lifted:
+        if right not in placed:
+            _lift(request, action.subject, BITS[right])
+    if by_event:
+        lift_hold(request.state, action.subject, HELD_BY_EVENT)
+
+
+def _brought(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
+    """The roles in which an item is held without an entry and that the sender has now; a regulator
+    has all of them."""
+    entry = None if is_class(subject) else item_of(request.state, subject)
+    if entry is None:
+        raise Rejected("quarantine.unknown", "subject")
+    rights = tuple(BITS) if is_regulator(request) else _rights(request, subject, organization)
+    placed = _placed(request, subject)
+    return tuple(each for each in rights if entry.holds & BITS[each] and each not in placed)
+
+
+def _is_held_by_event(request: Request, subject: str, organization: str) -> bool:
+    """True for an item that an event holds, if the organisation can release it."""
+    found = None if is_class(subject) else custody_of(request.state, subject)
+    return (
+        found is not None
+        and bool(found.entry.holds & HELD_BY_EVENT)
+        and (found.custodian == organization or is_regulator(request))
+    )
+
+
+def _placed(request: Request, subject: str) -> list[Right]:
+    prefix = quarantines_prefix(subject)
+    return [entry.right for _, entry in request.state.scan(prefix, QUARANTINE)]
+
+
+def _lift(request: Request, subject: str, bit: int) -> None:
+    if is_class(subject):
+        change_holds(request, subject, bit=bit, held=False)
+    else:
+        lift_hold(request.state, subject, bit)
+
+
+def _rights(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
+    """The roles in which an organisation may hold `subject`, the strongest first."""
+    maker, custodian = _parties(request, subject)
+    rights: list[Right] = []
+    if is_regulator(request):
+        rights.append("regulator")
+    if organization == maker:
+        rights.append("manufacturer")
+    if organization == custodian:
+        rights.append("custodian")
+    return tuple(rights)
+
+
+def _parties(request: Request, subject: str) -> tuple[str | None, str | None]:
+    """The manufacturer and the custodian of `subject`."""
+    if is_class(subject):
+        maker = maker_of_class(request.state, subject)
+        if maker is None:
+            raise Rejected("supply.unknown_product", "subject")
+        return maker, None
+    found = active(request.state, subject, "subject")
+    return maker_of_item(request.state, subject, found.entry), found.custodian

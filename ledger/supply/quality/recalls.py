@@ -1,0 +1,178 @@
+"""Rules for recalls of lots and products.
+
+A recall is written to the lots and products in its scope, not to items. So it reaches what is in
+transit, packed or not commissioned yet, with one write for each lot. It goes on to every lot that
+was made from them, and from these: nothing is added to that while it does, because recalled goods
+are not transformed. Each site finds its patients off the chain, by the tags of its dispenses, and
+acknowledges with counts.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.authority import is_regulator
+from ledger.request import Request
+from ledger.schema.goods import LOT, PRODUCT, Recalled, lot_key, product_key
+from ledger.schema.quality import (
+    ACKNOWLEDGEMENT,
+    COVERED,
+    RECALL,
+    AcknowledgementEntry,
+    Ahead,
+    CoveredEntry,
+    RecallAcknowledge,
+    RecallClose,
+    RecallEntry,
+    RecallOpen,
+    recall_acknowledgement_key,
+    recall_covered_key,
+    recall_key,
+)
+from ledger.state import Overlay
+from ledger.supply.custody import lot_of
+from ledger.supply.naming import gtin_of, is_class, is_product
+from ledger.supply.outcomes import next_outcome, whole_product
+from ledger.supply.quality.classes import recall_class, with_recall
+from ledger.supply.quality.roles import (
+    QUALITY_KINDS,
+    SITE_KINDS,
+    decides_for,
+    maker_of_class,
+    signs_for,
+)
+
+FOLLOWED_MAX: Final = 256
+"""Links from lots to what was made from them that one action follows."""
+
+
+def open_recall(request: Request, action: RecallOpen) -> None:
+    """The quality unit of the manufacturer of the whole scope, or of a regulator, opens a recall,
+    or continues one that has more to follow."""
+    organization = signs_for(request, QUALITY_KINDS)
+    if organization is None:
+        raise Rejected("recall.not_permitted", "recall")
+    known = request.state.read(recall_key(action.recall), RECALL)
+    if known is None:
+        entry = _open(request, action, organization)
+    elif (
+        known.ahead is not None
+        and not known.lifted
+        and (known.organization, known.scope) == (organization, action.scope)
+    ):
+        entry = known
+    else:
+        raise Rejected("recall.exists", "recall")
+    # Before it is followed: a lot is held by the recalls that exist.
+    request.state.write(recall_key(action.recall), RECALL, entry)
+    if entry.ahead is not None:
+        followed = _follow(request.state, action.recall, entry, entry.ahead)
+        request.state.write(recall_key(action.recall), RECALL, followed)
+
+
+def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntry:
+    regulator = is_regulator(request)
+    for index, item_class in enumerate(action.scope):
+        field = f"scope[{index}]"
+        maker = maker_of_class(request.state, item_class)
+        if maker is None or not is_class(item_class):
+            raise Rejected("supply.unknown_product", field)
+        if maker != organization and not regulator:
+            raise Rejected("recall.not_permitted", field)
+        recall_class(request, item_class, action.recall, field)
+        covered = CoveredEntry(item_class, None)
+        request.state.write(recall_covered_key(action.recall, index), COVERED, covered)
+    return RecallEntry(
+        organization,
+        action.scope,
+        action.recall_class,
+        request.block.timestamp_ms,
+        closed_ms=None,
+        lifted=False,
+        note=action.note,
+        covered=len(action.scope),
+        ahead=Ahead(0, "") if action.outcomes else None,
+    )
+
+
+def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
+    """Extends a recall to what was made from the goods that it covers, from `ahead` on."""
+    covered, position, outcome = entry.covered, ahead.position, ahead.outcome
+    for _ in range(FOLLOWED_MAX):
+        if position == covered:
+            return replace(entry, covered=covered, ahead=None)
+        source = state.read(recall_covered_key(recall, position), COVERED)
+        assert source is not None, "positions are filled in order"
+        found = next_outcome(state, _links_of(source), outcome)
+        if found is None:
+            position, outcome = position + 1, ""
+            continue
+        outcome, is_made = found
+        if is_made and not _is_covered(state, outcome, recall):
+            origin = source.source or source.item_class
+            lot = lot_of(state, outcome)
+            assert lot is not None, "transformations write the lots that they make"
+            recalled = Recalled(recall, origin)
+            recalls = with_recall(state, lot.recalls, recalled, entry.organization, "scope")
+            state.write(lot_key(outcome), LOT, replace(lot, recalls=recalls))
+            key = recall_covered_key(recall, covered)
+            state.write(key, COVERED, CoveredEntry(outcome, origin))
+            covered += 1
+    return replace(entry, covered=covered, ahead=Ahead(position, outcome))
+
+
+def _links_of(covered: CoveredEntry) -> str:
+    """The source whose links lead on from something that a recall covers."""
+    gtin = gtin_of(covered.item_class)
+    named = covered.source is None and is_product(covered.item_class)
+    return whole_product(gtin) if named and gtin is not None else covered.item_class
+
+
+def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
+    lot, gtin = lot_of(state, item_class), gtin_of(item_class)
+    product = None if gtin is None else state.read(product_key(gtin), PRODUCT)
+    on_lot = () if lot is None else lot.recalls
+    on_product = () if product is None else product.recalls
+    return any(each.recall == recall for each in on_lot + on_product)
+
+
+def acknowledge(request: Request, action: RecallAcknowledge) -> None:
+    """An organisation states what it found. It can do so again while the recall is open."""
+    if signs_for(request, SITE_KINDS) is None:
+        raise Rejected("recall.not_permitted", "recall")
+    if _read(request, action.recall).closed_ms is not None:
+        raise Rejected("recall.closed", "recall")
+    entry = AcknowledgementEntry(
+        action.held,
+        action.dispensed,
+        action.resolved,
+        action.notified,
+        request.block.timestamp_ms,
+    )
+    key = recall_acknowledgement_key(action.recall, request.author)
+    request.state.write(key, ACKNOWLEDGEMENT, entry)
+
+
+def close(request: Request, action: RecallClose) -> None:
+    """The organisation that opened a recall, or a regulator, closes it.
+
+    A closed recall can still be lifted, in case it turns out to be a mistake.
+    """
+    entry = _read(request, action.recall)
+    if not decides_for(request, QUALITY_KINDS, entry.organization):
+        raise Rejected("recall.not_permitted", "recall")
+    closed_ms = entry.closed_ms
+    if closed_ms is None:
+        closed_ms = request.block.timestamp_ms
+    elif entry.lifted or not action.lift:
+        raise Rejected("recall.closed", "recall")
+    ended = replace(entry, closed_ms=closed_ms, lifted=action.lift)
+    request.state.write(recall_key(action.recall), RECALL, ended)
+
+
+def _read(request: Request, recall: bytes) -> RecallEntry:
+    entry = request.state.read(recall_key(recall), RECALL)
+    if entry is None:
+        raise Rejected("recall.unknown", "recall")
+    return entry

@@ -1,0 +1,131 @@
+"""Rules for reports of suspect items: counterfeit, stolen, diverted or tampered with.
+
+Every organisation can report an item, even one that the ledger does not know, as counterfeits often
+are. Only a report by the custodian, the manufacturer or a regulator holds it, so that nobody can
+stop the goods of others. The manufacturer closes reports (`ledger.supply.quality.verifications`).
+
+Goods without serial numbers are reported by lot. The manufacturer or a regulator holds all of it,
+and any other organisation the unpacked amount that it has in hand, as its events do.
+"""
+
+from hashlib import sha256
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.authority import is_regulator
+from ledger.request import Request
+from ledger.schema.goods import HELD_SUSPECT
+from ledger.schema.quality import (
+    SUSPECT,
+    SUSPICION,
+    SuspectEntry,
+    SuspectReport,
+    SuspicionEntry,
+    suspect_hold_key,
+    suspect_key,
+    suspicion_key,
+)
+from ledger.schema.supply_fields import SuspectReason
+from ledger.state import EntryReader
+from ledger.supply.custody import custody_of, item_of
+from ledger.supply.holdings import hold_amount
+from ledger.supply.naming import is_class
+from ledger.supply.quality.classes import change_holds, own_holds
+from ledger.supply.quality.holds import lift_hold, place_hold
+from ledger.supply.quality.roles import (
+    SITE_KINDS,
+    check_serial,
+    maker_of_class,
+    maker_of_item,
+    signs_for,
+)
+
+_VERDICT: Final = b"verdict on a suspect item"
+_ID_BYTES: Final = 16
+
+
+def report(request: Request, action: SuspectReport) -> None:
+    """An organisation reports an item. Holds it if the reporter is entitled to that."""
+    organization = signs_for(request, SITE_KINDS)
+    if organization is None:
+        raise Rejected("suspect.not_permitted", "report")
+    if request.state.read(suspect_key(action.report), SUSPECT) is not None:
+        raise Rejected("suspect.exists", "report")
+    check_serial(request.state, action.item, "item")
+    entry = _keep(request, action.report, organization, action.item, action.reason, action.note)
+    if is_class(action.item):
+        maker = maker_of_class(request.state, action.item)
+        if maker is not None and (organization == maker or is_regulator(request)):
+            _hold(request, entry)
+        else:
+            hold_amount(request.state, action.item, organization, held=True)
+        return
+    found = custody_of(request.state, action.item)
+    if found is None or found.status != "active":
+        return
+    maker = maker_of_item(request.state, action.item, found.entry)
+    if organization in {found.custodian, maker} or is_regulator(request):
+        _hold(request, entry)
+
+
+def _hold(request: Request, report: SuspectEntry) -> None:
+    """Holds what a report is about. Whoever scans it is told the reason."""
+    if is_class(report.item):
+        change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
+    else:
+        place_hold(request.state, report.item, HELD_SUSPECT)
+    request.state.write(suspect_hold_key(report.item), SUSPECT, report)
+
+
+def doubt(
+    request: Request, verification: bytes, maker: str, item: str, reason: SuspectReason
+) -> None:
+    """Adds the verdict of a manufacturer to the reports, and holds the item."""
+    report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
+    entry = _keep(request, report, maker, item, reason, None)
+    found = custody_of(request.state, item)
+    if is_class(item) or (found is not None and found.status == "active"):
+        _hold(request, entry)
+
+
+def clear(request: Request, item: str) -> None:
+    """Closes all reports of an item that was found genuine, with one write, and lifts their
+    hold."""
+    before = suspicions_cleared(request, item)
+    entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
+    request.state.write(suspicion_key(item), SUSPICION, entry)
+    if not is_held_as_suspect(request.state, item):
+        return
+    if is_class(item):
+        change_holds(request, item, bit=HELD_SUSPECT, held=False)
+    else:
+        lift_hold(request.state, item, HELD_SUSPECT)
+
+
+def is_held_as_suspect(state: EntryReader, item: str) -> bool:
+    """True if a report or a verdict holds the item, or the lot or product, itself."""
+    if is_class(item):
+        return bool(own_holds(state, item) & HELD_SUSPECT)
+    entry = item_of(state, item)
+    return entry is not None and bool(entry.holds & HELD_SUSPECT)
+
+
+def suspicions_cleared(request: Request, item: str) -> int:
+    """How often the item was found genuine."""
+    entry = request.state.read(suspicion_key(item), SUSPICION)
+    return 0 if entry is None else entry.cleared
+
+
+def _keep(
+    request: Request,
+    report: bytes,
+    organization: str,
+    item: str,
+    reason: SuspectReason,
+    note: bytes | None,
+) -> SuspectEntry:
+    now_ms = request.block.timestamp_ms
+    cleared = suspicions_cleared(request, item)
+    entry = SuspectEntry(organization, item, reason, now_ms, cleared, note)
+    request.state.write(suspect_key(report), SUSPECT, entry)
+    return entry

@@ -1,0 +1,104 @@
+"""Rules for verifications: questions about a pack, which its manufacturer answers.
+
+The item is named as on its label, by its lot if it has no serial number; the ledger need not know
+it. The manufacturer is that of the GTIN in the name or, for a container, that of everything in it.
+"""
+
+import msgspec
+
+from chain.errors import Rejected
+from ledger.governance.succession import acting_for, check_not_former
+from ledger.ids import organization_owner
+from ledger.request import Request
+from ledger.schema.goods import NUMBER, NumberEntry
+from ledger.schema.quality import (
+    VERIFICATION,
+    VerificationEntry,
+    VerificationRequest,
+    VerificationRespond,
+    verification_key,
+    verification_open_key,
+)
+from ledger.supply.custody import item_of
+from ledger.supply.quality.roles import (
+    QUALITY_KINDS,
+    SITE_KINDS,
+    check_serial,
+    maker_of_item,
+    signs_for,
+)
+from ledger.supply.quality.suspects import clear, doubt, is_held_as_suspect
+
+
+def ask(request: Request, action: VerificationRequest) -> None:
+    """An organisation asks the manufacturer about an item."""
+    organization = signs_for(request, SITE_KINDS)
+    if organization is None:
+        raise Rejected("verification.not_permitted", "verification")
+    if request.state.read(verification_key(action.verification), VERIFICATION) is not None:
+        raise Rejected("verification.exists", "verification")
+    check_serial(request.state, action.item, "item")
+    entry = item_of(request.state, action.item)
+    maker = maker_of_item(request.state, action.item, entry)
+    if maker is None:
+        raise Rejected("verification.no_manufacturer", "item")
+    check_not_former(request.state, maker, "item")
+    now_ms = request.block.timestamp_ms
+    asked = VerificationEntry(
+        organization,
+        maker,
+        action.item,
+        action.lot,
+        now_ms,
+        verdict=None,
+        responded_ms=None,
+        note=None,
+    )
+    request.state.write(verification_key(action.verification), VERIFICATION, asked)
+    waiting = verification_open_key(organization_owner(maker), now_ms, action.verification)
+    request.state.write(waiting, NUMBER, NumberEntry(0))
+
+
+def respond(request: Request, action: VerificationRespond) -> None:
+    """The manufacturer answers. Software may do so, but only a person clears a suspect item."""
+    asked = request.state.read(verification_key(action.verification), VERIFICATION)
+    if asked is None:
+        raise Rejected("verification.unknown", "verification")
+    maker = signs_for(request, SITE_KINDS)
+    if maker is None or maker != acting_for(request.state, asked.manufacturer):
+        raise Rejected("verification.not_permitted", "verification")
+    if asked.verdict is not None:
+        raise Rejected("verification.answered", "verification")
+    now_ms = request.block.timestamp_ms
+    answer = msgspec.structs.replace(
+        asked, manufacturer=maker, verdict=action.verdict, responded_ms=now_ms, note=action.note
+    )
+    request.state.write(verification_key(action.verification), VERIFICATION, answer)
+    owner = organization_owner(asked.manufacturer)
+    waiting = verification_open_key(owner, asked.requested_ms, action.verification)
+    request.state.write(waiting, NUMBER, None)
+    _take_effect(request, action, answer)
+
+
+def _take_effect(request: Request, action: VerificationRespond, asked: VerificationEntry) -> None:
+    match action.verdict:
+        case "genuine":
+            _find_genuine(request, asked)
+        case "suspect":
+            doubt(request, action.verification, asked.manufacturer, asked.item, "other")
+        case "counterfeit":
+            doubt(request, action.verification, asked.manufacturer, asked.item, "counterfeit")
+        case "unknown":
+            pass
+
+
+def _find_genuine(request: Request, asked: VerificationEntry) -> None:
+    """Closes reports of a suspect item, if the quality unit answered and everything in the item is
+    still of its manufacturer. An automatic answer only says that the serial number exists, which is
+    true of a copied one too, so it is refused for a held item."""
+    entry = item_of(request.state, asked.item)
+    if request.principal.kind in QUALITY_KINDS:
+        if maker_of_item(request.state, asked.item, entry) == asked.manufacturer:
+            clear(request, asked.item)
+    elif is_held_as_suspect(request.state, asked.item):
+        raise Rejected("verification.not_quality_unit", "verdict")

@@ -1,0 +1,99 @@
+"""Rejected events that are evidence: attempts that point to counterfeit, stolen or held goods.
+
+Nodes let these reach the chain, where the rejected transaction is recorded like any other. A serial
+number that is commissioned twice, a shipment that somebody else receives or a recalled pack at the
+counter is as informative as a report.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+from chain.block import Result
+from ledger.actions import Action
+from ledger.schema.goods import SupplyCapture
+from ledger.schema.supply_fields import ClassQuantities, ItemGroups
+from ledger.supply.events.steps import Effect, rule_of
+
+_COMING_TO_BE: Final[tuple[Effect, ...]] = ("commission", "transform")
+_LEAVING: Final[tuple[Effect, ...]] = ("ship", "finish", "use", "transform")
+_HELD: Final = ("rejected.held", _LEAVING)
+_GONE: Final = ("rejected.not_free", ("finish", "use"))
+_WRONG_PARTY: Final = "rejected.wrong_party"
+_COUNTERFEIT: Final = "rejected.counterfeit"
+
+EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType(
+    {
+        "supply.already_commissioned": (_COUNTERFEIT, _COMING_TO_BE),
+        "supply.not_manufacturer": (_COUNTERFEIT, _COMING_TO_BE),
+        "supply.unknown_item": (_COUNTERFEIT, (*_LEAVING, "receive")),
+        "supply.not_custodian": (_WRONG_PARTY, _LEAVING),
+        "supply.not_receiver": (_WRONG_PARTY, ("receive",)),
+        "supply.recalled": _HELD,
+        "supply.expired": _HELD,
+        "supply.suspect": _HELD,
+        "supply.excursion": _HELD,
+        "supply.quarantined": _HELD,
+        "supply.held_inside": _HELD,
+        "supply.packed": _GONE,
+        "supply.in_transit": _GONE,
+        "supply.final": _GONE,
+        "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
+    }
+)
+"""The codes that are evidence, of which kind, and for which effects."""
+
+_PLACE: Final = re.compile(
+    r"actions\[(?P<action>[0-9]{1,6})\]\."
+    r"(?P<list>[a-z_]+)(?:\[(?P<index>[0-9]{1,6})\])?(?:\.names\[(?P<name>[0-9]{1,6})\])?"
+)
+
+
+class Attempt(NamedTuple):
+    """The kind of an attempt (`rejected.counterfeit`), and the items or classes concerned."""
+
+    kind: str
+    things: tuple[str, ...]
+
+
+def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attempt]:
+    """The attempt that a rejected transaction is evidence of, if any."""
+    place = _PLACE.match(result.field)
+    if place is None or result.code not in EVIDENCE:
+        return
+    action = actions.get(int(place["action"]))
+    if not isinstance(action, SupplyCapture):
+        return
+    kind, effects = EVIDENCE[result.code]
+    if rule_of(action).effect in effects:
+        yield Attempt(kind, _things(action, place))
+
+
+def _things(action: SupplyCapture, place: re.Match[str]) -> tuple[str, ...]:
+    """The item or class that the field of a rejection points at; none if it points at several."""
+    match place["list"]:
+        case "items":
+            return _named(action.items, place)
+        case "outputs":
+            return _named(action.outputs, place)
+        case "parent":
+            return () if action.parent is None else (action.parent,)
+        case "quantities":
+            return _class_at(action.quantities, place)
+        case "output_quantities":
+            return _class_at(action.output_quantities, place)
+        case _:
+            return ()
+
+
+def _named(groups: ItemGroups, place: re.Match[str]) -> tuple[str, ...]:
+    if place["index"] is None or place["name"] is None:
+        return ()
+    group = groups[int(place["index"])]
+    name = group.names[int(place["name"])]
+    return (f"{group.stem}/{name}" if group.stem else name,)
+
+
+def _class_at(quantities: ClassQuantities, place: re.Match[str]) -> tuple[str, ...]:
+    return () if place["index"] is None else (quantities[int(place["index"])].item_class,)

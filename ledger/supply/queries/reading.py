@@ -1,0 +1,211 @@
+"""Summaries for the API: where an item is and what holds it.
+
+Each reads a bounded number of entries.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from ledger.schema.goods import (
+    CONTAINER,
+    EVENT,
+    HELD_BY_EVENT,
+    HELD_EXCURSION,
+    HELD_QUARANTINED,
+    HELD_SUSPECT,
+    LOT,
+    PRODUCT,
+    SHIPMENT,
+    ContainerEntry,
+    EventEntry,
+    LotEntry,
+    Recalled,
+    ShipmentEntry,
+    container_key,
+    event_key,
+    lot_key,
+    product_key,
+    shipment_key,
+)
+from ledger.schema.quality import (
+    EXCURSION,
+    QUARANTINE,
+    RECALL,
+    SUSPECT,
+    VERIFICATION,
+    VERIFICATION_PREFIX,
+    VerificationEntry,
+    excursion_key,
+    quarantines_prefix,
+    recall_key,
+    suspect_hold_key,
+    verification_key,
+)
+from ledger.schema.supply_fields import Hold
+from ledger.state import DecodedState, EntryReader, StateReader, decoded
+from ledger.supply.custody import ORDER, Custody, custody_of, gtin_of, holds_on, in_force, item_of
+from ledger.supply.histories import latest
+from ledger.supply.quality.conditions import word_against
+from ledger.supply.queries.quality import is_open
+
+EVENTS_SHOWN: Final = 16
+QUARANTINES_SHOWN_MAX: Final = 16
+"""Quarantines of one subject that are returned."""
+
+
+class Reason(NamedTuple):
+    """A hold on `subject`. `reason` is that of a quarantine or a report, or the word with which an
+    event of the custodian holds the item; `source` is the recalled lot or product from which it was
+    made. Fields that do not apply are None."""
+
+    hold: Hold
+    subject: str
+    organization: str | None = None
+    since_ms: int | None = None
+    reason: str | None = None
+    recall: bytes | None = None
+    source: str | None = None
+
+
+class Where(NamedTuple):
+    """An item at one height; see `node.api.routes.supply_documents.ItemDocument`."""
+
+    stands: Custody
+    product: str | None
+    lot: LotEntry | None
+    holds: tuple[Hold, ...]
+    reasons: tuple[Reason, ...]
+    shipment: tuple[int, ShipmentEntry] | None
+    container: ContainerEntry | None
+    events: tuple[tuple[int, EventEntry], ...]
+
+
+def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
+    """Where an item is, who has custody, and what holds it at `now_ms` (UTC milliseconds); None if
+    it is unknown."""
+    base = decoded(state)
+    custody = custody_of(base, item)
+    if custody is None:
+        return None
+    lot = base.read(lot_key(custody.entry.lot), LOT) if custody.entry.lot else None
+    shipment = None
+    if custody.shipment is not None:
+        entry = base.read(shipment_key(custody.shipment), SHIPMENT)
+        shipment = None if entry is None else (custody.shipment, entry)
+    return Where(
+        custody,
+        gtin_of(item) or None,
+        lot,
+        holds_on(base, custody, now_ms),
+        tuple(_reasons(base, custody, lot, now_ms)),
+        shipment,
+        base.read(container_key(item), CONTAINER),
+        latest_events(base, item, custody),
+    )
+
+
+def latest_events(
+    state: EntryReader, item: str, custody: Custody
+) -> tuple[tuple[int, EventEntry], ...]:
+    """The latest events of an item with their numbers, the newest first."""
+    numbers = latest(state, item, custody.entry.history, EVENTS_SHOWN)
+    read = ((number, state.read(event_key(number), EVENT)) for number in numbers)
+    return tuple((number, event) for number, event in read if event is not None)
+
+
+def _reasons(
+    state: DecodedState, custody: Custody, lot: LotEntry | None, now_ms: int
+) -> Iterator[Reason]:
+    """Why an item is held, the most serious first: holds on itself, its containers, its lot and its
+    product."""
+    found: list[Reason] = list(_marked(state, custody.item, custody.entry.holds))
+    for container in custody.containers:
+        entry = item_of(state, container)
+        if entry is not None:
+            found += _marked(state, container, entry.holds)
+    if custody.entry.lot and lot is not None:
+        found += class_reasons(state, custody.entry.lot, lot, now_ms)
+    yield from sorted(found, key=lambda each: (ORDER.index(each.hold), each.subject))
+
+
+def class_reasons(
+    state: DecodedState, item_class: str, lot: LotEntry, now_ms: int
+) -> Iterator[Reason]:
+    """Why every piece of a lot is held."""
+    gtin = gtin_of(item_class)
+    product = state.read(product_key(gtin), PRODUCT)
+    if lot.expires_ms is not None and lot.expires_ms <= now_ms:
+        yield Reason("expired", item_class, since_ms=lot.expires_ms)
+    yield from _marked(state, item_class, lot.holds)
+    yield from _recalled(state, item_class, lot.recalls)
+    if product is not None:
+        yield from _marked(state, f"01/{gtin}", product.holds)
+        yield from _recalled(state, f"01/{gtin}", product.recalls)
+
+
+def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) -> Iterator[Reason]:
+    for recall, source in [(each.recall, each.source) for each in in_force(state, recalls)]:
+        entry = state.read(recall_key(recall), RECALL)
+        assert entry is not None, "lots name recalls that exist"
+        yield Reason(
+            "recalled",
+            subject,
+            entry.organization,
+            entry.opened_ms,
+            recall=recall,
+            source=source,
+        )
+
+
+def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
+    if holds & HELD_SUSPECT:
+        yield _reported(state, subject)
+    if holds & HELD_EXCURSION:
+        entry = state.read(excursion_key(subject), EXCURSION)
+        custodian, since_ms = (None, None) if entry is None else (entry.custodian, entry.since_ms)
+        yield Reason("excursion", subject, custodian, since_ms)
+    if holds & HELD_QUARANTINED:
+        placed = [
+            QUARANTINE.decode(raw)
+            for _, raw in islice(state.scan(quarantines_prefix(subject)), QUARANTINES_SHOWN_MAX)
+        ]
+        for each in placed:
+            yield Reason("quarantined", subject, each.organization, each.placed_ms, each.reason)
+        said = _said_against(state, subject) if holds & HELD_BY_EVENT else None
+        if said is not None:
+            yield said
+        elif not placed:
+            yield Reason("quarantined", subject)
+
+
+def _reported(state: DecodedState, subject: str) -> Reason:
+    """The report that holds `subject`; without details if it was about a container around it."""
+    report = state.read(suspect_hold_key(subject), SUSPECT)
+    if report is None or not is_open(state, report):
+        return Reason("suspect", subject)
+    return Reason("suspect", subject, report.organization, report.reported_ms, report.reason)
+
+
+def _said_against(state: DecodedState, item: str) -> Reason | None:
+    """The latest event that holds an item; None if it is too long ago, or about a container that
+    the item was in."""
+    entry = item_of(state, item)
+    assert entry is not None, "it was there a moment ago"
+    for number in latest(state, item, entry.history, EVENTS_SHOWN):
+        event = state.read(event_key(number), EVENT)
+        word = None if event is None or not event.binding else word_against(event)
+        if event is not None and word is not None:
+            return Reason("quarantined", item, event.organization, event.recorded_ms, word)
+    return None
+
+
+def verifications(
+    state: StateReader, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, VerificationEntry], ...]:
+    """Up to `limit` questions to manufacturers, by id, after `after`."""
+    start = verification_key(after) if after else b""
+    return tuple(
+        (key[len(VERIFICATION_PREFIX) :], VERIFICATION.decode(raw))
+        for key, raw in islice(state.scan(VERIFICATION_PREFIX, start), limit)
+    )

@@ -1,0 +1,248 @@
+"""JWT assertions as in SMART Backend Services (RFC 7523), by which a principal authenticates.
+
+An assertion is signed with the principal's key on the ledger, or with one that the operator has
+registered. Its audience is this node's token endpoint, and it can be used once. The key determines
+the algorithm: EdDSA for a ledger key, the key's own algorithm for a registered one.
+"""
+
+import binascii
+import json
+from collections import OrderedDict
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Any, Final
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
+from limits.budget import FairBudget
+from node.api.auth.access import Party
+from node.api.auth.registered_keys import ES384, RS384, RegisteredKey
+from node.api.server.limits import (
+    ASSERTION_LIFE_S_MAX,
+    ASSERTION_TEXT_MAX,
+    CLOCK_LEEWAY_S,
+    JTI_MAX,
+    JTI_TEXT_MAX,
+    KEY_ID_TEXT_MAX,
+)
+from node.api.server.problems import Problem
+from node.backend import Busy
+
+EDDSA: Final = "EdDSA"
+ALGORITHMS: Final = (EDDSA, ES384, RS384)
+_PRINCIPAL_BYTES: Final = 16
+
+
+@dataclass(frozen=True, slots=True)
+class Claims:
+    """The claims of an assertion: well-formed, in time and for this node, but with the signature
+    not verified yet.
+
+    `kid` names the registered key that it claims to be signed with; None for a ledger key.
+    """
+
+    principal: bytes
+    jti: str
+    issued_s: float
+    kid: str | None = None
+
+
+def refused(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
+    """A refusal that OAuth clients understand too, by its `error` member (RFC 6749 §5.2)."""
+    return Problem(
+        401 if error == "invalid_client" else 400,
+        f"auth.{code}",
+        detail,
+        field="client_assertion" if error == "invalid_client" else "",
+        fix=fix,
+        extra={"error": error},
+    )
+
+
+def read(assertion: str, audiences: Collection[str], now_s: float, started_s: float) -> Claims:
+    """The claims of `assertion`; `Problem` where they cannot be accepted whoever signed them.
+
+    What was used before `started_s`, when the node started, is forgotten, so everything that was
+    issued before then is refused.
+    """
+    if len(assertion) > ASSERTION_TEXT_MAX:
+        raise refused("assertion_too_large", "the assertion is too large", "send fewer claims")
+    kid = _key_id(assertion)
+    claims = _unverified(assertion)
+    _check_audience(claims.get("aud"), audiences)
+    principal, jti = _principal(claims), _jti(claims)
+    issued_s = _times(claims, now_s)
+    if issued_s < started_s:
+        # 503 has clients come again by themselves; this happens within moments of a start.
+        raise Problem(
+            503,
+            "auth.issued_before_start",
+            "the assertion was issued before this node started, and may have been used then",
+            field="client_assertion",
+            fix="make a new one; check the clock where this goes on",
+            headers={"Retry-After": "1"},
+            extra={"error": "temporarily_unavailable"},
+        )
+    return Claims(principal, jti, issued_s, kid)
+
+
+def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
+    """The key among `keys` (Ed25519, 32 bytes) that signed `assertion`."""
+    for key in keys:
+        try:
+            jwt.PyJWS().decode(
+                assertion, Ed25519PublicKey.from_public_bytes(key), algorithms=[EDDSA]
+            )
+        except (jwt.PyJWTError, ValueError):
+            continue
+        return key
+    return None
+
+
+def registered_signer(
+    assertion: str, kid: str, keys: Sequence[RegisteredKey]
+) -> RegisteredKey | None:
+    """The key among `keys` that `kid` names, if it signed `assertion` with its own algorithm."""
+    for key in keys:
+        if key.kid != kid:
+            continue
+        try:
+            jwt.PyJWS().decode(assertion, key.public, algorithms=[key.algorithm])
+        except (jwt.PyJWTError, ValueError):
+            return None
+        return key
+    return None
+
+
+class OnceOnly:
+    """Remembers used assertions until they expire, to prevent replay.
+
+    Only verified assertions are stored, so only principals use memory, with a fair share each.
+    """
+
+    def __init__(self) -> None:
+        self._expires_s: OrderedDict[bytes, tuple[float, Party]] = OrderedDict()
+        self.budget = FairBudget(JTI_MAX)
+
+    def use(self, claims: Claims, party: Party, now_s: float) -> None:
+        """Marks the assertion as used; raises `Problem` if it already was, `Busy` if `party` has
+        no more room in the table."""
+        self._forget_expired(now_s)
+        digest = sha256(claims.principal + claims.jti.encode("utf-8", "surrogatepass")).digest()
+        if digest in self._expires_s:
+            raise refused(
+                "assertion_used", "this assertion was used before", "make one with a new jti"
+            )
+        if self.budget.room((party,)) < 1:
+            raise Busy("auth.busy", "too many sign-ins; use a token until it expires", 60)
+        # All rows are kept for the longest lifetime, so that they expire in order.
+        keep_until_s = now_s + ASSERTION_LIFE_S_MAX + 2 * CLOCK_LEEWAY_S
+        self._expires_s[digest] = (keep_until_s, party)
+        self.budget.take((party,), 1)
+
+    def _forget_expired(self, now_s: float) -> None:
+        while self._expires_s:
+            digest, (expires_s, party) = next(iter(self._expires_s.items()))
+            if now_s < expires_s:
+                return
+            del self._expires_s[digest]
+            self.budget.give_back((party,), 1)
+
+
+def _malformed(detail: str) -> Problem:
+    return refused("assertion_malformed", detail, "send a signed JWT (RFC 7519)")
+
+
+def _key_id(assertion: str) -> str | None:
+    """The registered key that the header names; None for the algorithm of ledger keys, which need
+    no name."""
+    try:
+        header = jwt.get_unverified_header(assertion)
+    except (jwt.PyJWTError, ValueError, RecursionError):
+        raise _malformed("not a JWT with a valid header") from None
+    algorithm, kid = header.get("alg"), header.get("kid")
+    if algorithm == EDDSA:
+        return None
+    if algorithm not in ALGORITHMS:
+        raise refused(
+            "algorithm",
+            "this signature algorithm is not accepted",
+            f"use {EDDSA}, or {ES384} or {RS384} with a registered key",
+        )
+    if not isinstance(kid, str) or not 1 <= len(kid) <= KEY_ID_TEXT_MAX:
+        raise refused(
+            "kid",
+            "the header does not name a key",
+            f"set kid in the header to that of the registered key, or sign with {EDDSA}",
+        )
+    return kid
+
+
+def _unverified(assertion: str) -> dict[str, Any]:
+    try:
+        payload = jwt.PyJWS().decode(assertion, options={"verify_signature": False})
+        claims = json.loads(payload)
+    except (jwt.PyJWTError, ValueError, RecursionError, binascii.Error):
+        raise _malformed("not a JWT with valid claims") from None
+    if not isinstance(claims, dict):
+        raise _malformed("the claims are not a JSON object")
+    return claims
+
+
+def _check_audience(audience: Any, audiences: Collection[str]) -> None:
+    named = audience if isinstance(audience, list) else [audience]
+    if not any(isinstance(each, str) and each in audiences for each in named):
+        raise refused(
+            "audience",
+            "the assertion is for another audience",
+            "set aud to this node's token_endpoint, see /.well-known/smart-configuration",
+        )
+
+
+def _principal(claims: dict[str, Any]) -> bytes:
+    issuer = claims.get("iss")
+    if not isinstance(issuer, str) or issuer != claims.get("sub"):
+        raise refused("subject", "iss and sub differ", "set both to the principal's id in hex")
+    try:
+        principal = bytes.fromhex(issuer)
+    except ValueError:
+        principal = b""
+    if len(principal) != _PRINCIPAL_BYTES or principal.hex() != issuer:
+        raise refused("subject", "iss is not a principal's id", "use 32 lower-case hex digits")
+    return principal
+
+
+def _jti(claims: dict[str, Any]) -> str:
+    jti = claims.get("jti")
+    if not isinstance(jti, str) or not 1 <= len(jti) <= JTI_TEXT_MAX:
+        raise refused("jti", "jti is missing or too long", f"1 to {JTI_TEXT_MAX} characters")
+    return jti
+
+
+def _times(claims: dict[str, Any], now_s: float) -> float:
+    """When the assertion was issued, where all of its times are in order."""
+    expires_s = _time(claims, "exp")
+    if expires_s is None:
+        raise refused("times", "exp is missing", "set exp, at most five minutes ahead")
+    if expires_s <= now_s - CLOCK_LEEWAY_S:
+        raise refused("expired", "the assertion has expired", "make a new one; check the clock")
+    if expires_s > now_s + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S:
+        raise refused("times", "exp is too far ahead", "set exp at most five minutes ahead")
+    issued_s = _time(claims, "iat")
+    if issued_s is None:
+        raise refused("times", "iat is missing", "set iat to the time of signing")
+    for name, moment_s in (("iat", issued_s), ("nbf", _time(claims, "nbf"))):
+        if moment_s is not None and moment_s > now_s + CLOCK_LEEWAY_S:
+            raise refused("times", f"{name} is in the future", "check the clock")
+    return issued_s
+
+
+def _time(claims: dict[str, Any], name: str) -> float | None:
+    value = claims.get(name)
+    if value is None:
+        return None
+    if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) <= 2**53:
+        raise refused("times", f"{name} is not a NumericDate", "seconds since 1970-01-01 UTC")
+    return float(value)

@@ -1,0 +1,170 @@
+"""Authentication: exchanges an assertion for a token, and a token for a verified caller.
+
+The principal is read from the state at the tip each time, so a key that the ledger no longer
+accepts is refused from that block on. So is the staff of a former member.
+"""
+
+import asyncio
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from chain.document import to_document
+from client.wire import ASSERTION_TYPE
+from ledger import queries
+from ledger.governance.succession import former_member
+from ledger.identity.proxies import PROXY_KINDS
+from ledger.state import decoded
+from node.api.auth import assertions
+from node.api.auth.access import (
+    REGISTRABLE_KINDS,
+    Access,
+    AnyScope,
+    Caller,
+    KnownPrincipal,
+    narrowed,
+    party_of,
+    scopes_of,
+)
+from node.api.auth.assertions import Claims, refused
+from node.api.auth.registered_keys import RegisteredKey
+from node.api.routes.documents import TokenAnswer
+from node.api.server.bodies import read_form
+from node.api.server.calls import JSON, Api, Call
+from node.api.server.limits import SCOPES_MAX, TOKEN_LIFE_S
+from node.api.server.problems import Problem
+
+_GRANT_TYPE: Final = "client_credentials"
+
+
+async def sign_in(call: Call) -> web.Response:
+    """`POST /auth/token`: exchanges an assertion for a token (RFC 7523 §2.2, RFC 6749 §4.4)."""
+    api = call.api
+    form = await read_form(call.request)
+    if form.get("grant_type") != _GRANT_TYPE:
+        raise refused(
+            "grant_type", "this grant type is not supported", _GRANT_TYPE, "unsupported_grant_type"
+        )
+    if form.get("client_assertion_type") != ASSERTION_TYPE:
+        raise refused("assertion_type", "not a JWT assertion", ASSERTION_TYPE, "invalid_request")
+    assertion = form.get("client_assertion", "")
+    claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)
+    known = await _known_principal(api, claims.principal)
+    credential = await api.backend.in_thread(lambda: _verifying_key(assertion, claims, known))
+    if known is None or credential is None:
+        # The same response for unknown principals, expired keys and wrong signatures: it must not
+        # reveal who exists.
+        raise refused(
+            "not_verified",
+            "no key that is valid now verifies the assertion",
+            "sign with the principal's current key; check the principal's id, and the kid of a "
+            "registered key, and that their organisation is still a member",
+        )
+    scopes = _granted(form.get("scope"), known, api.backend.me)
+    # Never used before it is issued, by whatever clock: after a restart, `iat` alone tells whether
+    # an assertion may have been used.
+    await asyncio.sleep(claims.issued_s - api.clock())
+    party = party_of(known, api.backend.me)
+    api.assertions.use(claims, party, api.clock())
+    token = api.tokens.issue(party, claims.principal, credential, scopes, api.clock())
+    answer = TokenAnswer(
+        token, "bearer", TOKEN_LIFE_S, " ".join(sorted(scope.value for scope in scopes))
+    )
+    return web.Response(body=msgspec.json.encode(to_document(answer)), content_type=JSON)
+
+
+async def caller_of(api: Api, request: web.Request, access: Access) -> Caller | None:
+    """The caller; None on a public route. Raises `Problem` (401, 403) if there is no permission."""
+    if access.public:
+        return None
+    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
+    if scheme.lower() != "bearer" or not token:
+        raise _unauthenticated("auth.no_token", "this route needs a token", "")
+    grant = api.tokens.find(token.strip(), api.clock())
+    if grant is None:
+        raise _ended()
+    caller = await renewed(api, grant.digest)
+    resource_type = request.match_info.get("type")
+    if not access.admits(caller.scopes, resource_type):
+        needed = " ".join(access.spellings(resource_type))
+        raise Problem(
+            403,
+            "auth.scope",
+            "the token does not permit this",
+            fix=f"ask for one of: {needed}",
+            headers={
+                "WWW-Authenticate": f'Bearer error="insufficient_scope", scope="{needed}"',
+            },
+        )
+    return caller
+
+
+async def renewed(api: Api, token_digest: bytes) -> Caller:
+    """The caller by the current state; raises `Problem` (401) if token, key or principal are no
+    longer valid."""
+    grant = api.tokens.find_digest(token_digest, api.clock())
+    known = None if grant is None else await _known_principal(api, grant.principal)
+    if grant is None or known is None or not known.accepts(grant.credential):
+        raise _ended()
+    allowed = scopes_of(known.kind, known.member, api.backend.me)
+    scopes = narrowed(allowed, {scope.value for scope in grant.scopes})
+    return Caller(grant.principal, grant.party, known.kind, known.member, scopes, token_digest)
+
+
+async def _known_principal(api: Api, principal: bytes) -> KnownPrincipal | None:
+    return await api.backend.in_thread(lambda: _read(api, principal))
+
+
+def _read(api: Api, principal: bytes) -> KnownPrincipal | None:
+    with api.backend.store.snapshot() as state:
+        entry = queries.principal(state, principal)
+        keys = queries.sender_keys(state, principal, api.next_block_ms(state.header))
+        if entry is None or not keys:
+            return None
+        # Patients and proxies act for themselves, whichever organisation registered them.
+        is_staff = entry.kind not in PROXY_KINDS
+        if is_staff and former_member(decoded(state), entry.organization) is not None:
+            return None
+    registered: tuple[RegisteredKey, ...] = ()
+    is_own = entry.organization == api.backend.me and entry.kind in REGISTRABLE_KINDS
+    if is_own and api.registered is not None:
+        registered = api.registered.of(principal)
+    return KnownPrincipal(principal, entry.kind, entry.organization, keys, registered)
+
+
+def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None) -> bytes | None:
+    """The signing key that verifies the assertion, or the fingerprint of the registered one."""
+    if known is None:
+        return None
+    if claims.kid is None:
+        return assertions.signer(assertion, known.keys)
+    key = assertions.registered_signer(assertion, claims.kid, known.registered)
+    return None if key is None else key.fingerprint
+
+
+def _granted(asked: str | None, known: KnownPrincipal, node_member: str) -> frozenset[AnyScope]:
+    allowed = scopes_of(known.kind, known.member, node_member)
+    granted = allowed if asked is None else narrowed(allowed, set(asked.split()[:SCOPES_MAX]))
+    if not granted:
+        raise refused(
+            "scope", "the principal can get none of these scopes", "ask for less", "invalid_scope"
+        )
+    return granted
+
+
+def _ended() -> Problem:
+    return _unauthenticated(
+        "auth.token", "the token is unknown or has expired", ', error="invalid_token"'
+    )
+
+
+def _unauthenticated(code: str, detail: str, error: str) -> Problem:
+    return Problem(
+        401,
+        code,
+        detail,
+        field="header.authorization",
+        fix="get a token at /auth/token",
+        headers={"WWW-Authenticate": f'Bearer realm="medlock"{error}'},
+    )

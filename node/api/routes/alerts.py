@@ -1,0 +1,199 @@
+"""Alerts: actions of others that concern a patient's data, and events or rejected attempts that
+concern goods.
+
+They are derived from committed transactions and permanent state, so nothing is stored per listener.
+An alert contains ids only; the details are read through the API, subject to the reader's
+permissions.
+"""
+
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, TypeAlias
+
+from chain.block import Result
+from chain.transaction import BODY, SIGNED, Transaction
+from ledger.access.patient_queries import emergency, in_surge
+from ledger.actions import Action, decode_action, kind_of
+from ledger.ids import access_id, owner_of
+from ledger.queries import principal
+from ledger.schema.care import (
+    CarePlanPropose,
+    CarePlanRevise,
+    EmergencyClose,
+    EmergencyOpen,
+    EmergencyReview,
+    ErasureApprove,
+    ErasureAttest,
+    HoldPlace,
+    HoldRelease,
+)
+from ledger.schema.consent import (
+    AccessLog,
+    AccessRequest,
+    AccessResolve,
+    ConsentGrant,
+    ConsentRevoke,
+)
+from ledger.schema.person import PatientMerge
+from ledger.schema.recovery import (
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
+from ledger.state import StateReader
+from ledger.supply.queries.evidence import evidence_in
+from node.api.routes.goods import GOODS, Told, happened_in
+from node.containment import in_short, is_local
+
+_LOG: Final = logging.getLogger("medlock.api")
+SURGE: Final = "emergency.surge"
+"""The organisation has opened unusually many emergencies in a short time."""
+_ABOUT_KEYS: Final = (
+    PatientActivate,
+    PatientMerge,  # new records are sealed to the keys of the other id
+    RecoveryOpen,
+    RecoveryCancel,
+    RecoveryOverrule,
+    RecoveryComplete,
+)
+ALERTING: Final[tuple[type[Action], ...]] = (
+    AccessLog,
+    AccessRequest,
+    AccessResolve,
+    CarePlanPropose,
+    CarePlanRevise,
+    ConsentGrant,
+    ConsentRevoke,
+    EmergencyClose,
+    EmergencyOpen,
+    EmergencyReview,
+    ErasureApprove,
+    ErasureAttest,
+    HoldPlace,
+    HoldRelease,
+    *_ABOUT_KEYS,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class PatientAlert:
+    """`kind` is the action's, or `SURGE`; `subject` is the id of what it is about, and begins with
+    `patient`."""
+
+    kind: str
+    patient: bytes
+    subject: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class GoodsAlert:
+    """`kind` is the action's, "excursion", or "rejected." followed by the kind of the rejected
+    action, whose result is `code`. `subject` is the id of a recall, report or verification, where
+    there is one; `things` are the items, lots or products concerned. `sender` signed, for
+    `organization`."""
+
+    kind: str
+    code: str
+    subject: bytes | None
+    things: tuple[str, ...]
+    sender: bytes
+    organization: str
+
+
+Alert: TypeAlias = PatientAlert | GoodsAlert
+
+
+def alerts_of(
+    transaction: bytes, result: Result, timestamp_ms: int, state: StateReader
+) -> Iterator[Alert]:
+    """The alerts in an encoded `SignedTransaction` of a block of time `timestamp_ms`.
+
+    `state` may be that of any later tip. A rejected transaction causes an alert only if it counts
+    as evidence. An action that causes an unexpected error causes no alert, and takes none from the
+    others: the same block is read for every listener, and again whenever one comes back.
+    """
+    body = BODY.decode(SIGNED.decode(transaction).body)
+    found = {index: kind_of(raw) for index, raw in enumerate(body.actions)}
+    if result.ok:
+        for index, kind in found.items():
+            if kind in ALERTING:
+                yield from _contained(partial(_patient_alerts, body, index, timestamp_ms, state))
+    goods = [index for index, kind in found.items() if kind in GOODS]
+    # Of a rejected transaction, the result names one action among all.
+    for part in [[index] for index in goods] if result.ok else [goods]:
+        if part:
+            yield from _contained(partial(_goods_alerts, body, part, result, state))
+
+
+def _contained(alerts: Callable[[], Iterable[Alert]]) -> list[Alert]:
+    try:
+        return list(alerts())
+    except Exception as error:
+        if is_local(error):
+            raise
+        _LOG.error("an action causes no alert: %s", in_short(error), exc_info=error)
+        return []
+
+
+def _patient_alerts(
+    body: Transaction, index: int, timestamp_ms: int, state: StateReader
+) -> Iterator[Alert]:
+    action = decode_action(body.actions[index], f"actions[{index}]")
+    subject = subject_of(action, timestamp_ms)
+    patient = owner_of(subject)
+    yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
+    if isinstance(action, EmergencyOpen):
+        opened = emergency(state, subject)
+        assert opened is not None, "a committed emergency stands in the state"
+        if in_surge(state, opened):
+            yield PatientAlert(SURGE, patient, subject)
+
+
+def _goods_alerts(
+    body: Transaction, indexes: Sequence[int], result: Result, state: StateReader
+) -> Iterator[Alert]:
+    sender = principal(state, body.sender)
+    assert sender is not None, "a committed transaction has a known sender"
+    actions = {index: decode_action(body.actions[index], f"actions[{index}]") for index in indexes}
+    member = sender.organization
+    told = happened_in(actions, member, state) if result.ok else _attempted(actions, result)
+    for each in told:
+        yield GoodsAlert(each.kind, result.code, each.subject, each.things, body.sender, member)
+
+
+def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[Told]:
+    for attempt in evidence_in(actions, result):
+        yield Told(attempt.kind, None, attempt.things)
+
+
+def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
+    """The id of what an action of `ALERTING` is about; it begins with the patient's."""
+    if isinstance(action, _ABOUT_KEYS):
+        return action.patient
+    match action:
+        case AccessLog(access=access):
+            return access_id(access, timestamp_ms)
+        case AccessResolve(access=access):
+            return access
+        case AccessRequest(request=request):
+            return request
+        case CarePlanPropose(plan=plan) | CarePlanRevise(plan=plan):
+            return plan
+        case ConsentGrant(consent=consent) | ConsentRevoke(consent=consent):
+            return consent
+        case (
+            EmergencyOpen(emergency=emergency)
+            | EmergencyClose(emergency=emergency)
+            | EmergencyReview(emergency=emergency)
+        ):
+            return emergency
+        case ErasureApprove(erasure=erasure) | ErasureAttest(erasure=erasure):
+            return erasure
+        case HoldPlace(hold=hold) | HoldRelease(hold=hold):
+            return hold
+        case _:
+            raise AssertionError("unexpected kind of action")

@@ -1,0 +1,258 @@
+"""The routes for co-signing at a distance (`client.wallets.cosigning`).
+
+The device that co-signs has no keys on the ledger yet, so it cannot sign in: the random code is its
+permission. Each step can be taken once, and repeated with the same content.
+"""
+
+import secrets
+from typing import Any, Final
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from chain.document import from_document
+from chain.errors import Rejected
+from chain.genesis import GenesisPrincipal
+from chain.keys import check_encryption_key, check_public_key, verify
+from client.wallets.cosigning import (
+    LINK_PATH,
+    PATH,
+    Cosignature,
+    Cosigning,
+    Draft,
+    Invitation,
+    fits,
+    signed_bytes,
+)
+from ledger import queries
+from ledger.authority import organization_of
+from ledger.identity import key_changes, recoveries
+from ledger.identity.patients import REGISTRAR_KINDS
+from ledger.schema.consent import APPOINTMENT, proxy_key
+from ledger.schema.recovery import RECOVERY, recovery_key
+from ledger.state import StateReader, decoded
+from node.api.auth.access import PUBLIC, Access, Scope, scoped
+from node.api.server.bodies import read_document
+from node.api.server.calls import JSON, Call
+from node.api.server.limits import COSIGNING_LIFE_MS
+from node.api.server.paging import ask
+from node.api.server.parameters import identifier
+from node.api.server.problems import Problem
+from node.api.server.routing import Media, Respond, Route, answers
+
+CODE_BYTES: Final = 16
+
+
+async def open_cosigning(call: Call) -> web.Response:
+    """Refuses what the ledger would, before the other person makes keys for nothing."""
+    asked = from_document(Invitation, await read_document(call.request))
+    caller = call.authenticated
+
+    def check(state: StateReader) -> str:
+        view, sender = decoded(state), queries.principal(state, caller.principal)
+        assert sender is not None, "a caller is enrolled"
+        if asked.purpose == "proxy.appoint":
+            if sender.kind != "patient" or asked.patient != caller.principal:
+                raise Rejected("proxy.not_patient", "patient")
+        elif sender.kind not in REGISTRAR_KINDS:
+            raise Rejected("recovery.not_hospital", "patient")  # whether there is one or not
+        else:
+            first = asked.purpose == "patient.activate"
+            recoveries.check_may_give_keys(view, sender, asked.patient, first=first)
+        return organization_of(view, sender.organization).name
+
+    organization = await ask(call, check)
+    code, now_ms = secrets.token_bytes(CODE_BYTES), _now_ms(call)
+    opened = Cosigning(
+        code=code,
+        link=call.api.base_url(call.request) + LINK_PATH + code.hex(),
+        genesis_hash=call.backend.genesis.hash,
+        purpose=asked.purpose,
+        patient=asked.patient,
+        sender=caller.principal,
+        organization=organization,
+        opened_ms=await ask(call, lambda state: state.header.timestamp_ms),
+        expires_ms=now_ms + COSIGNING_LIFE_MS,
+        card=None,
+        enrolled=False,
+        draft=None,
+        signature=None,
+        effective_ms=None,
+    )
+    call.api.cosignings.add(caller.party, opened, now_ms)
+    return call.reply(opened, 201)
+
+
+async def read(call: Call) -> web.Response:
+    """Where a co-signing stands. That it took effect, the ledger says, and not its sender."""
+    found = _found(call)
+    if found.signature is not None:
+        effective_ms = await ask(call, lambda state: _effective_ms(state, found))
+        return call.reply(replace(found, effective_ms=effective_ms))
+    return call.reply(found)
+
+
+async def post_card(call: Call) -> web.Response:
+    """The first card counts, so a bystander who scanned the code cannot replace it unnoticed."""
+    _found(call)
+    card = from_document(GenesisPrincipal, await read_document(call.request))
+
+    def check(state: StateReader) -> bool:
+        check_public_key(card.signing_key, "signing_key")
+        check_encryption_key(card.encryption_key, "encryption_key")
+        return card.signing_key in queries.sender_keys(state, card.id, _now_ms(call))
+
+    return _take(call, "card", card, enrolled=await ask(call, check))
+
+
+async def post_draft(call: Call) -> web.Response:
+    """By the sender, once they have compared the fingerprint."""
+    draft = from_document(Draft, await read_document(call.request))
+    found = _found(call)
+    if found.sender != call.authenticated.principal:
+        raise _unknown()
+    if found.card is None or not fits(found, found.card, draft.action):
+        raise Problem(
+            422,
+            "cosigning.other_action",
+            "the action is not for the purpose, the patient and the card of this co-signing",
+            field="body.action",
+            fix="wait for the card, and name its keys",
+        )
+    return _take(call, "draft", draft)
+
+
+async def post_signature(call: Call) -> web.Response:
+    """By the device that posted the card."""
+    found = _found(call)
+    signature = from_document(Cosignature, await read_document(call.request)).signature
+
+    def verifies() -> bool:
+        if found.card is None or found.draft is None:
+            return False
+        return verify(found.card.signing_key, signature, signed_bytes(found, found.draft))
+
+    if not await call.backend.in_thread(verifies):
+        raise Problem(
+            422,
+            "cosigning.wrong_signature",
+            "this is not the card's signature of the draft",
+            field="body.signature",
+            fix="wait for the draft, and sign it with the card's signing key",
+        )
+    return _take(call, "signature", signature)
+
+
+async def cancel(call: Call) -> web.Response:
+    """By either side. A signature that the sender has fetched stays valid."""
+    found = _found(call)
+    call.api.cosignings.remove(found.code)
+    return call.reply(found)
+
+
+def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
+    found = _found(call)
+    if getattr(found, step) is None:
+        found = replace(found, **{step: value}, **more)
+        call.api.cosignings.update(found)
+    elif getattr(found, step) != value:
+        raise Problem(
+            409,
+            "cosigning.taken",
+            f"this co-signing has another {step} already",
+            fix="tell the other person, and start again with a new code",
+        )
+    return call.reply(found)
+
+
+def _effective_ms(state: StateReader, cosigning: Cosigning) -> int | None:
+    view, card, patient = decoded(state), cosigning.card, cosigning.patient
+    assert card is not None, "a signature is of a card"
+    if cosigning.purpose == "proxy.appoint":
+        entry = view.read(proxy_key(patient, card.id), APPOINTMENT)
+        return entry.valid_from_ms if entry and entry.appointed_ms > cosigning.opened_ms else None
+    principal = queries.principal(view, patient)
+    if principal is not None and principal.encryption_key == card.encryption_key:
+        return key_changes.changed_ms(view, patient)
+    recovery = view.read(recovery_key(patient), RECOVERY)
+    return recovery.due_ms if recovery and recovery.signing_key == card.signing_key else None
+
+
+def _now_ms(call: Call) -> int:
+    return int(call.api.clock() * 1_000)
+
+
+def _found(call: Call) -> Cosigning:
+    found = call.api.cosignings.find(call.arguments["code"], _now_ms(call))
+    if found is None:
+        raise _unknown()
+    return found
+
+
+def _unknown() -> Problem:
+    return Problem(
+        404,
+        "cosigning.unknown",
+        "the code has expired, or one of the two people has cancelled",
+        field="path.code",
+        fix="start again with a new code",
+    )
+
+
+_SENDERS: Final = scoped(Scope.LEDGER_SUBMIT)
+_CODE: Final = (identifier("code", CODE_BYTES, "the code of the co-signing"),)
+
+
+def _step(step: str, summary: str, respond: Respond, access: Access, shape: Any) -> Route:
+    return Route(
+        "POST",
+        f"{PATH}/{{code}}/{step}",
+        f"postCosigning{step.title()}",
+        summary,
+        respond,
+        access,
+        answers(Cosigning),
+        _CODE,
+        body=(Media(JSON, shape),),
+        problems=(400, 404, 409, 413, 415, 422),
+    )
+
+
+COSIGNING_ROUTES: Final = (
+    Route(
+        "POST",
+        PATH,
+        "openCosigning",
+        "Invite another person's device to co-sign: a patient's first or new keys, or a proxy",
+        open_cosigning,
+        _SENDERS,
+        answers(Cosigning, "opened; show its link to the other person", 201),
+        body=(Media(JSON, Invitation),),
+        problems=(400, 404, 409, 413, 415, 422),
+    ),
+    Route(
+        "GET",
+        f"{PATH}/{{code}}",
+        "getCosigning",
+        "Where a co-signing stands; both sides ask until the other has taken its step",
+        read,
+        PUBLIC,
+        answers(Cosigning),
+        _CODE,
+        problems=(404,),
+    ),
+    _step("card", "Step 1: the co-signer's public keys", post_card, PUBLIC, GenesisPrincipal),
+    _step("draft", "Step 2: what the sender wants to have signed", post_draft, _SENDERS, Draft),
+    _step("signature", "Step 3: the co-signature", post_signature, PUBLIC, Cosignature),
+    Route(
+        "POST",
+        f"{PATH}/{{code}}/cancel",
+        "cancelCosigning",
+        "End a co-signing for both sides",
+        cancel,
+        PUBLIC,
+        answers(Cosigning),
+        _CODE,
+        problems=(404,),
+    ),
+)

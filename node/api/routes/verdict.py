@@ -1,0 +1,308 @@
+"""The verdict on a pack: whether it may be dispensed, why not, and what to do next.
+
+The command line and the pages show this one verdict. Pure: state and time come in.
+"""
+
+import datetime as dt
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, Literal
+from urllib.parse import unquote
+
+from chain.codec import Record
+from chain.types import MemberId, Milliseconds
+from client.epcis.barcode import joined
+from client.epcis.facts import day_after_ms, hidden_name
+from client.scanned import Scanned, scan
+from client.supply_text import HOLDS, ago_words, expiry_words
+from ledger.schema.supply_fields import Hold
+from ledger.state import StateReader, decoded
+from ledger.supply.custody import holds_of_class
+from ledger.supply.naming import is_lot
+from ledger.supply.queries import items
+from ledger.supply.queries.inventory import IN_HAND
+from ledger.supply.queries.reading import Reason, Where, class_reasons, where_is
+from ledger.supply.queries.stocks import stocks
+
+FindingCode = Literal[
+    Hold,
+    "unknown",
+    "serial_hidden",
+    "lot_differs",
+    "expiry_differs",
+    "no_pack",
+    "no_lot",
+    "no_serial",
+    "dispensed",
+    "administered",
+    "destroyed",
+    "exported",
+    "decommissioned",
+    "consumed",
+    "undone",
+    "in_transit",
+    "not_custodian",
+    "packed",
+]
+ScannerFault = Literal["letter_case", "separator"]
+Step = Literal[
+    "report",
+    "follow_recall",
+    "dispose",
+    "await_manufacturer",
+    "await_release",
+    "check_records",
+    "check_scanner",
+    "scan_pack",
+    "request_key",
+    "ask_supplier",
+    "receive",
+    "unpack",
+    "compare_label",
+    "dispense",
+]
+
+STEPS: Final[Mapping[Step, str]] = {
+    "report": "lock it away, do not send it back, and tell your quality officer now",
+    "follow_recall": "take it out of stock with the rest of its lot, and follow the recall",
+    "dispose": "take it out of stock for disposal, and use another pack",
+    "await_manufacturer": "store it apart, at the right temperature, and ask its manufacturer",
+    "await_release": "store it apart until the quarantine is lifted, and use another pack",
+    "check_records": "set it aside, and check whether your site recorded that by mistake",
+    "check_scanner": "correct the scanner's settings, or type the code",
+    "scan_pack": "scan the square code on a single pack",
+    "request_key": "ask its manufacturer to share the product's key with your organisation",
+    "ask_supplier": "set it aside, and ask your supplier why no delivery to you is recorded",
+    "receive": "record the delivery as received, then scan it again",
+    "unpack": "record that it was unpacked, then scan it again",
+    "compare_label": "compare lot and expiry date with the label before you dispense it",
+    "dispense": "dispense it, and record that you did",
+}
+"""The most urgent first: of the steps that the findings call for, the first is the next."""
+_STEP_AFTER: Final[Mapping[FindingCode, Step]] = {
+    "recalled": "follow_recall",
+    "expired": "dispose",
+    "suspect": "report",
+    "excursion": "await_manufacturer",
+    "quarantined": "await_release",
+    "unknown": "report",
+    "serial_hidden": "request_key",
+    "lot_differs": "report",
+    "expiry_differs": "report",
+    "no_pack": "scan_pack",
+    "no_lot": "scan_pack",
+    "no_serial": "scan_pack",
+    "not_custodian": "ask_supplier",
+    "packed": "unpack",
+}
+"""The steps that do not depend on who asks."""
+_SCANNER: Final = "check the scanner's settings"
+_NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
+
+
+class Finding(Record, frozen=True):
+    """One reason against dispensing: a stable `code`, and what it `says` in English.
+
+    `organization` is who has the pack, who is to receive it, or who dispensed or otherwise ended it
+    at `at_ms`. `scanner` is the fault of a scanner that would explain the finding. Members that do
+    not apply are null.
+    """
+
+    code: FindingCode
+    says: str
+    organization: MemberId | None = None
+    at_ms: Milliseconds | None = None
+    scanner: ScannerFault | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Examined:
+    """What speaks against a label. The rest is according to the ledger, and None if it does not
+    know the goods: their name, the lot as labels spell it, the expiry, and the holds."""
+
+    findings: tuple[Finding, ...]
+    name: str | None = None
+    lot: str | None = None
+    expires_ms: int | None = None
+    reasons: tuple[Reason, ...] = ()
+
+
+def year_of(at_ms: int) -> int:
+    """The year in which a barcode is read: it has only two digits of the year."""
+    return dt.datetime.fromtimestamp(at_ms // 1_000, dt.UTC).year
+
+
+def not_compared(label: Scanned) -> tuple[str, ...]:
+    """What the ledger knows about a pack and the scan did not contain."""
+    found = {"lot": label.lot, "expiry": label.expires_ms}
+    if label.identifier.is_class:
+        del found["lot"]  # it is what was asked about
+    return tuple(name for name, value in found.items() if value is None)
+
+
+@dataclass(frozen=True, slots=True)
+class Examiner:
+    """Examines labels for `organization`. `serial_key` gives the key for the hidden serial numbers
+    of a GTIN, or None if it is not available."""
+
+    state: StateReader
+    organization: str
+    now_ms: int
+    serial_key: Callable[[str], bytes | None]
+
+    def examine(self, label: Scanned) -> Examined:
+        """Compares the label of a pack, or of goods without serial numbers, with the ledger."""
+        if label.identifier.is_class:
+            return self._examine_lot(label)
+        name = self._ledger_name(label)
+        if name is None:
+            says = "its serial number is hidden on the ledger, and this node has no key for you"
+            return Examined((Finding("serial_hidden", says),))
+        found = where_is(self.state, name, self.now_ms)
+        if found is None:
+            return Examined((self._unknown(label),))
+        findings = tuple(self._findings(label, found))
+        return Examined(findings, name, _lot_of(found) or None, _expiry_of(found), found.reasons)
+
+    def next_step(self, label: Scanned, examined: Examined) -> Step:
+        """What to do with the goods."""
+        steps = {self._step_after(each) for each in examined.findings}
+        # An event with the disposition "stolen" holds a pack like any quarantine.
+        if any(each.reason == "stolen" for each in examined.reasons):
+            steps.add("report")
+        steps.add("compare_label" if not_compared(label) else "dispense")
+        return next(each for each in STEPS if each in steps)
+
+    def _step_after(self, finding: Finding) -> Step:
+        if finding.scanner is not None:
+            return "check_scanner"
+        is_ours = finding.organization == self.organization
+        if finding.code == "in_transit":
+            return "receive" if is_ours else "ask_supplier"
+        # A pack that was dispensed or destroyed elsewhere cannot be here, unless it is a copy.
+        return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
+
+    def _ledger_name(self, label: Scanned) -> str | None:
+        """None if the serial number is hidden under a key that is not available."""
+        gtin = label.identifier.gtin
+        product = items.product(self.state, gtin) if label.shows_serial else None
+        if product is None or product.seals is None:
+            return label.name
+        key = self.serial_key(gtin)
+        return None if key is None else hidden_name(label.identifier, key, "query.code")
+
+    def _examine_lot(self, label: Scanned) -> Examined:
+        name, base = label.name, decoded(self.state)
+        lot = items.lot(base, name)
+        if lot is None:
+            if is_lot(name) or items.product(base, label.identifier.gtin) is None:
+                says = "the ledger does not know this lot: nobody has commissioned any of it"
+                return Examined((Finding("unknown", says),))
+            says = "it does not say of which lot it is: scan the full barcode"
+            return Examined((Finding("no_lot", says),), name)
+        reasons = tuple(class_reasons(base, name, lot, self.now_ms))
+        findings = (
+            *_expiry_findings(label, lot.expires_ms),
+            *(_held(hold, reasons) for hold in holds_of_class(base, name, self.now_ms)),
+            *self._stock_findings(name),
+        )
+        return Examined(findings, name, label.identifier.lot or None, lot.expires_ms, reasons)
+
+    def _stock_findings(self, lot: str) -> Iterator[Finding]:
+        ours = [
+            each
+            for each in stocks(self.state, lot, self.now_ms)
+            if (each.place.member, each.place.state) == (self.organization, IN_HAND)
+        ]
+        if any(each.amount not in (None, each.held) for each in ours):
+            return
+        if any(each.amount is not None for each in ours):
+            yield _held("quarantined", ())
+        elif any(each.pieces for each in ours):
+            says = "packs of this lot have serial numbers: scan the full barcode"
+            yield Finding("no_serial", says)
+        else:
+            yield Finding("not_custodian", "you have none of it")
+
+    def _unknown(self, label: Scanned) -> Finding:
+        """The ledger may know the pack whose serial number the scanner joined with the elements
+        after it."""
+        says, year = "the ledger does not know this pack", year_of(self.now_ms)
+        for each in joined(label.identifier.serial, year) if label.shows_serial else ():
+            meant = scan(f"01{label.identifier.gtin}21{each.value}", year)
+            name = self._ledger_name(meant)
+            found = None if name is None else where_is(self.state, name, self.now_ms)
+            if found is None:
+                continue
+            expires_ms = None if each.expiry is None else day_after_ms(each.expiry)
+            if each.lot in {"", _lot_of(found)} and expires_ms in {None, _expiry_of(found)}:
+                says += f", but {meant.name}: {_NO_SEPARATOR.format('serial number')}"
+                return Finding("unknown", says, scanner="separator")
+        return Finding("unknown", f"{says}: its manufacturer has not commissioned it")
+
+    def _findings(self, label: Scanned, found: Where) -> Iterator[Finding]:
+        custody = found.stands
+        if label.lot is not None and label.lot != _lot_of(found):
+            yield self._wrong_lot(label.lot, _lot_of(found))
+        yield from _expiry_findings(label, _expiry_of(found))
+        # What was made without a GTIN, such as a bag that a pharmacy mixed, has a lot as well.
+        if found.product is None and not custody.entry.lot:
+            yield Finding("no_pack", "it is a container or an asset, not a pack")
+        if custody.status != "active":
+            yield self._ended(custody.status, found)
+        for hold in found.holds:
+            yield _held(hold, found.reasons)
+        if found.shipment is not None:
+            says = "it is in transit and has not been received"
+            yield Finding("in_transit", says, found.shipment[1].receiver)
+        elif custody.custodian != self.organization:
+            says = f"it is in the custody of {custody.custodian}, not in yours"
+            yield Finding("not_custodian", says, custody.custodian)
+        if custody.containers:
+            yield Finding("packed", f"it is still packed in {custody.containers[0]}")
+
+    def _wrong_lot(self, on_label: str, lot: str) -> Finding:
+        says = f"the lot on its label is wrong; according to the ledger it is {lot or '-'}"
+        if on_label.casefold() == lot.casefold():
+            says += f": only upper and lower case differ, {_SCANNER}"
+            return Finding("lot_differs", says, scanner="letter_case")
+        if any(each.value == lot for each in joined(on_label, year_of(self.now_ms))):
+            says += f": {_NO_SEPARATOR.format('lot')}"
+            return Finding("lot_differs", says, scanner="separator")
+        return Finding("lot_differs", says)
+
+    def _ended(self, status: FindingCode, found: Where) -> Finding:
+        """What became of a pack, when, and by whom."""
+        in_force = [event for _, event in found.events if event.error is None]
+        if found.stands.containers or not in_force:
+            # It came to its end with a container, whose events are not its own.
+            return Finding(status, f"it was {status}", found.stands.custodian)
+        last = in_force[0]
+        who = "your own site" if last.organization == self.organization else last.organization
+        says = f"it was {status} {ago_words(last.recorded_ms, self.now_ms)} by {who}"
+        return Finding(status, says, last.organization, last.recorded_ms)
+
+
+def _expiry_findings(label: Scanned, expires_ms: int | None) -> Iterator[Finding]:
+    if label.expires_ms not in {None, expires_ms}:
+        says = "the expiry date on its label is wrong; according to the ledger: "
+        yield Finding("expiry_differs", says + expiry_words(expires_ms))
+
+
+def _held(hold: Hold, reasons: Sequence[Reason]) -> Finding:
+    """A hold; with what the goods were made from, if that is recalled, and who gave what reason."""
+    says = HOLDS[hold]
+    own = [each for each in reasons if each.hold == hold]
+    if sources := dict.fromkeys(each.source for each in own if each.source):
+        says += f": it was made from {', '.join(sources)}"
+    given = [f"{each.reason}, says {each.organization}" for each in own if each.reason]
+    return Finding(hold, f"{says}: {'; '.join(given)}" if given else says)
+
+
+def _lot_of(found: Where) -> str:
+    """The lot of a pack, as on its label."""
+    return unquote(found.stands.entry.lot.partition("/10/")[2])
+
+
+def _expiry_of(found: Where) -> int | None:
+    return None if found.lot is None else found.lot.expires_ms

@@ -1,0 +1,1 @@
+"""The HTTP server: connections, request parsing, routing and errors."""

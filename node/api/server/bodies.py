@@ -1,0 +1,158 @@
+"""Request bodies: limited in size and time, one media type each, no compression."""
+
+import asyncio
+from typing import Final
+from urllib.parse import parse_qsl
+
+import msgspec
+from aiohttp import web
+
+from chain.document import from_document
+from chain.errors import InvalidMessage
+from client.fhir_json import VALUES_MAX, check_values, values_at_most
+from client.wire import SUBMISSION, Submission
+from node.api.server.body_memory import HELD
+from node.api.server.calls import JSON, MSGPACK
+from node.api.server.limits import (
+    BODY_S_MAX,
+    DOCUMENT_BODY_BYTES_MAX,
+    FORM_BODY_BYTES_MAX,
+    JSON_VALUE_BYTES,
+    STREAM_BYTES,
+    SUBMISSION_BODY_BYTES_MAX,
+)
+from node.api.server.problems import Problem
+
+FORM: Final = "application/x-www-form-urlencoded"
+FIELDS_MAX: Final = 64
+"""Fields in one form."""
+
+
+async def read_submission(request: web.Request) -> Submission:
+    """A signed transaction with its attachments, in either of its two encodings."""
+    media_type = _media_type(request, (MSGPACK, JSON))
+    raw = await _read(request, SUBMISSION_BODY_BYTES_MAX, is_json=media_type == JSON)
+    if media_type == MSGPACK:
+        return SUBMISSION.decode(raw)
+    return from_document(Submission, parse_json(raw))
+
+
+async def read_document(request: web.Request) -> object:
+    """A small JSON document."""
+    _media_type(request, (JSON,))
+    return parse_json(await _read(request, DOCUMENT_BODY_BYTES_MAX, is_json=True))
+
+
+async def read_bounded(request: web.Request, media_types: tuple[str, ...], bytes_max: int) -> bytes:
+    """A body of at most `bytes_max` bytes, of one of `media_types`."""
+    media_type = _media_type(request, media_types)
+    return await _read(request, bytes_max, is_json=media_type.endswith("json"))
+
+
+async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, str]]:
+    """The fields of a form, in order."""
+    _media_type(request, (FORM,))
+    raw = await _read(request, bytes_max)
+    try:
+        return parse_qsl(
+            raw.decode("ascii"), keep_blank_values=True, errors="strict", max_num_fields=FIELDS_MAX
+        )
+    except ValueError:
+        raise Problem(
+            400, "http.malformed_form", "not a form in UTF-8", field="body", extra=_OAUTH_ERROR
+        ) from None
+
+
+async def read_form(request: web.Request) -> dict[str, str]:
+    """The fields of a form; a repeated field is refused (RFC 6749 §3.2)."""
+    pairs = await read_pairs(request, FORM_BODY_BYTES_MAX)
+    fields = dict(pairs)
+    if len(fields) != len(pairs):
+        raise Problem(
+            400, "http.malformed_form", "a field is repeated", field="body", extra=_OAUTH_ERROR
+        )
+    return fields
+
+
+_OAUTH_ERROR: Final = {"error": "invalid_request"}
+
+
+def parse_json(raw: bytes) -> object:
+    """JSON in UTF-8 of limited depth and number of values; raises `InvalidMessage` otherwise."""
+    try:
+        check_values(raw)
+    except InvalidMessage as refusal:
+        raise InvalidMessage("document.malformed", "body", refusal.cause) from None
+    try:
+        return msgspec.json.decode(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        raise InvalidMessage("document.malformed", "body", "not JSON in UTF-8") from None
+
+
+def check_stream(request: web.Request, media_types: tuple[str, ...]) -> None:
+    """For a body that is read piece by piece: its declared type, no compression, some memory."""
+    _media_type(request, media_types)
+    request[HELD].hold(STREAM_BYTES)
+
+
+def _media_type(request: web.Request, accepted: tuple[str, ...]) -> str:
+    if request.headers.get("Content-Encoding", "identity").lower() != "identity":
+        raise Problem(
+            415,
+            "http.compressed_body",
+            "compressed bodies are not supported",
+            field="header.content-encoding",
+            fix="send the body uncompressed",
+        )
+    media_type = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+    if media_type not in accepted:
+        raise Problem(
+            415,
+            "http.media_type",
+            "this media type is not supported here",
+            field="header.content-type",
+            fix=f"send {' or '.join(accepted)}",
+        )
+    return media_type
+
+
+async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) -> bytes:
+    """The body. Its memory, and that of the values that JSON becomes, is the request's until its
+    end."""
+    if (request.content_length or 0) > bytes_max:
+        raise _too_large(bytes_max)
+    body, held = bytearray(), request[HELD]
+    try:
+        async with asyncio.timeout(BODY_S_MAX):
+            async for piece in request.content.iter_any():
+                body += piece
+                if len(body) > bytes_max:
+                    raise _too_large(bytes_max)
+                held.hold(len(body))
+    except TimeoutError:
+        raise too_slow() from None
+    raw = bytes(body)
+    if is_json:
+        held.hold(len(raw) + JSON_VALUE_BYTES * min(values_at_most(raw), VALUES_MAX))
+    return raw
+
+
+def too_slow() -> Problem:
+    """The refusal of a body that does not arrive in time."""
+    return Problem(
+        408,
+        "http.body_too_slow",
+        "the body did not arrive in time",
+        field="body",
+        headers={"Connection": "close"},
+    )
+
+
+def _too_large(bytes_max: int) -> Problem:
+    return Problem(
+        413,
+        "http.body_too_large",
+        f"at most {bytes_max} bytes",
+        field="body",
+        fix="upload large attachments first, with PUT /v1/attachments/{hash}",
+    )

@@ -1,0 +1,197 @@
+"""One request in a route: the caller, the arguments, and how to respond.
+
+Must not know any route.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+from aiohttp import web
+
+from chain.block import Header
+from chain.codec import Record
+from chain.document import to_document
+from client.wire import CONTENT_TYPE, TOKEN_PATH
+from limits.budget import FairBudget
+from limits.occupancy import Filler, Occupancy
+from node.api.auth.access import Caller, Party, Scope
+from node.api.auth.assertions import OnceOnly
+from node.api.auth.registered_keys import RegisteredKeys
+from node.api.auth.tokens import Tokens
+from node.api.routes.cosignings import Cosignings
+from node.api.server.addresses import Network
+from node.api.server.body_memory import BodyMemory
+from node.api.server.limits import (
+    BODY_MEMORY_BYTES_MAX,
+    CALLER_REQUESTS_MAX,
+    EVENT_STREAMS_CALLER_MAX,
+    EVENT_STREAMS_MAX,
+    REQUESTS_MAX,
+    TOKENS_MAX,
+)
+from node.api.server.metrics import ApiMetrics
+from node.api.server.problems import Problem
+from node.api.server.reference_page import Page
+from node.backend import Backend
+from node.clock import next_block_ms
+
+MSGPACK: Final = CONTENT_TYPE
+JSON: Final = "application/json"
+CHAIN_BYTES: Final = 16
+"""Of the hash of genesis, in the path of a token endpoint."""
+
+
+class Slots:
+    """Limits concurrent requests, for each client and in total, with a fair share for each."""
+
+    def __init__(self, all_max: int) -> None:
+        self.budget = FairBudget(all_max)
+
+    @contextmanager
+    def taken(self, client: Party, client_max: int, group: Hashable = None) -> Iterator[None]:
+        """Reserves a slot for `client`; raises `Problem` (429) if it has `client_max` already, or
+        its share of all. The clients of a `group` divide one share."""
+        path = (client,) if group is None else (group, client)
+        if self.budget.held(path) >= client_max or self.budget.room(path) < 1:
+            raise Problem(
+                429,
+                "http.too_many_requests",
+                "too many concurrent requests of this client",
+                fix="wait for responses before sending more requests",
+                headers={"Retry-After": "1"},
+            )
+        self.budget.take(path, 1)
+        try:
+            yield
+        finally:
+            self.budget.give_back(path, 1)
+
+
+@dataclass(slots=True)
+class Api:
+    """What the routes of a node share. `clock` is the wall clock, in seconds since 1970."""
+
+    backend: Backend
+    development: bool
+    clock: Callable[[], float]
+    metrics: ApiMetrics
+    tokens: Tokens = field(default_factory=Tokens)
+    assertions: OnceOnly = field(default_factory=OnceOnly)
+    cosignings: Cosignings = field(default_factory=Cosignings)
+    requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
+    body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
+    streams: Slots = field(default_factory=lambda: Slots(EVENT_STREAMS_MAX))
+    origins: set[str] = field(default_factory=set)
+    """Scheme, host and port of each name by which the port is reached directly."""
+    public_url: str | None = None
+    """Where callers reach the node whatever it listens on, as the operator says."""
+    trusted_proxies: Sequence[Network] = ()
+    cors_origins: frozenset[str] = frozenset()
+    started_s: float = field(init=False)
+    closing: asyncio.Event = field(default_factory=asyncio.Event)
+    openapi: bytes = b""
+    docs: Page | None = None
+    reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
+    """Makes the indexes of the node's gateway anew, where it has one."""
+    serial_key: Callable[[str], bytes | None] = lambda _: None
+    """The key for the hidden serial numbers of a GTIN, if the node's gateway has it. Blocks."""
+    refuse_writes: Callable[[], None] = lambda: None
+    """Raises `Busy` while there is no room for what clients upload."""
+    registered: RegisteredKeys | None = None
+    """The staff's keys that the operator has registered, in addition to those on the ledger."""
+
+    def __post_init__(self) -> None:
+        self.started_s = self.clock()
+
+    def occupancy(self) -> Iterator[Occupancy]:
+        """How full the tables are that callers can fill."""
+        callers = Filler.CALLERS
+        requests = self.requests.budget.occupancy("HTTP requests", callers)
+        yield requests._replace(share=CALLER_REQUESTS_MAX)
+        streams = self.streams.budget.occupancy("event streams", callers)
+        yield streams._replace(share=EVENT_STREAMS_CALLER_MAX)
+        yield self.body_memory.budget.occupancy("request bodies", callers)
+        yield self.assertions.budget.occupancy("used assertions", callers)
+        yield self.cosignings.occupancy()
+        yield Occupancy("tokens", Filler.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
+
+    def base_url(self, request: web.Request) -> str:
+        """The start of every absolute URL that the node gives out: `public_url`, else the node's
+        name that this caller has used, else its first one. Never a name that is not the node's."""
+        if self.public_url is not None:
+            return self.public_url
+        asked = f"{request.scheme}://{request.host}"
+        return asked if asked in self.origins else min(self.origins, default=asked)
+
+    def token_endpoint(self, request: web.Request) -> str:
+        """Where this caller signs in, which is also the audience of their assertion."""
+        return self.base_url(request) + self._token_path
+
+    @property
+    def audiences(self) -> set[str]:
+        """The token endpoint under each of the node's names."""
+        bases = self.origins if self.public_url is None else {self.public_url}
+        return {base + self._token_path for base in bases}
+
+    @property
+    def _token_path(self) -> str:
+        """Many nodes are `http://127.0.0.1:7070` to their callers, so without a public URL the path
+        names chain and member: an assertion for one node is then worth nothing at another."""
+        if self.public_url is not None:
+            return TOKEN_PATH
+        return f"{TOKEN_PATH}/{self.backend.genesis.hash[:CHAIN_BYTES].hex()}/{self.backend.me}"
+
+    def next_block_ms(self, tip: Header) -> int:
+        """The earliest time that the next block can have, for which it would be decided. It is
+        above that of `tip`, whatever the clock says."""
+        return next_block_ms(int(self.clock() * 1_000), tip)
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request whose caller is authorised and whose arguments are parsed."""
+
+    api: Api
+    request: web.Request
+    caller: Caller | None
+    arguments: Mapping[str, Any]
+    still_allowed: Callable[[], Awaitable[None]]
+    """Raises `Problem` if the caller's token or permission has ended meanwhile."""
+
+    @property
+    def backend(self) -> Backend:
+        """The node."""
+        return self.api.backend
+
+    @property
+    def authenticated(self) -> Caller:
+        """The caller of a route that is not public."""
+        assert self.caller is not None, "the route is not public"
+        return self.caller
+
+    def may(self, scope: Scope) -> bool:
+        """True if the caller has `scope`."""
+        return self.caller is not None and self.caller.may(scope)
+
+    @property
+    def wants_msgpack(self) -> bool:
+        """True if the client accepts MessagePack explicitly."""
+        accepted = self.request.headers.getall("Accept", [])
+        return any(
+            each.partition(";")[0].strip().lower() == MSGPACK
+            for line in accepted
+            for each in line.split(",")
+        )
+
+    def reply(self, document: Record | Mapping[str, Any], status: int = 200) -> web.Response:
+        """`document` as JSON, or the same document in MessagePack."""
+        plain = to_document(document) if isinstance(document, Record) else document
+        if self.wants_msgpack:
+            return web.Response(
+                status=status, body=msgspec.msgpack.encode(plain), content_type=MSGPACK
+            )
+        return web.Response(status=status, body=msgspec.json.encode(plain), content_type=JSON)

@@ -1,0 +1,416 @@
+"""Accepts connections for the HTTP port, and limits their number.
+
+Clients without a token may open any number of connections, and do with them whatever they like.
+They share half of the slots; the other half is for callers who have shown a valid token. Where
+their half is full, a new connection takes the slot of one whose party has connected more often
+lately. So those who crowd the port displace each other, and a client that connects now and then, to
+sign in or to check the node's health, gets through. Must not know HTTP.
+"""
+
+import asyncio
+import logging
+import socket as sockets
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache, partial
+from heapq import nsmallest
+from itertools import islice
+from ssl import SSLContext
+from typing import Final, Protocol, cast
+
+from limits.occupancy import Filler, Occupancy
+from limits.table import FairTable
+from node.api.auth.access import Party
+from node.api.server.addresses import Network, forwarded_party, is_trusted, party_of
+from node.api.server.limits import (
+    ANONYMOUS_CONNECTIONS_FEW,
+    ANONYMOUS_HISTORY_S,
+    ANONYMOUS_PARTIES_MAX,
+    ANONYMOUS_REQUESTS_FREE,
+    ANONYMOUS_REQUESTS_S,
+    ANONYMOUS_WINDOW_S,
+    HANDSHAKE_S_MAX,
+)
+from node.api.server.proxy_protocol import read_header
+from p2p.listener import readable
+
+_LOG: Final = logging.getLogger("medlock.api")
+_OUT_OF_DESCRIPTORS_PAUSE_S: Final = 0.2
+_COMPARED: Final = 8
+"""How many of the oldest connections without a token are compared to choose which makes room.
+A few are enough to spare those that connect once, at the same cost however many there are."""
+_ACCEPTED_AT_ONCE: Final = 4_096
+"""Before other work has its turn. Most of a crowd is turned away, which takes microseconds; were
+the port slower than the crowd, an honest caller would wait behind it in the system's queue."""
+_ADMITTED_AT_ONCE: Final = 8
+_HANDSHAKES_AT_ONCE: Final = 2
+"""Before other work has its turn. A TLS handshake takes milliseconds, and a request that is under
+way waits for all of a turn's handshakes at each of its steps."""
+_PEEKED_BYTES: Final = 8_192
+"""Enough for the headers of an ordinary request."""
+_party_of: Final = lru_cache(4_096)(party_of)
+
+
+class Recent:
+    """How often each party has connected of late: in one to two times `window_s`."""
+
+    def __init__(self, window_s: float, parties_max: int) -> None:
+        self._window_s = window_s
+        self._parties_max = parties_max
+        self._since_s = 0.0
+        self._now: dict[str, int] = {}
+        self._before: dict[str, int] = {}
+
+    def add(self, party: str, now_s: float) -> None:
+        """Counts once more."""
+        if now_s - self._since_s >= self._window_s or len(self._now) >= self._parties_max:
+            self._since_s = now_s
+            self._before, self._now = self._now, {}
+        self._now[party] = self._now.get(party, 0) + 1
+
+    def of(self, party: str) -> int:
+        """How often."""
+        return self._now.get(party, 0) + self._before.get(party, 0)
+
+
+class Slot:
+    """The slot of one connection. It is anonymous until `take` names a caller."""
+
+    def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
+        self.party = party
+        self.paced_s = 0.0
+        """Up to when the answers that were given are paid for; see `hold_back`."""
+        self.caller: Party | None = None
+        self.task: asyncio.Task[None] | None = None
+        self._limiter = limiter
+
+    def take(self, caller: Party) -> None:
+        """Somebody of `caller` has shown a valid token."""
+        if self.caller != caller:
+            self._limiter.identify(self, caller)
+
+    async def hold_back(self, party: str) -> None:
+        """Waits before a request of `party` is answered, unless the connection is a caller's."""
+        if self.caller is None:
+            await self._limiter.hold_back(self, party)
+
+
+class LimitedConnection(Protocol):
+    """One connection's protocol, as the limiter sees it."""
+
+    slot: Slot
+
+    async def gone(self) -> None:
+        """Returns once the connection is closed."""
+        ...
+
+
+class ConnectionLimiter:
+    """Owns the listening socket, and every connection until it is closed."""
+
+    def __init__(
+        self,
+        socket: sockets.socket,
+        make_protocol: Callable[[], tuple[asyncio.Protocol, LimitedConnection]],
+        context: SSLContext | None,
+        connections_max: int,
+        trusted_proxies: Sequence[Network] = (),
+    ) -> None:
+        """`make_protocol` returns the protocol of a new connection. With `context`, the port
+        uses TLS; another one applies to connections from then on."""
+        self.context = context
+        self.evicted_count = 0
+        self._socket = socket
+        self._make_protocol = make_protocol
+        self._trusted_proxies = trusted_proxies
+        if trusted_proxies and hasattr(sockets, "TCP_DEFER_ACCEPT"):
+            # So that a proxy's request has arrived when `_count` looks for its caller.
+            socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_DEFER_ACCEPT, int(HANDSHAKE_S_MAX))
+        self._anonymous_max = max(1, connections_max // 2)
+        self._anonymous: OrderedDict[Slot, None] = OrderedDict()
+        self._callers = FairTable[Party, Slot, Slot](max(1, connections_max - self._anonymous_max))
+        self._recent = Recent(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
+        self._history = Recent(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
+        self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
+        """Those that wait for their turn, with the rank of their party."""
+        self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
+        """For their turn to be answered."""
+        self._has_timer = False
+        self._queued: list[tuple[str, sockets.socket]] = []
+        """Accepted connections that wait for a slot, with their parties."""
+        self._unstarted: dict[asyncio.Task[None], sockets.socket] = {}
+        self._accepting: asyncio.Task[None] | None = None
+
+    def occupancy(self) -> Iterator[Occupancy]:
+        """How many slots are taken. Where there is no other slot left, whoever has the most loses
+        one."""
+        most, callers_max = self._anonymous_max, self._callers.entries_max
+        yield Occupancy(
+            "connections without a token", Filler.CALLERS, len(self._anonymous), most, most
+        )
+        yield Occupancy(
+            "connections with a token",
+            Filler.CALLERS,
+            len(self._callers),
+            callers_max,
+            callers_max,
+        )
+
+    async def run(self) -> None:
+        """Runs until `close` was called and the last connection is closed; cancelling it closes all
+        connections. Call it once."""
+        async with asyncio.TaskGroup() as tasks:
+            self._accepting = tasks.create_task(self._accept(tasks))
+
+    def close(self) -> None:
+        """Stops listening; existing connections stay open."""
+        if self._accepting is not None:
+            self._accepting.cancel()
+        self._socket.close()
+
+    def identify(self, slot: Slot, caller: Party) -> None:
+        """Moves a connection to the callers' half, where the one with the most has to make room."""
+        if slot.caller is not None:
+            self._callers.pop(slot.caller, slot)
+        elif slot in self._anonymous:
+            del self._anonymous[slot]
+        else:
+            return  # it has been told to end
+        slot.caller = caller
+        displaced = self._callers.put(caller, slot, slot)
+        if displaced is not None:
+            self._evict(displaced)
+
+    async def hold_back(self, slot: Slot, party: str) -> None:
+        """Waits before a request without a token is answered. Who asks seldom does not wait; the
+        others are answered one after the other, whatever they ask for."""
+        now_s = self._now_s()
+        self._attribute(slot, party)
+        each_s = len(self._anonymous) / ANONYMOUS_REQUESTS_S
+        free = ANONYMOUS_REQUESTS_FREE if self._recent.of(party) <= ANONYMOUS_CONNECTIONS_FEW else 1
+        slot.paced_s = max(slot.paced_s, now_s - free * each_s) + each_s
+        if slot.paced_s > now_s and slot in self._anonymous:
+            turn = self._waiting[slot] = asyncio.get_running_loop().create_future()
+            if not self._has_timer:
+                self._later()
+            await turn
+            slot.paced_s = self._now_s()
+
+    def _later(self) -> None:
+        """By a timer for each, and not for all: a loop that is late would answer many at once, and
+        be later still."""
+        self._has_timer = True
+        asyncio.get_running_loop().call_later(1 / ANONYMOUS_REQUESTS_S, self._next_turn)
+
+    def _next_turn(self) -> None:
+        if self._waiting:
+            _, turn = self._waiting.popitem(last=False)
+            _end(turn)
+        self._has_timer = False
+        if self._waiting:
+            self._later()
+
+    async def _accept(self, tasks: asyncio.TaskGroup) -> None:
+        try:
+            while True:
+                if not self._queued:
+                    await readable(self._socket)
+                try:
+                    self._queued += self._arrived()
+                except OSError as error:
+                    _LOG.warning("cannot accept: %s", error.strerror)
+                    await asyncio.sleep(_OUT_OF_DESCRIPTORS_PAUSE_S)
+                ending = self._admit(tasks)
+                self._shorten_queue()
+                # Their files are free before others are opened.
+                await (asyncio.wait(ending) if ending else asyncio.sleep(0))
+        finally:
+            while self._queued:
+                self._queued.pop()[1].close()
+
+    def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
+        """Gives slots to a few of the queue, who come seldom first; the connections that end to
+        make room."""
+        self._queued.sort(key=lambda each: self._rank(each[0]))
+        count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
+        first, self._queued = self._queued[:count], self._queued[count:]
+        ending: list[asyncio.Task[None]] = []
+        for party, accepted in first:
+            if len(self._anonymous) >= self._anonymous_max:
+                displaced = self._busiest()
+                if self._is_busier(party, displaced):
+                    accepted.close()
+                    continue
+                ending.append(self._evict(displaced))
+            accepted.setblocking(False)
+            slot = Slot(self, party)
+            slot.task = task = tasks.create_task(self._serve(accepted, slot))
+            self._anonymous[slot] = None
+            self._unstarted[task] = accepted
+            task.add_done_callback(partial(self._forget, slot))
+        return ending
+
+    def _shorten_queue(self) -> None:
+        """Turns away those for whom no slot is free, except a few who come seldom."""
+        free = self._anonymous_max - len(self._anonymous)
+        beyond = self._queued[free:]
+        del self._queued[free:]
+        for place, (party, accepted) in enumerate(beyond):
+            is_seldom = self._recent.of(party) <= ANONYMOUS_CONNECTIONS_FEW
+            if is_seldom and place < self._anonymous_max // 16:
+                self._queued.append((party, accepted))
+            else:
+                accepted.close()
+
+    def _arrived(self) -> list[tuple[str, sockets.socket]]:
+        """Who waits to be connected and may find a slot, by party."""
+        now_s = self._now_s()
+        busiest = self._busiest() if len(self._anonymous) >= self._anonymous_max else None
+        arrived: list[tuple[str, sockets.socket]] = []
+        for _ in range(_ACCEPTED_AT_ONCE):
+            try:
+                accepted, address = self._socket.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                break  # nobody waits, or somebody no longer does
+            except OSError:
+                if arrived:
+                    break  # these come first; the next attempt fails in the same way
+                raise
+            party = self._count(accepted, address[0], now_s)
+            if busiest is not None and self._is_busier(party, busiest):
+                accepted.close()
+                continue
+            arrived.append((party, accepted))
+            if len(arrived) + len(self._queued) >= self._anonymous_max:
+                break
+        return arrived
+
+    def _count(self, accepted: sockets.socket, address: str, now_s: float) -> str:
+        """Counts a new connection for its party, which is returned. A proxy's connections have to
+        be told apart before any is turned away, or a crowd behind it would shut out all others."""
+        party = _party_of(address)
+        if is_trusted(address, self._trusted_proxies):
+            received = _peek(accepted)
+            if self.context is None:
+                party = forwarded_party(received, address, self._trusted_proxies)
+            elif (source := read_header(received).source) is not None:
+                party = _party_of(source)
+            else:
+                return party  # The caller's address is encrypted; `hold_back` learns it later.
+        self._connected(party, now_s)
+        return party
+
+    def _connected(self, party: str, now_s: float) -> None:
+        self._recent.add(party, now_s)
+        self._history.add(party, now_s)
+
+    def _rank(self, party: str) -> tuple[int, int]:
+        """The lowest goes first."""
+        return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
+
+    def _busiest(self) -> Slot:
+        """One of the oldest connections without a token: its party has connected most often."""
+        oldest = islice(self._anonymous, _COMPARED)
+        return max(oldest, key=lambda slot: self._recent.of(slot.party))
+
+    def _is_busier(self, party: str, slot: Slot) -> bool:
+        """A few connections are not busy, or a crowd that connects once and stays would keep out
+        whoever connects twice."""
+        return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
+
+    def _evict(self, slot: Slot) -> asyncio.Task[None]:
+        assert slot.task is not None, "it was accepted"
+        self._anonymous.pop(slot, None)
+        slot.task.cancel()
+        self.evicted_count += 1
+        return slot.task
+
+    def _forget(self, slot: Slot, task: asyncio.Task[None]) -> None:
+        self._anonymous.pop(slot, None)
+        if slot.caller is not None:
+            self._callers.pop(slot.caller, slot)
+        if (turn := self._waiting.pop(slot, None)) is not None:
+            _end(turn)  # nobody is there to be answered, and the request can end
+        accepted = self._unstarted.pop(task, None)
+        if accepted is not None:  # cancelled before it ran: nothing else closes it
+            accepted.close()
+
+    def _now_s(self) -> float:
+        return asyncio.get_running_loop().time()
+
+    async def _serve(self, accepted: sockets.socket, slot: Slot) -> None:
+        loop = asyncio.get_running_loop()
+        assert slot.task is not None, "it was accepted"
+        del self._unstarted[slot.task]
+        protocol, connection = self._make_protocol()
+        connection.slot = slot
+        try:
+            async with asyncio.timeout(HANDSHAKE_S_MAX):
+                await self._take_proxy_header(accepted, slot)
+                if self.context is not None:
+                    await self._await_handshake(accepted, slot)
+                transport, _ = await loop.connect_accepted_socket(
+                    lambda: protocol, accepted, ssl=self.context
+                )
+        except OSError as error:  # includes time-outs
+            _LOG.debug("no handshake: %s", type(error).__name__)
+            accepted.close()
+            return
+        except asyncio.CancelledError:
+            accepted.close()
+            raise
+        try:
+            await connection.gone()
+        finally:
+            # uvloop's transports are no subclasses of asyncio's
+            cast("asyncio.WriteTransport", transport).abort()
+
+    async def _await_handshake(self, accepted: sockets.socket, slot: Slot) -> None:
+        """Until the client has begun, and it is its turn: those who were admitted one by one may
+        all begin at once."""
+        if not _peek(accepted):
+            await readable(accepted)
+        loop = asyncio.get_running_loop()
+        if not self._handshakes:
+            loop.call_soon(self._next_handshakes)
+        turn = loop.create_future()
+        self._handshakes[turn] = self._rank(slot.party)
+        await turn
+
+    def _next_handshakes(self) -> None:
+        for turn in nsmallest(_HANDSHAKES_AT_ONCE, self._handshakes, self._handshakes.__getitem__):
+            _end(turn)
+        # Also drops those whose connections have ended meanwhile.
+        self._handshakes = {key: rank for key, rank in self._handshakes.items() if not key.done()}
+        if self._handshakes:
+            asyncio.get_running_loop().call_soon(self._next_handshakes)
+
+    async def _take_proxy_header(self, accepted: sockets.socket, slot: Slot) -> None:
+        if self.context is None or not is_trusted(accepted.getpeername()[0], self._trusted_proxies):
+            return
+        if not _peek(accepted):
+            await readable(accepted)
+        size, source = read_header(_peek(accepted))
+        accepted.recv(size)
+        if source is not None:  # A crowded system hands over connections before their first bytes.
+            self._attribute(slot, _party_of(source))
+
+    def _attribute(self, slot: Slot, party: str) -> None:
+        """Counts a proxy's connection for the party that turns out to use it."""
+        if party != slot.party:
+            slot.party = party
+            self._connected(party, self._now_s())
+
+
+def _peek(accepted: sockets.socket) -> bytes:
+    """What has arrived so far, which stays to be read."""
+    try:
+        return accepted.recv(_PEEKED_BYTES, sockets.MSG_PEEK | sockets.MSG_DONTWAIT)
+    except OSError:
+        return b""
+
+
+def _end(turn: asyncio.Future[None]) -> None:
+    """Whoever waited may have been cancelled, as all are when the node stops."""
+    if not turn.done():
+        turn.set_result(None)

@@ -1,0 +1,137 @@
+"""What is done for every request before its route handler (authentication, limits, arguments) and
+for every response."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, cast
+
+from aiohttp import web
+
+from node.api.auth import authentication
+from node.api.auth.access import Caller, Party
+from node.api.server import parameters
+from node.api.server.addresses import party
+from node.api.server.body_memory import HELD
+from node.api.server.calls import Api, Call
+from node.api.server.connection_limits import LimitedConnection, Slot
+from node.api.server.limits import ADDRESS_REQUESTS_MAX, CALLER_REQUESTS_MAX, URL_BYTES_MAX
+from node.api.server.problems import Problem
+from node.api.server.routing import Route
+
+API: Final = web.AppKey("api", Api)
+BODILESS: Final = ("GET", "DELETE", "OPTIONS")
+SECURITY_HEADERS: Final = {
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "DENY",
+}
+
+
+def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+    """The aiohttp handler of `route`."""
+    access = route.access
+    assert access is not None, "the table was checked"
+
+    async def respond(request: web.Request) -> web.StreamResponse:
+        api = request.app[API]
+        _refuse_long(request)
+        caller = await authentication.caller_of(api, request, access)
+        if caller is not None:
+            _slot(request).take(caller.party)
+        client, requests_max = _client(request, caller)
+        with (
+            api.requests.taken(client, requests_max),
+            api.body_memory.request_of(client) as held,
+        ):
+            request[HELD] = held
+            arguments = parameters.read(
+                route.parameters,
+                request,
+                whole_query=route.interface is None and not route.any_query,
+            )
+            if route.method in BODILESS and not route.body:
+                _refuse_body(request)
+
+            async def still_allowed() -> None:
+                if caller is None:
+                    return
+                now = await authentication.renewed(api, caller.token_digest)
+                if not access.admits(now.scopes, request.match_info.get("type")):
+                    raise Problem(403, "auth.scope", "the token is no longer valid for this")
+
+            return await route.respond(Call(api, request, caller, arguments, still_allowed))
+
+    return respond
+
+
+def counted(
+    route: Route, respond: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+    """Wraps `respond` so that its responses are counted under the route's declared path."""
+
+    async def count(request: web.Request) -> web.StreamResponse:
+        metrics = request.app[API].metrics
+        loop = asyncio.get_running_loop()
+        started_s = loop.time()
+        status = 499
+        try:
+            response = await respond(request)
+            status = response.status
+        except Problem as problem:
+            status = problem.status
+            raise
+        finally:
+            metrics.answered(route.method, route.path, status, loop.time() - started_s)
+        return response
+
+    return count
+
+
+@web.middleware
+async def delay_anonymous(
+    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    """Whoever asks a lot without a token waits for the answer, refusals included: the event loop is
+    needed by others."""
+    response = await handler(request)
+    if not response.prepared:
+        await _slot(request).hold_back(party(request, request.app[API].trusted_proxies))
+    return response
+
+
+def _slot(request: web.Request) -> Slot:
+    return cast("LimitedConnection", request.protocol).slot
+
+
+async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
+    """Added to every response, refusals included; headers set by a route take precedence."""
+    response.headers.popall("Server", None)
+    for name, value in SECURITY_HEADERS.items():
+        response.headers.setdefault(name, value)
+    if request.secure or (request.app[API].public_url or "").startswith("https:"):
+        response.headers.setdefault("Strict-Transport-Security", "max-age=31536000")
+
+
+def _client(request: web.Request, caller: Caller | None) -> tuple[Party, int]:
+    if caller is None:
+        return party(request, request.app[API].trusted_proxies), ADDRESS_REQUESTS_MAX
+    return caller.party, CALLER_REQUESTS_MAX
+
+
+def _refuse_long(request: web.Request) -> None:
+    if len(request.raw_path) > URL_BYTES_MAX:
+        raise Problem(
+            414,
+            "http.url_too_long",
+            f"path and query have at most {URL_BYTES_MAX} bytes",
+            field="query",
+            fix="ask for less at once",
+        )
+
+
+def _refuse_body(request: web.Request) -> None:
+    if request.can_read_body:
+        raise Problem(400, "http.unexpected_body", "this route takes no body", field="body")

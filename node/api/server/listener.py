@@ -1,0 +1,260 @@
+"""The HTTP port: TLS, or loopback only. Limits connections, header sizes and idle time."""
+
+import asyncio
+import datetime as dt
+import functools
+import logging
+import socket as sockets
+import ssl
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any, Final
+
+from aiohttp import web
+from cryptography import x509
+
+from node.api.server.connection_limits import ConnectionLimiter, Slot
+from node.api.server.dispatch import API
+from node.api.server.limits import (
+    CONNECTIONS_MAX,
+    HEADER_LINE_BYTES_MAX,
+    HEADER_LINES_MAX,
+    IDLE_S_MAX,
+    READ_BUFFER_BYTES,
+    REQUEST_LINE_BYTES_MAX,
+    SHUTDOWN_S_MAX,
+)
+from node.api.server.problems import Problem
+from node.operator.errors import OperatorError
+
+_LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "[::1]")
+_LOG: Final = logging.getLogger("medlock.api")
+_RENEW_BEFORE: Final = dt.timedelta(days=14)
+_HTTPS_PORT: Final = 443
+_BACKLOG: Final = 4_096
+"""Where it is full, the system drops who connects, and they try again a whole second later."""
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """PEM files of the port's own certificate chain and its key."""
+
+    certificate: Path
+    key: Path
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """A certificate with its key, ready for use; `names` are the hosts that it speaks for."""
+
+    context: ssl.SSLContext
+    names: Sequence[str]
+
+
+class Runner:
+    """The open port. `url` is its first name, with the actual port number."""
+
+    def __init__(self, web_runner: web.AppRunner, limiter: ConnectionLimiter, url: str) -> None:
+        self._web_runner = web_runner
+        self._limiter = limiter
+        self.url = url
+
+    def renew(self, certificate: Certificate) -> None:
+        """Shows `certificate` to whoever connects from now on; open connections stay."""
+        assert self._limiter.context is not None, "TLS is switched on and off by a restart"
+        self._limiter.context = certificate.context
+        port = int(self.url.rpartition(":")[2])
+        self._web_runner.app[API].origins = _origins("https", certificate.names, port)
+
+    async def run(self) -> None:
+        """Serves until cancelled; then closes every connection."""
+        await self._limiter.run()
+
+    async def cleanup(self) -> None:
+        """Accepts no new connection, gives requests some time to finish, ends streams, and closes.
+
+        A second call has no effect.
+        """
+        self._limiter.close()
+        await self._web_runner.cleanup()
+
+
+async def serve(
+    app: web.Application,
+    listen: str,
+    tls: TlsFiles | None,
+    connections_max: int = CONNECTIONS_MAX,
+) -> Runner:
+    """Opens `listen` ("host:port"; port 0 selects a free one); `Runner.run` serves.
+
+    Raises `OperatorError`: E011 if the address is not available, E012 if it can be reached from the
+    network without TLS, E004 if the certificate cannot be used.
+    """
+    host, port = _split(listen)
+    if tls is None and not _is_loopback(host):
+        raise OperatorError("E012", f"api.listen is {listen}, without TLS")
+    certificate = None if tls is None else load_certificate(tls)
+    web_runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S_MAX)
+    await web_runner.setup()
+    try:
+        socket = _listen(host, port)
+    except BaseException:
+        await web_runner.cleanup()
+        raise
+    bound_port = socket.getsockname()[1]
+    names = (host, *_LOOPBACK_NAMES) if certificate is None else certificate.names
+    scheme = "http" if certificate is None else "https"
+    app[API].origins = _origins(scheme, names, bound_port)
+    web_server = web_runner.server
+    assert web_server is not None, "the runner is set up"
+    limiter = ConnectionLimiter(
+        socket,
+        functools.partial(_make_connection, web_server),
+        None if certificate is None else certificate.context,
+        connections_max,
+        app[API].trusted_proxies,
+    )
+    app[API].backend.tables.add(limiter.occupancy)
+    return Runner(web_runner, limiter, f"{scheme}://{_bracketed(host)}:{bound_port}")
+
+
+def _listen(host: str, port: int) -> sockets.socket:
+    try:
+        address = sockets.getaddrinfo(host, port, type=sockets.SOCK_STREAM)[0]
+        socket = sockets.create_server(address[4][:2], family=address[0], backlog=_BACKLOG)
+    except OSError as error:
+        raise OperatorError("E011", f"cannot listen on {host}:{port}: {error.strerror}") from None
+    socket.setblocking(False)
+    return socket
+
+
+def _make_connection(web_server: web.Server) -> tuple["_Connection", "_Connection"]:
+    connection = _Connection(
+        web_server,
+        loop=asyncio.get_running_loop(),
+        access_log=None,  # how aiohttp switches it off
+        keepalive_timeout=IDLE_S_MAX,
+        max_line_size=REQUEST_LINE_BYTES_MAX,
+        max_field_size=HEADER_LINE_BYTES_MAX,
+        max_headers=HEADER_LINES_MAX,
+        read_bufsize=READ_BUFFER_BYTES,
+        auto_decompress=False,
+        lingering_time=1.0,
+    )
+    return connection, connection
+
+
+class _Connection(web.RequestHandler):
+    """One connection. Responses to malformed requests do not repeat them."""
+
+    __slots__ = ("_ended", "slot")
+    slot: Slot
+
+    def __init__(self, web_server: web.Server, **options: Any) -> None:
+        super().__init__(web_server, **options)
+        self._ended = asyncio.Event()
+
+    async def gone(self) -> None:
+        """See `LimitedConnection`."""
+        await self._ended.wait()
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        """Called at the end, whichever side closed it."""
+        super().connection_lost(exc)
+        self._ended.set()
+
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        """Responds to bytes that are not an HTTP request, which no route sees."""
+        del exc, message
+        if request.writer.output_size > 0:
+            raise ConnectionError("a response has been started already")
+        problem = Problem(
+            status if 400 <= status < 500 else 400,
+            "http.malformed",
+            "not an HTTP/1.1 request within this server's limits",
+            fix=f"header lines have at most {HEADER_LINE_BYTES_MAX} bytes",
+        )
+        response = problem.response()
+        response.force_close()
+        return response
+
+    def log_exception(self, *args: Any, **kw: Any) -> None:
+        """Does nothing: aiohttp would log the request."""
+
+
+def _split(listen: str) -> tuple[str, int]:
+    host, separator, port = listen.rpartition(":")
+    host = host.removeprefix("[").removesuffix("]")
+    if not (separator and host and port.isascii() and port.isdigit() and int(port) < 1 << 16):
+        raise OperatorError("E004", f"api.listen is {listen!r}: host:port expected")
+    return host, int(port)
+
+
+def _is_loopback(host: str) -> bool:
+    if host == "localhost":
+        return True
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return False
+
+
+def load_certificate(tls: TlsFiles) -> Certificate:
+    """Reads the files; E004 where they cannot be used."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.set_alpn_protocols(["http/1.1"])
+    try:
+        context.load_cert_chain(tls.certificate, tls.key)
+        leaf = x509.load_pem_x509_certificate(tls.certificate.read_bytes())
+    except (OSError, ValueError):  # a fault of TLS is the former, one of the encoding the latter
+        raise OperatorError(
+            "E004",
+            f"{tls.certificate} and {tls.key} are not a certificate and its key",
+            fix="give PEM files; the key must belong to the certificate",
+        ) from None
+    _check_dates(leaf)
+    return Certificate(context, _names(leaf))
+
+
+def _check_dates(certificate: x509.Certificate) -> None:
+    """An ended certificate keeps clients away, not peers: the node votes on, and says so."""
+    now = dt.datetime.now(dt.UTC)
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if now < begins:
+        _LOG.error(
+            "the certificate of the API is not valid yet", extra={"from": begins.isoformat()}
+        )
+    elif now >= ends:
+        _LOG.error("the certificate of the API has expired", extra={"on": ends.isoformat()})
+    elif now >= ends - _RENEW_BEFORE:
+        _LOG.warning("the certificate of the API expires soon", extra={"on": ends.isoformat()})
+
+
+def _names(certificate: x509.Certificate) -> list[str]:
+    """The hosts that the certificate speaks for: only these are this node's to claim."""
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    addresses = names.get_values_for_type(x509.IPAddress)
+    return [*names.get_values_for_type(x509.DNSName), *(str(each) for each in addresses)]
+
+
+def _origins(scheme: str, hosts: Iterable[str], port: int) -> set[str]:
+    origins = {f"{scheme}://{_bracketed(host)}:{port}" for host in hosts}
+    if scheme == "https" and port == _HTTPS_PORT:
+        origins |= {f"{scheme}://{_bracketed(host)}" for host in hosts}
+    return origins
+
+
+def _bracketed(host: str) -> str:
+    return f"[{host}]" if ":" in host and not host.startswith("[") else host

@@ -1,0 +1,1 @@
+"""Invariants and coverage goals that every simulation checks."""

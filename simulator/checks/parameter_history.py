@@ -1,0 +1,68 @@
+"""The parameters and the version of the rules at each height, according to the chain.
+
+Like the validators, they are taken from what the first honest machine writes when it commits a
+height. The first height of a version is counted from the proposal that was enacted, and not read
+from what the ledger made of it.
+"""
+
+from bisect import bisect_right
+from typing import NamedTuple
+
+from chain.genesis import Genesis, Parameters
+from ledger.schema.consortium import PROPOSAL, PROPOSAL_PREFIX, RulesActivate
+from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY
+from simulator.runtime.machine import Committed, Machine
+
+
+class Activation(NamedTuple):
+    """`subject` was enacted in the block of height `decided`."""
+
+    subject: RulesActivate
+    decided: int
+
+    @property
+    def height(self) -> int:
+        """Of the first block of the new rules."""
+        return self.decided + self.subject.after_blocks
+
+
+class ParameterHistory:
+    """The parameters of every height up to the one after the highest decided."""
+
+    def __init__(self, genesis: Genesis) -> None:
+        self.activation: Activation | None = None
+        """The latest one that was decided."""
+        self._decided = 0
+        self._since = [1]
+        self._values = [genesis.parameters]
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        """Records what a new block changes."""
+        height = committed.block.header.height
+        if not machine.honest or height <= self._decided:
+            return
+        self._decided = height
+        for raw in committed.written(PARAMETERS_KEY):
+            self._since.append(height + 1)
+            self._values.append(PARAMETERS.decode(raw))
+        for entry in map(PROPOSAL.decode, committed.written(PROPOSAL_PREFIX)):
+            if entry.status == "enacted" and isinstance(entry.subject, RulesActivate):
+                self.activation = Activation(entry.subject, height)
+
+    def at(self, height: int) -> Parameters:
+        """The parameters at `height`; for a future height, the latest known ones."""
+        return self._values[max(0, bisect_right(self._since, height) - 1)]
+
+    @property
+    def present(self) -> Parameters:
+        """The parameters of the next height."""
+        return self._values[-1]
+
+    def version_at(self, height: int) -> int:
+        """The version of the rules that the members have voted for at `height`."""
+        activation = self.activation
+        if activation is None:
+            return self._values[0].rules_version
+        if height >= activation.height:
+            return activation.subject.version
+        return self.at(min(height, activation.decided)).rules_version

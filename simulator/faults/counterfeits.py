@@ -1,0 +1,143 @@
+"""A member that vouches for blocks of its own making, and sends them along."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.block import BLOCK, Block
+from chain.certificate import CERTIFICATE, Certificate, Commit, Seal
+from consensus.messages import (
+    Message,
+    NewView,
+    Packet,
+    Prepare,
+    PreparedCertificate,
+    PrePrepare,
+    SignedPrepare,
+    SignedViewChange,
+    Status,
+    ViewChange,
+)
+from p2p.mesh import Channel
+from p2p.wire import BlockRange, CertifiedBlock, Kind, decode, encode
+from simulator.faults.byzantine import Adversary
+from simulator.runtime.network import Frame
+
+LIES_SHARE: Final = 0.4
+"""Of the messages that it could forge at a height: who lies always is banned at once."""
+
+
+def another(block: Block, proposer: str) -> Block:
+    """A block that differs from `block` in its hash and in nothing that its roots say."""
+    header = block.header
+    return replace(
+        block, header=replace(header, proposer=proposer, timestamp_ms=header.timestamp_ms + 1)
+    )
+
+
+class Counterfeiter(Adversary):
+    """Makes another block at each height, as good as the one that is proposed, and certificates
+    that say that it was prepared, has to be proposed again, or was decided. Of all the signatures
+    in them only its own are true. Whoever believes one can follow it: the block is there."""
+
+    stays = True
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._blocks: dict[int, Block] = {}
+        self._lies: dict[tuple[int, type[Message]], bool] = {}
+
+    def outgoing(self, frame: Frame) -> Iterable[Frame]:
+        """Whoever asks it for blocks may get its own."""
+        if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
+            return super().outgoing(frame)
+        answer = decode(frame.kind, frame.payload)
+        assert isinstance(answer, BlockRange), "so says its kind"
+        if answer.blocks:
+            blocks = tuple(map(self._falsified, answer.blocks[:1]))
+        else:
+            # Asked for a block that its node does not know: one of those that it invented.
+            known = list(self._blocks.values())[-1:]
+            blocks = tuple(CertifiedBlock(BLOCK.encode(each), None) for each in known)
+        kind, payload = encode(replace(answer, blocks=blocks))
+        return (replace(frame, kind=kind, payload=payload),)
+
+    def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
+        """Valid seals, of something else."""
+        if each.certificate is None or self.chance.random() > LIES_SHARE:
+            return each
+        block = another(BLOCK.decode(each.block), self.me)
+        certificate = CERTIFICATE.decode(each.certificate)
+        forged = replace(certificate, block_hash=block.header.hash)
+        return CertifiedBlock(BLOCK.encode(block), CERTIFICATE.encode(forged))
+
+    def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
+        """The same lie for everybody."""
+        signed, message = packet.signed, packet.signed.message
+        if signed.sender != self.me:
+            return (frame,)
+        if isinstance(message, PrePrepare | Prepare):
+            self._invent(message, packet.block)
+        block = self._blocks.get(message.height)
+        if block is None or not self._lies_about(message.height, type(message)):
+            return (frame,)
+        match message:
+            case ViewChange():
+                forged: Message = self._view_change(message, block)
+            case NewView():
+                forged = self._new_view(message, block)
+            case Status():
+                forged = replace(message, height=message.height + 1, tip=self._decided(block))
+            case _:
+                return (frame,)
+        return (self.frame(frame.target, self.sign(forged), block),)
+
+    def _invent(self, vote: PrePrepare | Prepare, block: Block | None) -> None:
+        process = self.machine.process
+        if block is None and process is not None:
+            block = process.node.engine.replica.block(vote.block_hash)
+        if block is not None and vote.height not in self._blocks:
+            self._blocks[vote.height] = another(block, self.me)
+
+    def _lies_about(self, height: int, kind: type[Message]) -> bool:
+        return self._lies.setdefault((height, kind), self.chance.random() < LIES_SHARE)
+
+    def _quorum(self) -> tuple[str, ...]:
+        """Itself and enough others."""
+        seats = self.world.validators.present
+        others = [each for each in seats.members if each != self.me]
+        return tuple(sorted((self.me, *others[: seats.quorum - 1])))
+
+    def _view_change(self, asked: ViewChange, block: Block) -> ViewChange:
+        """As if the block had been prepared in the view before."""
+        view, block_hash = asked.view - 1, block.header.hash
+        own = self.sign(Prepare(asked.height, view, block_hash)).signature
+        prepares = tuple(
+            SignedPrepare(member, own if member == self.me else self.chance.randbytes(64))
+            for member in self._quorum()
+        )
+        return replace(asked, prepared=PreparedCertificate(view, block_hash, prepares))
+
+    def _new_view(self, new_view: NewView, block: Block) -> NewView:
+        """As if nobody had prepared anything."""
+        changes = tuple(
+            self._forgetful(each) if each.view_change.prepared is not None else each
+            for each in new_view.view_changes
+        )
+        proposal = PrePrepare(new_view.height, new_view.view, block.header.hash)
+        signature = self.sign(proposal).signature
+        return NewView(new_view.height, new_view.view, changes, proposal.block_hash, signature)
+
+    def _forgetful(self, change: SignedViewChange) -> SignedViewChange:
+        return replace(change, view_change=replace(change.view_change, prepared=None))
+
+    def _decided(self, block: Block) -> Certificate:
+        """As if the height had been decided with the block."""
+        vote = Commit(block.header.height, 0, block.header.hash)
+        own = self.sign(vote).signature
+        seals = tuple(
+            Seal(member, own if member == self.me else self.chance.randbytes(64))
+            for member in self._quorum()
+        )
+        return Certificate(vote.height, vote.view, vote.block_hash, seals)

@@ -1,0 +1,1 @@
+"""Simulated clocks, disks, networks and machines."""

@@ -1,0 +1,105 @@
+"""Time and workers of one simulated machine."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import Any, Final, TypeVar
+
+from simulator.runtime.loop import VirtualLoop
+from simulator.runtime.power_loss import Power
+from simulator.runtime.processor import Processor
+
+T = TypeVar("T")
+EPOCH_MS: Final = 1_700_000_000_000
+"""The wall time at which every simulation begins, UTC."""
+
+
+class MachineClock:
+    """`node.clock.Clock`: its wall can be off, drift and jump; its monotonic side only drifts.
+
+    Neither drifts while time is skipped.
+    """
+
+    def __init__(self, loop: VirtualLoop) -> None:
+        self._loop = loop
+        self.offset_ms = 0
+        self.ahead_ms_max = 0
+        """The largest offset that it has had."""
+        self.drift_ppm = 0
+
+    def monotonic_s(self) -> float:
+        """Seconds, as fast as this machine's quartz."""
+        loop = self._loop
+        return loop.now_us * (1_000_000 + self.drift_ppm) / 1e12 + loop.skipped_us / 1e6
+
+    def wall_ms(self) -> int:
+        """UTC milliseconds, as this machine believes."""
+        return self._drifted_ms() + self.offset_ms
+
+    def latest_ms(self) -> int:
+        """What the wall may have shown so far at most."""
+        return self._drifted_ms() + self.ahead_ms_max
+
+    def shift(self, offset_ms: int) -> None:
+        """The wall jumps; from now on it is that far off."""
+        self.offset_ms = offset_ms
+        self.ahead_ms_max = max(self.ahead_ms_max, offset_ms)
+
+    def _drifted_ms(self) -> int:
+        loop = self._loop
+        begun_ms = EPOCH_MS + loop.skipped_us // 1_000
+        return begun_ms + loop.now_us * (1_000_000 + self.drift_ppm) // 1_000_000_000
+
+
+class InlineWorkers:
+    """`node.workers.Workers` without threads: work takes virtual time before or after it is done,
+    so that a crash, or anything else, can fall on either side."""
+
+    def __init__(
+        self, power: Power, chance: Random, slowness: Callable[[], float], processor: Processor
+    ) -> None:
+        """`slowness` is 1.0 for a machine in order, and a factor for a slow one."""
+        self._power = power
+        self._chance = chance
+        self._slowness = slowness
+        self._processor = processor
+
+    async def run(self, work: Callable[[], T]) -> T:
+        """The result of `work()`."""
+        if not self._processor.is_free:
+            return await self._in_turn(work)
+        draw = self._chance.random()
+        slowness = self._slowness()
+        wait_s = draw * 0.002 * slowness
+        if draw < 0.5 and slowness <= 1.0:
+            self._power.spend("work")
+            return work()
+        if draw < 0.75:
+            await asyncio.sleep(wait_s)
+            self._power.spend("work")
+            return work()
+        self._power.spend("work")
+        result = work()
+        await asyncio.sleep(wait_s)
+        return result
+
+    async def _in_turn(self, work: Callable[[], T]) -> T:
+        """When the processor has time, and then for as long as its bytes take."""
+        done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+
+        def finish(tell: Callable[[Any], None], outcome: object) -> None:
+            if not done.done():
+                tell(outcome)
+
+        def job() -> Callable[[], None] | None:
+            if done.done():
+                return None  # nobody waits for it any more
+            try:
+                self._power.spend("work")
+                return partial(finish, done.set_result, work())
+            except BaseException as failure:  # noqa: BLE001 - it is raised where it is awaited
+                return partial(finish, done.set_exception, failure)
+
+        self._processor.take(self, job)
+        return await done

@@ -1,0 +1,87 @@
+"""The mesh that a simulated node is given: its side of the simulated network."""
+
+from collections.abc import Collection, Sequence
+from functools import lru_cache
+from typing import Final
+
+from p2p.mesh import Channel, PeerAddress, PeerView
+from simulator.runtime.network import Endpoint, Network
+
+_BOTH: Final = tuple(Channel)
+_VIEWS_MAX: Final = 1_024
+
+
+class MachineMesh:
+    """`p2p.mesh.Mesh` for one life of a node."""
+
+    latency_s = 0.0
+
+    def __init__(self, network: Network, endpoint: Endpoint, members: Sequence[str]) -> None:
+        self._network = network
+        self._endpoint = endpoint
+        self._members: list[str] = []
+        self._know(members)
+
+    def set_members(self, peers: Sequence[PeerAddress]) -> None:
+        """See `Mesh.set_members`."""
+        self._know([peer.member for peer in peers])
+
+    def _know(self, members: Collection[str]) -> None:
+        self._members = sorted(each for each in members if each != self._endpoint.member)
+        self._network.trust(self._endpoint, self._members)
+
+    def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
+        """See `Mesh.send`."""
+        return self._network.send(self._endpoint, member, channel, kind, payload)
+
+    def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
+        """See `Mesh.broadcast`."""
+        return tuple(each for each in self._members if self.send(each, channel, kind, payload))
+
+    def peers(self) -> list[PeerView]:
+        """See `Mesh.peers`."""
+        return [self._view(member) for member in self._members]
+
+    def clock_offsets_ms(self) -> dict[str, int]:
+        """See `Mesh.clock_offsets_ms`."""
+        me = self._endpoint
+        return {
+            member: connection.end_of(me).wall_ms() - me.wall_ms()
+            for member, connection in me.links.items()
+        }
+
+    def _view(self, member: str) -> PeerView:
+        connection = self._endpoint.links.get(member)
+        return _view_of(member, None if connection is None else connection.since_s)
+
+    def punish(self, member: str, points: int, reason: str) -> None:
+        """See `Mesh.punish`."""
+        self._network.punish(self._endpoint, member, points, reason)
+
+    def cut(self, members: Collection[str]) -> None:
+        """See `Mesh.cut`."""
+        self._network.block([(self._endpoint.name, each) for each in members], abrupt=True)
+
+    def heal(self) -> None:
+        """See `Mesh.heal`."""
+        self._network.unblock()
+
+
+@lru_cache(maxsize=_VIEWS_MAX)
+def _view_of(member: str, since_s: float | None) -> PeerView:
+    """Nodes ask for these with everything that they send."""
+    return PeerView(
+        member=member,
+        channels=() if since_s is None else _BOTH,
+        since=since_s,
+        address=None,
+        score=0.0,
+        banned_until=None,
+        cut=False,
+        bytes_in=0,
+        bytes_out=0,
+        queue_bytes=0,
+        last_heard=None,
+        last_error=None,
+        rtt_s=None,
+    )

@@ -1,0 +1,1 @@
+"""Scripted scenarios: their format, recording, replay and shrinking."""

@@ -1,0 +1,353 @@
+"""Runs a scenario: performs its events at their time or state, and checks its expectations."""
+
+from collections.abc import Callable, Iterable
+from copy import copy
+from dataclasses import replace as with_fields
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from chain.certificate import Commit
+from consensus.messages import NewView, Prepare, PrePrepare, Signed, ViewChange
+from simulator.checks.observers import Observer
+from simulator.checks.violation import Violation
+from simulator.clients import Submission
+from simulator.consortium import PARAMETERS
+from simulator.faults.adversaries import ADVERSARIES
+from simulator.faults.chaos import Chaos, mend
+from simulator.faults.filters import Filter
+from simulator.faults.swarm import TWINS
+from simulator.membership import ChangeKind
+from simulator.run import (
+    DecisionViews,
+    Outcome,
+    conclude,
+    demand_clean_end,
+    demand_convergence,
+    demand_liveness,
+    heal_core,
+    known_and_honest,
+)
+from simulator.runtime.machine import Committed, Machine
+from simulator.scenarios.scenario import ROLES, SAME, Scenario, ScenarioEvent, When
+from simulator.simulation import World
+
+_STEPS: Final = {
+    PrePrepare: "proposed",
+    Prepare: "accepted",
+    Commit: "prepared",
+    ViewChange: "view_change",
+    NewView: "new_view",
+}
+"""The protocol step that a message shows its sender to have reached."""
+_OF_THE_RUNNING: Final = {"crash", "pause", "resume"}
+_OF_THE_DEAD: Final = {"wipe", "restore_backup"}
+_OF_VOTERS: Final[dict[str, ChangeKind]] = {"admit": "admit", "remove": "remove"}
+
+
+def play(
+    scenario: Scenario,
+    seed: int,
+    *,
+    actions: "ScenarioActions | None" = None,
+    observers: Iterable[Observer] = (),
+    keep_trace: bool = False,
+    finished: Callable[[World], None] = lambda _: None,
+) -> Outcome:
+    """Runs `scenario` with `seed`. An event whose state never came, or that was impossible at its
+    time, is an error of the scenario. A caller that passes `actions` finds those events there
+    instead."""
+    views, judged = DecisionViews(), actions is None
+    actions = actions or ScenarioActions(scenario)
+    parameters = replace(
+        PARAMETERS,
+        timeout_base_ms=scenario.timeout_base_ms,
+        timeout_ms_max=max(scenario.timeout_ms_max, scenario.timeout_base_ms),
+    )
+    world = World(
+        scenario.nodes,
+        seed,
+        parameters=parameters,
+        weather=copy(scenario.weather),
+        observers=(views, actions, *observers),
+        keep_trace=keep_trace,
+        spares=scenario.spares,
+    )
+    outcome = Outcome(seed, scenario.nodes, scenario=str(scenario.path))
+    expected = str(scenario.expectations.get("violation", ""))
+    try:
+        _play(world, scenario, actions, views)
+        if expected:
+            outcome.invariant = "expectation"
+            outcome.violation = f"{scenario.path}: no violation of {expected} came"
+    except Violation as violation:
+        if violation.invariant != expected:
+            outcome.invariant, outcome.violation = violation.invariant, str(violation)
+            outcome.last = list(map(str, world.trace.last()))
+    finally:
+        conclude(world, outcome)
+        finished(world)
+        world.close()
+    if judged and outcome.passed and not expected:
+        for scenario_event, cause in actions.undone:
+            outcome.harness = (
+                f"{scenario.path}:{scenario_event.line}: {scenario_event.action}: {cause}"
+            )
+            break
+    return outcome
+
+
+def _play(
+    world: World, scenario: Scenario, actions: "ScenarioActions", views: DecisionViews
+) -> None:
+    if scenario.swarm is not None:
+        weather, chaos_s = copy(scenario.weather), scenario.seconds
+        knobs = with_fields(scenario.swarm, weather=weather, chaos_s=chaos_s)
+        chaos = Chaos(world, knobs)
+        chaos.prepare()
+        world.start()
+        chaos.run()
+    else:
+        _perform_events(world, scenario, actions)
+    for observer in world.observers:
+        observer.healing_started()
+    _judge(world, scenario, views)
+
+
+def _perform_events(world: World, scenario: Scenario, actions: "ScenarioActions") -> None:
+    for name, kind in scenario.byzantine.items():
+        if kind == TWINS:
+            world.twin(name)
+        else:
+            world.corrupt(name, ADVERSARIES[kind]())
+    for name, drift_ppm in scenario.drift_ppm.items():
+        world.machines[name].clock.drift_ppm = drift_ppm
+    world.start()
+    for scenario_event in sorted(
+        (each for each in scenario.scenario_events if each.at_s is not None),
+        key=lambda each: each.at_s or 0.0,
+    ):
+        assert scenario_event.at_s is not None, "so they were chosen"
+        _advance_to(world, scenario_event.at_s)
+        actions.do(scenario_event)
+    _advance_to(world, scenario.seconds)
+
+
+def _advance_to(world: World, at_s: float) -> None:
+    """Events of one moment are performed before anything else happens at that moment."""
+    if at_s > world.now_s:
+        world.advance(at_s - world.now_s)
+
+
+def _judge(world: World, scenario: Scenario, views: DecisionViews) -> None:
+    expected = scenario.expectations
+    honest = known_and_honest(world)
+    lowest = min((world.height(each) for each in honest), default=0)
+    decided = max(views.highest.values(), default=0)
+    unanswered = sum(each.state != "acknowledged" for each in world.submissions)
+    receipts = len(world.submissions) - unanswered
+    undecided = [f"{each.kind} {each.member}" for each in world.membership.pending]
+    facts: dict[str, tuple[Callable[[Any], bool], str]] = {
+        "height_at_least": (lambda most: lowest >= most, f"a running node is at height {lowest}"),
+        "acknowledged_at_least": (lambda least: receipts >= least, f"{receipts} receipts"),
+        "all_acknowledged": (lambda _: unanswered == 0, f"{unanswered} without a receipt"),
+        "view_at_least": (
+            lambda least: max(world.views_seen, default=0) >= least,
+            f"views {sorted(world.views_seen)} were seen",
+        ),
+        "decided_view_at_most": (lambda most: decided <= most, f"decided in view {decided}"),
+        "converged": (
+            lambda _: len({world.exported(each) for each in honest}) <= 1,
+            f"running nodes differ: {world.heights()}",
+        ),
+        "validators": (
+            lambda names: sorted(names) == list(world.validators.present.members),
+            f"{', '.join(world.validators.present.members)} vote",
+        ),
+        "changes_decided": (lambda _: not undecided, f"not decided: {', '.join(undecided)}"),
+    }
+    for name, value in expected.items():
+        if name in facts and not facts[name][0](value):
+            raise Violation("expectation", "", lowest, f"{name} = {value}: {facts[name][1]}")
+    if expected.get("live"):
+        core = heal_core(world)
+        demand_liveness(world, core, views)
+        demand_convergence(world)
+        demand_clean_end(world)
+
+
+class ScenarioActions(Observer):
+    """Performs the events of a scenario, also those that wait for a state of the protocol."""
+
+    world: World
+
+    def __init__(self, scenario: Scenario) -> None:
+        self.waiting = [each for each in scenario.scenario_events if each.when is not None]
+        self._left = list(scenario.scenario_events)
+        self._followers = [each for each in scenario.scenario_events if each.after]
+        self._impossible: list[tuple[ScenarioEvent, str]] = []
+        self._submitted: dict[str, Submission] = {}
+        self.is_over = False
+
+    def healing_started(self) -> None:
+        """No event is performed while the network heals."""
+        self.is_over = True
+
+    @property
+    def undone(self) -> list[tuple[ScenarioEvent, str]]:
+        """Events that were not performed, with the cause; impossible ones first."""
+        never = "the state that this event waits for never came"
+        unfollowed = "the event that this one comes after never came, or too late"
+        left = [(each, never if each.when else unfollowed) for each in self._left]
+        return self._impossible + left
+
+    def sent(self, machine: Machine, signed: Signed) -> None:
+        """A message shows the step that its sender has reached."""
+        step = _STEPS.get(type(signed.message))
+        if step is not None and self.waiting:
+            self._come(machine, step, signed.message.height, signed.message.view)
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        """A block is durable."""
+        certificate = committed.certificate
+        self._come(machine, "committed", certificate.height, certificate.view)
+
+    def _come(self, machine: Machine, step: str, height: int, view: int) -> None:
+        if self.is_over:
+            return
+        for scenario_event in list(self.waiting):
+            when = scenario_event.when
+            assert when is not None, "so they were chosen"
+            if _fits(when, machine, step, height, view):
+                self.waiting.remove(scenario_event)
+                self.do(scenario_event, machine.name)
+
+    def do(self, scenario_event: ScenarioEvent, here: str | None = None) -> None:
+        """Performs the event now. `here` is the node whose state was awaited, or the node of the
+        preceding event."""
+        world, arguments = self.world, dict(scenario_event.arguments)
+        self._left.remove(scenario_event)
+        wanted = arguments.pop("node", None)
+        node = self._named(wanted, here) if wanted else ""
+        for each in self._followers:
+            if each.after == scenario_event.id:
+                # Ends with the world where it is later than the scenario.
+                world.loop.call_later(each.delay_s, partial(self._do_later, each, node))
+        action = getattr(self, f"_{scenario_event.action}", None)
+        if wanted and not node:
+            self._impossible.append((scenario_event, f"no node is {wanted} at that moment"))
+        elif cause := self._hindrance(scenario_event.action, node):
+            self._impossible.append((scenario_event, cause))
+        elif scenario_event.action == "submit":
+            self._submit(node, arguments, scenario_event.id)
+        elif action is not None:
+            action(node, arguments)
+        elif node:
+            getattr(world, scenario_event.action)(node, **arguments)
+        else:
+            getattr(world, scenario_event.action)(**arguments)
+
+    def _do_later(self, scenario_event: ScenarioEvent, here: str) -> None:
+        if not self.is_over:
+            self.do(scenario_event, here)
+
+    def _hindrance(self, action: str, node: str) -> str:
+        """Why it is impossible now; empty if it is possible."""
+        machine = self.world.machines.get(node)
+        if machine is None:
+            return ""
+        is_up, votes = machine.process is not None, machine.member in self.world.validators.present
+        causes = (
+            (action in _OF_THE_RUNNING and not is_up, "is down at that moment"),
+            (action in _OF_THE_DEAD and is_up, "is up at that moment, and uses its directories"),
+            (action == "restore_backup" and not machine.has_backup, "was not backed up until then"),
+            (action in {"restart", "mend"} and is_up, "is up at that moment"),
+            (action == "admit" and votes, "votes already at that moment"),
+            (action == "remove" and not votes, "does not vote at that moment"),
+            (self._is_too_bold(action, machine.member), "would leave more than f of a set who lie"),
+        )
+        return next((f"{node} {cause}" for is_so, cause in causes if is_so), "")
+
+    def _is_too_bold(self, action: str, member: str) -> bool:
+        kind = _OF_VOTERS.get(action)
+        membership, liars = self.world.membership, self.world.byzantine
+        return kind is not None and not membership.allows(kind, member, liars)
+
+    def _submit(self, node: str, arguments: dict[str, Any], mark: str) -> None:
+        old = self._submitted.get(arguments.get("again", ""))
+        for _ in range(arguments.get("count", 1)):
+            if old is not None:
+                self.world.submit(node, raw=old.raw, attachments=old.attachments)
+                continue
+            submission = self.world.submit(
+                node,
+                attachment_bytes=arguments.get("attachment_bytes", 0),
+                by_node_clock=arguments.get("by_node_clock", False),
+            )
+            if mark:
+                self._submitted.setdefault(mark, submission)
+
+    def _announce(self, node: str, _: dict[str, Any]) -> None:
+        self.world.membership.announce(self.world.machines[node].member)
+
+    def _rotate(self, node: str, _: dict[str, Any]) -> None:
+        self.world.membership.rotate(self.world.machines[node].member)
+
+    def _admit(self, node: str, _: dict[str, Any]) -> None:
+        self.world.membership.admit(self.world.machines[node].member)
+
+    def _remove(self, node: str, arguments: dict[str, Any]) -> None:
+        self.world.membership.remove(self.world.machines[node].member, **arguments)
+
+    def _restart(self, node: str, _: dict[str, Any]) -> None:
+        self.world.start(node)
+
+    def _mend(self, node: str, _: dict[str, Any]) -> None:
+        mend(self.world, node)
+
+    def _partition(self, _: str, arguments: dict[str, Any]) -> None:
+        self.world.partition(*arguments["groups"], abrupt=arguments.get("abrupt", False))
+
+    def _drop(self, _: str, arguments: dict[str, Any]) -> None:
+        self.world.drop(Filter(arguments))
+
+    def _show_twin(self, node: str, arguments: dict[str, Any]) -> None:
+        self.world.show(node, arguments["to"])
+
+    def _crash(self, node: str, arguments: dict[str, Any]) -> None:
+        loss = arguments.get("loss", "lost")
+        if "after_effects" in arguments:
+            self.world.crash_after(node, arguments["after_effects"], arguments.get("kind"), loss)
+        else:
+            self.world.crash(node, loss)
+
+    def _named(self, name: str, here: str | None) -> str:
+        """The node with that name or role; empty if there is none now."""
+        world = self.world
+        if name == SAME:
+            return here or ""
+        if name not in ROLES:
+            return name
+        if not world.running:
+            return ""
+        if name == "any":
+            return here or world.streams["story"].choice(world.running)
+        primary = world.primary(here if here in world.running else None)
+        if name == "primary":
+            return primary
+        return next((each for each in world.running if each != primary), "")
+
+
+def _fits(when: When, machine: Machine, step: str, height: int, view: int) -> bool:
+    if step != when.step or (when.height or height) != height:
+        return False
+    if when.view is not None and when.view != view:
+        return False
+    if when.node in {"any", machine.name}:
+        return True
+    process = machine.process
+    if when.node not in {"primary", "backup"} or process is None:
+        return False
+    replica = process.node.engine.replica
+    return (replica.primary == machine.member) == (when.node == "primary")

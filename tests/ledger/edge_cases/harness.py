@@ -1,0 +1,207 @@
+"""Members of a test network on a dict, whose transactions are signed as on real nodes.
+
+A story is a generator of steps, and is sent the time of the block with each. The last one is the
+example; those before it are what it needs.
+"""
+
+from collections.abc import Generator
+from contextlib import suppress
+from itertools import count
+from typing import Final, NamedTuple, TypeAlias
+
+from msgspec.structs import replace
+
+from chain.card import sign_card
+from chain.errors import InvalidMessage, Rejected
+from chain.genesis import Genesis, Member, NodeEntry
+from chain.keys import SigningKey
+from chain.readiness import Readiness, SignedReadiness, sign_readiness
+from chain.transaction import (
+    SIGNED,
+    Approval,
+    AttachmentRef,
+    Transaction,
+    approval_payload,
+    sign_transaction,
+)
+from chain.transport import transport_certificate
+from chain.types import PrincipalKind, Role
+from ledger.access.local_log import next_head
+from ledger.actions import Action
+from ledger.execute import check
+from ledger.genesis import genesis_writes
+from ledger.prepare import check_signed_within, prepare
+from ledger.schema.consent import AccessLog
+from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
+from ledger.schema.fields import Deferred
+from ledger.schema.record import KeyRelease
+from ledger.schema.recovery import KeyReseal
+from tests.ledger.governance_harness import keys_of
+from tests.ledger.harness import (
+    ENCRYPTION,
+    START_MS,
+    DictState,
+    World,
+    key,
+    principal,
+)
+from tests.ledger.supply.harness import SupplyWorld
+
+ROLES: Final[dict[str, Role]] = {
+    "hospital-a": "hospital",
+    "hospital-b": "hospital",
+    "manufacturer": "manufacturer",
+    "pharmacy": "pharmacy",
+    "regulator": "regulator",
+    "wholesaler": "wholesaler",
+}
+KINDS: Final[dict[str, PrincipalKind]] = {
+    "admin": "administrator",
+    "auditor": "auditor",
+    "logger": "device",
+    "nurse": "clinician",
+    "service": "service",
+}
+"""Of each organisation, one of every kind: "hospital-a-nurse" is a clinician."""
+SUSPENDED: Final = "pharmacy"
+OBSERVER: Final = "regulator"
+"""Has announced a node, and no seat."""
+NEWCOMER: Final = "laboratory"
+LEAVING, FORMER = "closing-clinic", "closed-clinic"
+"""Both are admitted without a seat; the second one has left again, with hospital B as successor."""
+GTIN, COLD = "09521141012345", "09521141012352"
+A_LITTLE_MS: Final = 10
+HOUR_MS: Final = 3_600_000
+
+
+class Step(NamedTuple):
+    """A transaction to be. `cosigners` are keys by the field of the last action that names their
+    principal."""
+
+    sender: str
+    actions: tuple[Action, ...]
+    cosigners: dict[str, SigningKey]
+    is_example: bool = False
+
+
+Story: TypeAlias = Generator[Step, int, None]
+
+
+def by(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:
+    return Step(sender, actions, cosigners)
+
+
+def example(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:
+    """The last action is the one that the story is about."""
+    return Step(sender, actions, cosigners, is_example=True)
+
+
+class OddWorld(SupplyWorld):
+    """`SupplyWorld` with the members of a test network, and real signatures."""
+
+    def __init__(self) -> None:
+        World.__init__(self)
+        genesis = Genesis("net", START_MS, self.parameters, members(), "hospital-a")
+        self.genesis_hash = genesis.hash
+        self.state = DictState(dict(genesis_writes(genesis)))
+        self._events = count()
+        self.local_head = bytes(32)
+        """Of the local log of hospital A, as far as the ledger knows it."""
+        self.contents: dict[bytes, bytes] = {}
+        """Of attachments, by hash, where nodes have to store them."""
+        self.inherited: tuple[KeyRelease | KeyReseal, ...] = ()
+        """What the former member would have had to sign."""
+
+    def signed(self, step: Step) -> bytes:
+        """The transaction, encoded."""
+        bare = self.transaction(step.sender, *map(self._resigned, step.actions))
+        refs = tuple(
+            AttachmentRef(each.hash, len(self.contents.get(each.hash, b"?")))
+            for each in bare.attachments
+        )
+        payload = approval_payload(self.genesis_hash, bare.sender, bare.nonce, bare.actions)
+        approvals = tuple(
+            Approval(getattr(step.actions[-1], field), each.public, each.sign_raw(payload))
+            for field, each in step.cosigners.items()
+        )
+        whole = Transaction(
+            bare.sender, bare.nonce, bare.valid_until_ms, bare.actions, refs, approvals
+        )
+        return SIGNED.encode(sign_transaction(whole, key(step.sender), self.genesis_hash))
+
+    def _resigned(self, action: Action) -> Action:
+        """With the signatures and hashes that cover other fields, one of which may be odd."""
+        match action:
+            case NodeAnnounce():
+                return replace(action, readiness=self._said(action.readiness))
+            case ProposalVote():
+                return replace(action, readiness=tuple(map(self._said, action.readiness)))
+            case ProposalOpen(subject=OrganizationAdmit(card=card)) if card.signatures == TO_SIGN:
+                # An odd key cannot sign; the card is then sent as it is.
+                with suppress(KeyError):
+                    card = sign_card(card.member, keys_of(NEWCOMER))
+                return replace(action, subject=OrganizationAdmit(card))
+            case AccessLog(deferred=Deferred(head=head) as deferred) if head == UNSIGNED[:32]:
+                return replace(action, deferred=replace(deferred, head=next_head(action, deferred)))
+            case _:
+                return action
+
+    def _said(self, signed: SignedReadiness) -> SignedReadiness:
+        node = key(f"{OBSERVER} votes")
+        if signed.signature != UNSIGNED or signed.readiness.consensus_key != node.public:
+            return signed
+        return sign_readiness(signed.readiness, node, self.genesis_hash)
+
+    def outcome(self, step: Step) -> str:
+        """The code with which a node would refuse the transaction now, or "ok"."""
+        try:
+            prepared = prepare(self.signed(step), self.parameters)
+            check_signed_within(prepared, self.genesis_hash)
+            check(self.state, self.next_block, prepared)
+        except (InvalidMessage, Rejected) as refusal:
+            return refusal.code
+        return "ok"
+
+    def tell(self, story: Story) -> Step:
+        """Commits all steps but the example, which is returned."""
+        step = next(story)
+        while not step.is_example:
+            self.enact(step)
+            step = story.send(self.timestamp_ms)
+        return step
+
+    def enact(self, step: Step) -> None:
+        """Commits a step, which the ledger has to accept."""
+        assert self.outcome(step) == "ok", f"{self.outcome(step)}: {step}"
+        self.commit(prepare(self.signed(step), self.parameters))
+
+
+def members() -> tuple[Member, ...]:
+    return tuple(
+        Member(
+            name,
+            name.title(),
+            role,
+            ENCRYPTION,
+            tuple(principal(f"{name}-{word}", kind) for word, kind in KINDS.items()),
+            None if name in {SUSPENDED, OBSERVER} else node_of(name),
+        )
+        for name, role in ROLES.items()
+    )
+
+
+def node_of(member: str) -> NodeEntry:
+    certificate = transport_certificate(key(f"{member} connects"))
+    return NodeEntry(key(f"{member} votes").public, certificate, ("127.0.0.1:1",))
+
+
+UNSIGNED: Final = b"to be signed".ljust(64)
+TO_SIGN: Final = (UNSIGNED,) * 4
+"""Stands for the signatures of the newcomer's card; `OddWorld.signed` makes them."""
+
+
+def readiness(world: World) -> SignedReadiness:
+    """What the observer's node says; `OddWorld.signed` signs it."""
+    public = key(f"{OBSERVER} votes").public
+    at_ms = world.next_block.timestamp_ms
+    return SignedReadiness(Readiness(OBSERVER, public, world.height, at_ms, 1), UNSIGNED)

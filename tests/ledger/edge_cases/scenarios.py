@@ -1,0 +1,935 @@
+"""Every kind of action, in a state in which the ledger accepts it: see `STORIES`.
+
+`run` is in all ids, so that a chain can hold the same story many times.
+"""
+
+from collections.abc import Callable, Generator
+from typing import Final, TypeAlias
+
+from msgspec.structs import replace
+
+from chain.card import sign_card
+from chain.keys import EncryptionKey
+from chain.transport import transport_certificate
+from ledger.ids import access_id, emergency_summary, organization_owner
+from ledger.schema.care import (
+    CarePlanRespond,
+    CarePlanRevise,
+    EmergencyClose,
+    EmergencyReview,
+    ErasureApprove,
+    ErasureAttest,
+    GoalReport,
+    HoldRelease,
+)
+from ledger.schema.consent import (
+    AccessDecide,
+    AccessDispute,
+    AccessResolve,
+    ProxyRevoke,
+    ReaderIntroduce,
+)
+from ledger.schema.consortium import NodeAnnounce, ProposalOpen, ProposalVote
+from ledger.schema.fields import Deferred, Period, StandingKey
+from ledger.schema.goods import PartyRegister, ProductRegister, ProductShare, SupplyCapture
+from ledger.schema.identity import (
+    KeyLease,
+    KeyRotate,
+    LeaseDelegate,
+    OrganizationRekey,
+    PrincipalEnrol,
+)
+from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.recovery import (
+    KeyReseal,
+    PatientActivate,
+    RecoveryCancel,
+    RecoveryComplete,
+    RecoveryOpen,
+    RecoveryOverrule,
+)
+from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
+from ledger.schema.supply_fields import LotFacts
+from tests.ledger.consent_harness import (
+    access,
+    appointment,
+    case_of,
+    consent_of,
+    emergency,
+    erasure,
+    grant,
+    hold,
+    plan,
+    release,
+    request,
+    revoke,
+    rotation,
+)
+from tests.ledger.edge_cases.harness import (
+    A_LITTLE_MS,
+    COLD,
+    FORMER,
+    GTIN,
+    HOUR_MS,
+    LEAVING,
+    NEWCOMER,
+    OBSERVER,
+    ROLES,
+    SUSPENDED,
+    TO_SIGN,
+    UNSIGNED,
+    OddWorld,
+    Step,
+    Story,
+    by,
+    example,
+    node_of,
+    readiness,
+)
+from tests.ledger.governance_harness import (
+    activation,
+    admission,
+    card_of,
+    change,
+    departure,
+    joining,
+    keys_of,
+    reinstatement,
+    removal,
+    suspension,
+)
+from tests.ledger.harness import (
+    ENCRYPTION,
+    GENERAL,
+    digest,
+    key,
+    opening,
+    person,
+    put,
+    record_of,
+    registration,
+)
+from tests.ledger.supply.harness import groups, lot, pack, quantities, reading
+from tests.ledger.supply.quality_harness import (
+    acknowledgement,
+    answer,
+    closing,
+    disposal,
+    doubt,
+    quarantine,
+    question,
+    recall,
+    releasing,
+)
+
+KEYS: Final = digest("keys of a clinic")
+
+
+def founding(world: OddWorld) -> Story:
+    """What the stories have in common."""
+    yield from succession(world)
+    for name in ROLES:
+        yield by(f"{name}-service", opening(organization_owner(name)))
+    for gtin, range_mc in ((GTIN, None), (COLD, (2_000, 8_000))):
+        product = ProductRegister(gtin, range_mc, 0, None, False, 10**12, digest("seals"))
+        yield by("manufacturer-service", product)
+    yield by(f"{OBSERVER}-admin", NodeAnnounce(node_of(OBSERVER), readiness(world)))
+    proposal = suspension("out", SUSPENDED)
+    yield by("hospital-a-admin", proposal)
+    for name in ("hospital-a", "hospital-b", "manufacturer", OBSERVER):
+        yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
+    yield example("wholesaler-admin", ProposalVote(proposal.proposal, "for"))
+
+
+def votes_for(proposal: ProposalOpen) -> Story:
+    for name in ROLES:
+        if name != SUSPENDED:
+            yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
+
+
+def succession(world: OddWorld) -> Story:
+    """Two clinics join. One registers a patient, whose keys others then wait for, and leaves."""
+    for name in (FORMER, LEAVING):
+        card = sign_card(replace(card_of(name).member, node=None), keys_of(name))
+        yield by("hospital-a-admin", joining(name, card))
+        yield from votes_for(joining(name, card))
+    patient, consent = "orphan", consent_of("orphan", "hospital-a")
+    yield by(f"{FORMER} admin", registration(patient), patient=key(patient))
+    changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
+    yield by(patient, grant(consent))
+    author, reader = organization_owner(FORMER), "hospital-a-nurse"
+    claim = access("read", actor=reader, patient=patient, author=author, cited=consent)
+    read_ms = yield by(reader, claim)
+    world.inherited = (
+        release(access_id(claim.access, read_ms)),
+        KeyReseal(person(patient), changed_ms, GENERAL, 0, digest("resealed")),
+    )
+    proposal = departure("closed", FORMER, "hospital-b")
+    yield by("hospital-a-admin", proposal)
+    yield by(f"{FORMER} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
+    yield by("hospital-b-service", HandoverAccept(proposal.proposal, KEYS))
+    yield from votes_for(proposal)
+
+
+# Identity and records.
+
+
+def enrol(_: OddWorld, run: str) -> Story:
+    new = f"new {run}"
+    enrolled = PrincipalEnrol(person(new), "clinician", key(new).public, ENCRYPTION)
+    yield example("hospital-a-admin", enrolled)
+
+
+def rekey(_: OddWorld, __: str) -> Story:
+    yield example("hospital-a-admin", OrganizationRekey(EncryptionKey(1, b"f" * 32), 5_000))
+
+
+def enrolled_service(run: str) -> tuple[str, Step]:
+    """A service, and how hospital A enrols it."""
+    service = f"service {run}"
+    enrolled = PrincipalEnrol(person(service), "service", key(service).public, ENCRYPTION)
+    return service, by("hospital-a-admin", enrolled)
+
+
+def delegate_leases(_: OddWorld, run: str) -> Story:
+    service, step = enrolled_service(run)
+    yield step
+    yield example("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
+
+
+def lease_key(_: OddWorld, run: str) -> Story:
+    service, step = enrolled_service(run)
+    yield step
+    yield by("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
+    new = f"new {run}"
+    yield example(service, KeyLease(person(new), "clinician", key(new).public, 5_000))
+
+
+def register(_: OddWorld, run: str) -> Story:
+    patient = f"anna {run}"
+    yield example("hospital-a-nurse", registration(patient), patient=key(patient))
+
+
+def registered(run: str) -> tuple[str, Step]:
+    """A patient, and how hospital A registers them."""
+    patient = f"anna {run}"
+    return patient, by("hospital-a-nurse", registration(patient), patient=key(patient))
+
+
+def rotate_encryption_key(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
+
+
+def rotate_keys(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    new = key(f"next {run}")
+    yield example(patient, KeyRotate(person(patient), new.public, ENCRYPTION, 5_000), principal=new)
+
+
+def activate_patient(_: OddWorld, run: str) -> Story:
+    patient = f"anna {run}"
+    yield by(
+        "hospital-a-nurse", replace(registration(patient), signing_key=None, encryption_key=None)
+    )
+    first = PatientActivate(person(patient), key(patient).public, ENCRYPTION)
+    yield example("hospital-a-nurse", first, patient=key(patient))
+
+
+def recovery(patient: str) -> Step:
+    """How hospital A announces the keys of a patient's new phone."""
+    announced = RecoveryOpen(person(patient), key("new phone").public, ENCRYPTION)
+    return by("hospital-a-nurse", announced, patient=key("new phone"))
+
+
+def open_recovery(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)._replace(is_example=True)
+
+
+def cancel_recovery(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)
+    yield example(patient, RecoveryCancel(person(patient)))
+
+
+def overrule_objection(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)
+    yield by(patient, RecoveryCancel(person(patient)))
+    yield example("regulator-auditor", RecoveryOverrule(person(patient), key("new phone").public))
+
+
+def complete_recovery(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield recovery(patient)
+    yield example(patient, RecoveryComplete(person(patient), key("new phone").public))
+
+
+def reseal_key(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
+    resealed = KeyReseal(person(patient), changed_ms, GENERAL, 0, digest("resealed"))
+    yield example("hospital-a-service", resealed)
+
+
+def open_category(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example("hospital-b-nurse", opening(person(patient)))
+
+
+def put_record(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example("hospital-a-nurse", put(record_of(patient, "x-ray"), f"content {run}"))
+
+
+def amend_record(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    record = record_of(patient, "x-ray")
+    yield step
+    yield by("hospital-a-nurse", put(record))
+    amended = RecordAmend(record, 2, GENERAL, 0, digest("new"), digest("commitment"))
+    yield example("hospital-a-nurse", amended)
+
+
+def retract_record(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    record = record_of(patient, "x-ray")
+    yield step
+    yield by("hospital-a-nurse", put(record))
+    yield example("hospital-a-nurse", RecordRetract(record, 2))
+
+
+def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:
+    """Two patients of hospital A."""
+    patient, step = registered(run)
+    other = f"bert {run}"
+    yield step
+    yield by("hospital-a-nurse", registration(other), patient=key(other))
+    return patient, other
+
+
+def merge_patients(_: OddWorld, run: str) -> Story:
+    patient, other = yield from two_registered(run)
+    actor = person("hospital-a-nurse")
+    yield example("hospital-a-service", PatientMerge(person(patient), person(other), actor))
+
+
+def separate_patients(_: OddWorld, run: str) -> Story:
+    patient, other = yield from two_registered(run)
+    actor = person("hospital-a-nurse")
+    yield example("hospital-a-service", PatientSeparate(person(patient), person(other), actor))
+
+
+def move_record(_: OddWorld, run: str) -> Story:
+    patient, other = yield from two_registered(run)
+    nurse = "hospital-a-nurse"
+    record, to = record_of(patient, "x-ray"), record_of(other, "x-ray")
+    yield by(nurse, put(record, f"old {run}"))
+    yield by(nurse, put(to, f"new {run}"))
+    yield by(nurse, PatientSeparate(person(patient), person(other), person(nurse)))
+    yield example(nurse, RecordMove(record, 1, to))
+
+
+def rotate_category(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example("hospital-a-service", rotation(1, person(patient)))
+
+
+def change_of_mind(run: str) -> tuple[Step, Step]:
+    """The patient of a story, if any, permits something and takes it back: now their hospital
+    needs new keys, and seals them to everybody who still has access."""
+    patient = f"anna {run}"
+    consent = consent_of(patient, "hospital-b", "in between")
+    return by(patient, grant(consent)), by(patient, revoke(consent))
+
+
+# Proxies, consents and accesses.
+
+
+def appoint_proxy(world: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    proxy = f"carol {run}"
+    yield step
+    appointed = appointment(
+        proxy,
+        "care",
+        categories=(GENERAL,),
+        new=True,
+        start_ms=world.timestamp_ms + HOUR_MS,
+        until_ms=world.timestamp_ms + 2 * HOUR_MS,
+    )
+    yield example(patient, appointed, proxy=key(proxy))
+
+
+def revoke_proxy(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    proxy = f"carol {run}"
+    yield step
+    yield by(patient, appointment(proxy, new=True), proxy=key(proxy))
+    yield example(patient, ProxyRevoke(person(patient), person(proxy)))
+
+
+def grant_consent(world: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    now_ms = world.timestamp_ms
+    standing = StandingKey(GENERAL, organization_owner("hospital-a"), 0, digest("standing"))
+    yield example(
+        patient,
+        grant(
+            consent_of(patient, "hospital-b"),
+            purposes=("TREAT",),
+            categories=(GENERAL,),
+            data_period=Period(1, now_ms + HOUR_MS),
+            start_ms=now_ms + HOUR_MS,
+            until_ms=now_ms + 2 * HOUR_MS,
+            standing=(standing,),
+        ),
+    )
+
+
+def revoke_consent(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    consent = consent_of(patient, "hospital-b")
+    yield step
+    yield by(patient, grant(consent))
+    yield example(patient, revoke(consent))
+
+
+def request_access(world: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    until_ms = world.timestamp_ms + HOUR_MS
+    yield example("hospital-b-nurse", request("please", patient, (GENERAL,), until_ms))
+
+
+def decide_request(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    consent = consent_of(patient, "hospital-b")
+    yield step
+    yield by("hospital-b-nurse", request("please", patient))
+    answered = AccessDecide(case_of(patient, "please"), "permit", consent)
+    yield example(patient, grant(consent), answered)
+
+
+def consented(run: str) -> Generator[Step, int, tuple[str, bytes, bytes]]:
+    """(patient, record, consent): hospital B may read a record of a patient of hospital A."""
+    patient, step = registered(run)
+    record, consent = record_of(patient, "x-ray"), consent_of(patient, "hospital-b")
+    yield step
+    yield by("hospital-a-nurse", put(record))
+    yield by(patient, grant(consent))
+    return patient, record, consent
+
+
+def log_access_to_records(_: OddWorld, run: str) -> Story:
+    patient, record, consent = yield from consented(run)
+    yield example(
+        "hospital-b-nurse",
+        access("read", record, actor="hospital-b-nurse", patient=patient, cited=consent),
+    )
+
+
+def log_access_to_a_category(world: OddWorld, run: str) -> Story:
+    """The access was made without a quorum, and is the next one in the local log."""
+    patient, step = registered(run)
+    yield step
+    claim = access("read", actor="hospital-a-nurse", patient=patient, basis="author")
+    deferred = Deferred(1, world.local_head, UNSIGNED[:32])
+    yield example("hospital-a-service", replace(claim, deferred=deferred))
+
+
+def accessed(run: str) -> Generator[Step, int, tuple[str, bytes]]:
+    """A patient of hospital A, and the id of a logged access by hospital B."""
+    patient, record, consent = yield from consented(run)
+    claim = access("read", record, actor="hospital-b-nurse", patient=patient, cited=consent)
+    at_ms = yield by("hospital-b-nurse", claim)
+    return patient, access_id(claim.access, at_ms)
+
+
+def release_key(_: OddWorld, run: str) -> Story:
+    _, read = yield from accessed(run)
+    yield example("hospital-a-service", release(read))
+
+
+def introduce_reader(_: OddWorld, run: str) -> Story:
+    _, read = yield from accessed(run)
+    yield example("hospital-b-service", ReaderIntroduce(read, digest(f"name {run}")))
+
+
+def dispute_access(_: OddWorld, run: str) -> Story:
+    patient, read = yield from accessed(run)
+    yield example(patient, AccessDispute(read, digest("why")))
+
+
+def resolve_dispute(_: OddWorld, run: str) -> Story:
+    patient, read = yield from accessed(run)
+    yield by(patient, AccessDispute(read, None))
+    yield example("hospital-a-auditor", AccessResolve(read, "justified", digest("fine")))
+
+
+# Emergencies, care plans, erasures and legal holds.
+
+
+def open_emergency(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example(
+        "hospital-b-nurse", emergency("crash", patient, (emergency_summary(person(patient)),))
+    )
+
+
+def close_emergency(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield by("hospital-b-nurse", emergency("crash", patient))
+    yield example("hospital-b-nurse", EmergencyClose(case_of(patient, "crash")))
+
+
+def review_emergency(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    crash = case_of(patient, "crash")
+    yield step
+    yield by("hospital-b-nurse", emergency("crash", patient))
+    yield by("hospital-b-nurse", EmergencyClose(crash))
+    yield example("hospital-a-auditor", EmergencyReview(crash, "justified", digest("fine")))
+
+
+def propose_plan(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example("hospital-a-nurse", plan("knee", patient))
+
+
+def revise_plan(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield by("hospital-a-nurse", plan("knee", patient))
+    revised = CarePlanRevise(case_of(patient, "knee"), 2, digest("better"))
+    yield example("hospital-a-nurse", revised)
+
+
+def respond_to_plan(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield by("hospital-a-nurse", plan("knee", patient))
+    yield example(patient, CarePlanRespond(case_of(patient, "knee"), 1, "accept", digest("gladly")))
+
+
+def report_on_goal(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    knee = case_of(patient, "knee")
+    yield step
+    yield by("hospital-a-nurse", plan("knee", patient))
+    yield by(patient, CarePlanRespond(knee, 1, "accept", None))
+    yield example(patient, GoalReport(knee, person("report"), digest("it bends")))
+
+
+def request_erasure_of_a_record(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    record = record_of(patient, "x-ray")
+    yield step
+    yield by("hospital-a-nurse", put(record, f"content {run}"))
+    yield example(patient, erasure(patient=patient, record=record))
+
+
+def request_erasure_of_a_category(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example(patient, erasure(patient=patient, category=GENERAL))
+
+
+def approve_erasure(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield by(patient, erasure(patient=patient))
+    yield example("hospital-a-admin", ErasureApprove(case_of(patient, "erasure")))
+
+
+def attest_erasure(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    gone = case_of(patient, "erasure")
+    yield step
+    yield by(patient, erasure(patient=patient))
+    yield by("hospital-a-admin", ErasureApprove(gone))
+    yield example("hospital-b-admin", ErasureAttest(gone))
+
+
+def place_hold(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield example("hospital-a-admin", hold(patient=patient, category=GENERAL))
+
+
+def release_hold(_: OddWorld, run: str) -> Story:
+    patient, step = registered(run)
+    yield step
+    yield by("hospital-a-admin", hold(patient=patient))
+    yield example("hospital-a-admin", HoldRelease(case_of(patient, "hold")))
+
+
+# What the members decide.
+
+
+def propose_newcomer(_: OddWorld, run: str) -> Story:
+    card = replace(card_of(NEWCOMER), signatures=TO_SIGN)
+    yield example("hospital-a-admin", joining(f"newcomer {run}", card))
+
+
+def propose_departure(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", departure(f"departure {run}", LEAVING))
+
+
+def propose_successor(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", departure(f"departure {run}", LEAVING, "hospital-b"))
+
+
+def offer_handover(_: OddWorld, run: str) -> Story:
+    proposal = departure(f"departure {run}", LEAVING, "hospital-b")
+    yield by("hospital-a-admin", proposal)
+    yield example(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
+
+
+def accept_handover(_: OddWorld, run: str) -> Story:
+    proposal, sealed = departure(f"departure {run}", LEAVING, "hospital-b"), digest(f"keys {run}")
+    yield by("hospital-a-admin", proposal)
+    yield by(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, sealed))
+    yield example("hospital-b-service", HandoverAccept(proposal.proposal, sealed))
+
+
+def release_inherited_key(world: OddWorld, _: str) -> Story:
+    yield example("hospital-b-service", KeyInherited(FORMER, world.inherited[0]))
+
+
+def reseal_inherited_key(world: OddWorld, _: str) -> Story:
+    yield example("hospital-b-service", KeyInherited(FORMER, world.inherited[1]))
+
+
+def propose_parameters(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", change(f"parameters {run}", key_overlap_ms_max=HOUR_MS))
+
+
+def propose_rules(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", activation(f"rules {run}", 2))
+
+
+def propose_suspension(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", suspension(f"proposal {run}", "wholesaler"))
+
+
+def propose_reinstatement(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", reinstatement(f"proposal {run}", SUSPENDED))
+
+
+def propose_admission(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", admission(f"proposal {run}", OBSERVER))
+
+
+def propose_removal(_: OddWorld, run: str) -> Story:
+    yield example("hospital-a-admin", removal(f"proposal {run}", "wholesaler", forced=True))
+
+
+def vote_on_admission(world: OddWorld, run: str) -> Story:
+    proposal = admission(f"proposal {run}", OBSERVER)
+    yield by("hospital-a-admin", proposal)
+    yield example("hospital-b-admin", ProposalVote(proposal.proposal, "for", (readiness(world),)))
+
+
+def announce_node(world: OddWorld, run: str) -> Story:
+    certificate = transport_certificate(key(f"{OBSERVER} connects {run}"))
+    node = replace(node_of(OBSERVER), transport_certificate=certificate)
+    yield example(f"{OBSERVER}-admin", NodeAnnounce(node, readiness(world)))
+
+
+# Goods.
+
+
+def numbered(run: str, digits: int) -> str:
+    """A GTIN or a GLN of its own for each run."""
+    return (run or "0").zfill(digits)
+
+
+def register_party(_: OddWorld, run: str) -> Story:
+    yield example("manufacturer-service", PartyRegister(numbered(run, 13)))
+
+
+def register_product(_: OddWorld, run: str) -> Story:
+    product = ProductRegister(
+        numbered(run, 14), (2_000, 8_000), 1, 1, True, 10**12, digest("seals")
+    )
+    yield example("manufacturer-service", product)
+
+
+def share_product(_: OddWorld, __: str) -> Story:
+    yield example("manufacturer-service", ProductShare(GTIN, "wholesaler", digest("sealed")))
+
+
+def made(world: OddWorld, run: str, gtin: str = GTIN) -> tuple[str, Step]:
+    """A pack, and how the manufacturer commissions it in a lot of its own."""
+    item = pack(f"a{run}", gtin)
+    facts = LotFacts(f"L{run}", None)
+    event = world.event("object", "ADD", "commissioning", [item], lot=facts)
+    return item, by("manufacturer-service", event)
+
+
+def commission(world: OddWorld, run: str) -> Story:
+    facts = LotFacts(f"L{run}", world.timestamp_ms + HOUR_MS)
+    amounts = quantities((lot(f"L{run}"), 5, -1, "KGM"))
+    event = world.event(
+        "object", "ADD", "commissioning", [pack(f"a{run}")], lot=facts, quantities=amounts,
+        disposition="active", conditions=("completeness_verified",),
+    )  # fmt: skip
+    yield example("manufacturer-service", event)
+
+
+def pack_goods(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    event = world.event("aggregation", "ADD", "packing", [item], parent=f"00/{numbered(run, 18)}")
+    yield example("manufacturer-service", event)
+
+
+def ship_goods(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    event = world.event("object", "OBSERVE", "shipping", [item], receiver="wholesaler")
+    yield example("manufacturer-service", event)
+
+
+def transform_goods(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    event = world.event(
+        "transformation",
+        None,
+        "commissioning",
+        [item],
+        outputs=groups([pack(f"b{run}", COLD)]),
+        output_quantities=quantities((lot(f"L{run}", COLD), 3, 0, "LTR")),
+        transformation=digest(f"batch {run}"),
+        lot=LotFacts(f"L{run}", None),
+    )
+    yield example("manufacturer-service", event)
+
+
+def tracked(world: OddWorld, run: str) -> Generator[Step, int, tuple[str, str]]:
+    """A cold pack with a device attached: (pack, device)."""
+    item, step = made(world, run, COLD)
+    device = f"logger {run}"
+    yield step
+    public = key(device).public
+    yield by("manufacturer-admin", PrincipalEnrol(person(device), "device", public, ENCRYPTION))
+    yield by("manufacturer-service", attached(world, item, device))
+    return item, device
+
+
+def attached(world: OddWorld, item: str, device: str) -> SupplyCapture:
+    return world.event("association", "ADD", "installing", parent=item, devices=(person(device),))
+
+
+def attach_device(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run, COLD)
+    device = f"logger {run}"
+    yield step
+    public = key(device).public
+    yield by("manufacturer-admin", PrincipalEnrol(person(device), "device", public, ENCRYPTION))
+    yield example("manufacturer-service", attached(world, item, device))
+
+
+def too_warm(world: OddWorld, item: str, device: str) -> SupplyCapture:
+    now_ms = world.timestamp_ms
+    measured = reading(device, now_ms - A_LITTLE_MS, now_ms, 12_000, 12_000)
+    return world.event("object", "OBSERVE", "sensor_reporting", [item], readings=(measured,))
+
+
+def report_temperature(world: OddWorld, run: str) -> Story:
+    item, device = yield from tracked(world, run)
+    yield example("manufacturer-service", too_warm(world, item, device))
+
+
+def dispense(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    yield by(
+        "manufacturer-service",
+        world.event("object", "OBSERVE", "shipping", [item], receiver="hospital-a"),
+    )
+    yield by("hospital-a-service", world.event("object", "OBSERVE", "receiving", [item]))
+    event = world.event("object", "OBSERVE", "dispensing", [item], tag=person(f"tag {run}"))
+    yield example("hospital-a-service", event)
+
+
+def take_back(world: OddWorld, run: str) -> Story:
+    _, step = made(world, run)
+    yield step
+    event = step.actions[0]
+    yield example("manufacturer-service", replace(event, declaration=digest(f"error {run}")))
+
+
+# Quality.
+
+
+def open_recall(world: OddWorld, run: str) -> Story:
+    _, step = made(world, run)
+    yield step
+    name = f"recall {run}"
+    opened = recall(lot(f"L{run}"), name=name, note=digest("why"))
+    yield example("manufacturer-admin", opened)
+
+
+def recalled(world: OddWorld, run: str) -> Generator[Step, int, str]:
+    _, step = made(world, run)
+    yield step
+    name = f"recall {run}"
+    yield by("manufacturer-admin", recall(lot(f"L{run}"), name=name))
+    return name
+
+
+def acknowledge_recall(world: OddWorld, run: str) -> Story:
+    name = yield from recalled(world, run)
+    yield example("hospital-a-nurse", acknowledgement(3, 2, 1, 1, name))
+
+
+def close_recall(world: OddWorld, run: str) -> Story:
+    name = yield from recalled(world, run)
+    yield example("manufacturer-admin", closing(name, lift=True))
+
+
+def place_quarantine(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    yield example("manufacturer-admin", replace(quarantine(item), note=digest("why")))
+
+
+def release_quarantine(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    yield by("manufacturer-admin", quarantine(item))
+    yield example("manufacturer-admin", releasing(item, "manufacturer"))
+
+
+def dispose_excursion(world: OddWorld, run: str) -> Story:
+    item, device = yield from tracked(world, run)
+    yield by("manufacturer-service", too_warm(world, item, device))
+    yield example("manufacturer-admin", replace(disposal(item), note=digest("why")))
+
+
+def report_suspect(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    reported = replace(doubt(item, f"report {run}"), note=digest("why"))
+    yield example("manufacturer-nurse", reported)
+
+
+def request_verification(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    facts = LotFacts(f"L{run}", world.timestamp_ms)
+    yield example("wholesaler-service", question(item, f"question {run}", facts))
+
+
+def respond_to_verification(world: OddWorld, run: str) -> Story:
+    item, step = made(world, run)
+    yield step
+    yield by("wholesaler-service", question(item, f"question {run}"))
+    answered = replace(answer("genuine", f"question {run}"), note=digest("fine"))
+    yield example("manufacturer-admin", answered)
+
+
+Telling: TypeAlias = Callable[[OddWorld, str], Story]
+
+STORIES: Final[tuple[Telling, ...]] = (
+    enrol,
+    rekey,
+    delegate_leases,
+    lease_key,
+    register,
+    merge_patients,
+    separate_patients,
+    move_record,
+    rotate_encryption_key,
+    rotate_keys,
+    activate_patient,
+    open_recovery,
+    cancel_recovery,
+    overrule_objection,
+    complete_recovery,
+    reseal_key,
+    open_category,
+    put_record,
+    amend_record,
+    retract_record,
+    rotate_category,
+    appoint_proxy,
+    revoke_proxy,
+    grant_consent,
+    revoke_consent,
+    request_access,
+    decide_request,
+    log_access_to_records,
+    log_access_to_a_category,
+    release_key,
+    introduce_reader,
+    dispute_access,
+    resolve_dispute,
+    open_emergency,
+    close_emergency,
+    review_emergency,
+    propose_plan,
+    revise_plan,
+    respond_to_plan,
+    report_on_goal,
+    request_erasure_of_a_record,
+    request_erasure_of_a_category,
+    approve_erasure,
+    attest_erasure,
+    place_hold,
+    release_hold,
+    propose_newcomer,
+    propose_departure,
+    propose_successor,
+    offer_handover,
+    accept_handover,
+    release_inherited_key,
+    reseal_inherited_key,
+    propose_parameters,
+    propose_rules,
+    propose_suspension,
+    propose_reinstatement,
+    propose_admission,
+    propose_removal,
+    vote_on_admission,
+    announce_node,
+    register_party,
+    register_product,
+    share_product,
+    commission,
+    pack_goods,
+    ship_goods,
+    transform_goods,
+    attach_device,
+    report_temperature,
+    dispense,
+    take_back,
+    open_recall,
+    acknowledge_recall,
+    close_recall,
+    place_quarantine,
+    release_quarantine,
+    dispose_excursion,
+    report_suspect,
+    request_verification,
+    respond_to_verification,
+)

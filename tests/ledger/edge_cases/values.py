@@ -1,0 +1,202 @@
+"""Odd values for every field of a shape, made from its type alone."""
+
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from msgspec import inspect
+from msgspec.structs import replace
+
+from chain.keys import EncryptionKey
+from tests.ledger.harness import digest
+
+Steps = tuple[str | int, ...]
+"""Names of fields and indices, from the action to a value inside of it."""
+
+TEXTS: Final = (
+    "",
+    " ",
+    "a",
+    "0",
+    "3\0\0",
+    "a\nb",
+    "\x1b[2J",
+    "../../etc",
+    "a/b",
+    "~a",
+    "a:1",
+    "a:0",
+    "a:65536",
+    "[::1]:1",
+    "[::1:1",
+    "user@a:1",
+    "GET / HTTP/1.1",
+    "%00",
+    "\u202egnp",
+    "e\u0301",
+    "\U0001f9ea",
+)
+ORDER_8: Final = 325606250916557431795983626356110631294008115727848805560023387167927233504
+KEYS: Final = (
+    EncryptionKey(0, bytes(32)),
+    EncryptionKey(1, b""),
+    EncryptionKey(1, bytes(32)),
+    EncryptionKey(1, ORDER_8.to_bytes(32, "little")),
+    EncryptionKey(1, b"\xff" * 32),
+    EncryptionKey(2, bytes(32)),
+    EncryptionKey(2, bytes(1_216)),
+    EncryptionKey(2, b"\xff" * 1_184 + b"e" * 32),
+    EncryptionKey(2, bytes(1_184) + b"e" * 32),
+)
+LONGEST_BYTES: Final = 5_000
+"""Where the type has no limit."""
+
+
+class Spot(NamedTuple):
+    """A value inside of an action. `field` is its place in the type: without indices, and with the
+    tags of shapes of which a field can have several."""
+
+    field: str
+    steps: Steps
+    kind: inspect.Type
+    value: Any
+
+
+def fields_of(shape: Any) -> set[str]:
+    """Every field of a shape, those of nested shapes and the elements of lists included. Where a
+    field is a shape itself, its fields stand for it."""
+    return set(_fields(inspect.type_info(shape), ""))
+
+
+def spots_of(action: Any) -> Iterator[Spot]:
+    """Every value inside of `action`; of the elements of a list the first."""
+    return _spots(inspect.type_info(type(action)), action, "", ())
+
+
+def replaced(value: Any, steps: Steps, odd: Any) -> Any:
+    """`value` with `odd` at the place to which `steps` lead."""
+    match steps:
+        case ():
+            return odd
+        case (str() as name, *rest):
+            return replace(value, **{name: replaced(getattr(value, name), tuple(rest), odd)})
+        case (int() as index, *rest):
+            changed = replaced(value[index], tuple(rest), odd)
+            return (*value[:index], changed, *value[index + 1 :])
+        case _:
+            raise AssertionError(steps)
+
+
+def odd_values(spot: Spot) -> list[Any]:
+    """Odd values for a place: the same number for every value that can be there, in one order."""
+    found = [None] if _is_optional(spot.kind) else []
+    for kind in _alternatives(spot.kind):
+        found += _odd(kind, spot.value)
+    return found
+
+
+def _odd(kind: inspect.Type, value: Any) -> list[Any]:  # noqa: PLR0911 - one for each type
+    match kind:
+        case inspect.BytesType():
+            return _odd_bytes(kind, value)
+        case inspect.IntType(ge=lowest, le=highest):
+            assert lowest is not None
+            assert highest is not None
+            return sorted({lowest - 1, lowest, lowest + 1, highest - 1, highest, highest + 1})
+        case inspect.StrType(max_length=limit):
+            long = limit or 32
+            return [*TEXTS, "a" * long, "a" * (long + 1)]
+        case inspect.BoolType():
+            return [not value, 2]
+        case inspect.LiteralType(values=words):
+            return ["", "other", *words]
+        case inspect.VarTupleType(max_length=limit):
+            return [(), value[:1] * 2, value[:1] * ((limit or 100) + 1)]
+        case inspect.TupleType():
+            return [(), value and value[::-1]]
+        case inspect.StructType(cls=cls) if cls is EncryptionKey:
+            return list(KEYS)
+        case _:
+            return []
+
+
+def _odd_bytes(kind: inspect.BytesType, value: bytes | None) -> list[Any]:
+    shortest = kind.min_length or 0
+    longest = kind.max_length or LONGEST_BYTES
+    found = [bytes(shortest), b"\xff" * longest, bytes(longest + 1)]
+    if shortest == 32:
+        # An attachment without content; a point of small order, for X25519 and for Ed25519.
+        found += [digest(""), ORDER_8.to_bytes(32, "little"), (1).to_bytes(32, "little")]
+    if shortest > 16:
+        # Ids begin with those of their owners.
+        found.append((value or bytes(shortest))[:-16] + bytes(16))
+    return found
+
+
+def _bare(kind: inspect.Type) -> inspect.Type:
+    while isinstance(kind, inspect.Metadata):
+        kind = kind.type
+    return kind
+
+
+def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
+    """The types that a value can have, beside None."""
+    kind = _bare(kind)
+    kinds = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
+    return [bare for each in kinds if not isinstance(bare := _bare(each), inspect.NoneType)]
+
+
+def _is_shape(kind: inspect.Type) -> bool:
+    """True if only shapes can be there, so that nothing is odd but what they contain."""
+    kinds = _alternatives(kind)
+    return not _is_optional(kind) and all(isinstance(each, inspect.StructType) for each in kinds)
+
+
+def _is_optional(kind: inspect.Type) -> bool:
+    kind = _bare(kind)
+    return isinstance(kind, inspect.UnionType) and kind.includes_none
+
+
+def _inside(kind: inspect.Type, field: str) -> Iterator[tuple[str, str | int, inspect.Type]]:
+    """What a type consists of: (field, step, type)."""
+    match kind:
+        case inspect.StructType(fields=fields):
+            for each in fields:
+                yield f"{field}.{each.name}".lstrip("."), each.name, each.type
+        case inspect.VarTupleType(item_type=item):
+            yield f"{field}[]", 0, item
+        case inspect.TupleType(item_types=items):
+            for index, each in enumerate(items):
+                yield f"{field}[{index}]", index, each
+        case _:
+            pass
+
+
+def _tagged(kind: inspect.Type, field: str, *, one_of_several: bool) -> str:
+    if one_of_several and isinstance(kind, inspect.StructType):
+        return f"{field}({kind.tag})"
+    return field
+
+
+def _fields(kind: inspect.Type, field: str) -> Iterator[str]:
+    kinds = _alternatives(kind)
+    for each in kinds:
+        place = _tagged(each, field, one_of_several=len(kinds) > 1)
+        for inner, _, inner_kind in _inside(each, place):
+            if not _is_shape(inner_kind):
+                yield inner
+            yield from _fields(inner_kind, inner)
+
+
+def _spots(kind: inspect.Type, value: Any, field: str, steps: Steps) -> Iterator[Spot]:
+    if steps:
+        yield Spot(field, steps, kind, value)
+    kinds = _alternatives(kind)
+    for each in kinds:
+        if value in (None, ()) or (
+            isinstance(each, inspect.StructType) and type(value) is not each.cls
+        ):
+            continue
+        place = _tagged(each, field, one_of_several=len(kinds) > 1)
+        for inner, step, inner_kind in _inside(each, place):
+            at = getattr(value, step) if isinstance(step, str) else value[step]
+            yield from _spots(inner_kind, at, inner, (*steps, step))

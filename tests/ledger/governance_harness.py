@@ -1,0 +1,180 @@
+"""Members who vote: short words for the stories about what the consortium decides."""
+
+from collections.abc import Iterable
+
+from chain.block import OK, Result
+from chain.card import Card, sign_card
+from chain.genesis import NodeEntry
+from chain.keys import SigningKey
+from chain.readiness import Readiness, SignedReadiness, sign_readiness
+from chain.transport import transport_certificate
+from chain.types import Role
+from ledger import queries
+from ledger.authority import is_organization_suspended
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    OrganizationAdmit,
+    OrganizationReinstate,
+    OrganizationRelease,
+    OrganizationSuspend,
+    ParametersChange,
+    ParameterValue,
+    ProposalOpen,
+    ProposalVote,
+    RulesActivate,
+    ValidatorAdmit,
+    ValidatorRemove,
+)
+from ledger.schema.fields import Side
+from ledger.schema.succession import HandoverAccept, HandoverOffer
+from ledger.state import decoded
+from tests.ledger.harness import (
+    ENCRYPTION,
+    World,
+    digest,
+    genesis,
+    key,
+    member,
+    person,
+    principal,
+)
+
+ADMINISTRATORS = {
+    "hospital-a": "admin-a",
+    "hospital-b": "admin-b",
+    "regulator": "admin-r",
+    "wholesaler": "admin-w",
+}
+
+
+def suspension(name: str, member: str) -> ProposalOpen:
+    """A proposal, under a name that the story uses, to suspend `member`."""
+    return ProposalOpen(person(name), OrganizationSuspend(member))
+
+
+def reinstatement(name: str, member: str) -> ProposalOpen:
+    return ProposalOpen(person(name), OrganizationReinstate(member))
+
+
+def admission(name: str, member: str) -> ProposalOpen:
+    return ProposalOpen(person(name), ValidatorAdmit(member))
+
+
+def removal(name: str, member: str, *, forced: bool = False) -> ProposalOpen:
+    return ProposalOpen(person(name), ValidatorRemove(member, forced))
+
+
+def keys_of(name: str) -> list[SigningKey]:
+    """The signing keys in the card of an organisation that is not in genesis."""
+    return [key(f"{name} {use}") for use in ("admin", "service", "votes", "connects")]
+
+
+def card_of(name: str, role: Role = "clinic") -> Card:
+    """The card of such an organisation; "laboratory admin" is the laboratory's administrator."""
+    staff = principal(f"{name} admin", "administrator"), principal(f"{name} service", "service")
+    return sign_card(member(name, role, *staff), keys_of(name))
+
+
+def joining(name: str, card: Card) -> ProposalOpen:
+    return ProposalOpen(person(name), OrganizationAdmit(card))
+
+
+def departure(name: str, member: str, successor: str | None = None) -> ProposalOpen:
+    loss = "" if successor else "its records"
+    return ProposalOpen(person(name), OrganizationRelease(member, successor, loss))
+
+
+def change(name: str, **values: int) -> ProposalOpen:
+    changed = tuple(ParameterValue(*each) for each in sorted(values.items()))
+    return ProposalOpen(person(name), ParametersChange(changed))
+
+
+def activation(name: str, version: int, after: int = 3, *, forced: bool = False) -> ProposalOpen:
+    return ProposalOpen(person(name), RulesActivate(version, f"0.{version}.0", after, forced))
+
+
+def vote(name: str, side: Side = "for", *readiness: SignedReadiness) -> ProposalVote:
+    return ProposalVote(person(name), side, readiness)
+
+
+def votes_of(member: str, number: int = 0) -> str:
+    """The name of a member's consensus key: the one that genesis names, then those made later."""
+    return f"{member} votes" + (f" {number}" if number else "")
+
+
+def node_of(member: str, number: int = 0) -> NodeEntry:
+    """A member's node, with the consensus key of that number."""
+    certificate = transport_certificate(key(f"{member} connects"))
+    return NodeEntry(key(votes_of(member, number)).public, certificate, (f"{member}:7000",))
+
+
+def ready(
+    world: World, member: str, number: int = 0, *, behind: int = 0, late_ms: int = 0, rules: int = 1
+) -> SignedReadiness:
+    """What a member's node says, under the key of that number, for the next block: it is `behind`
+    the tip, and its clock was at `late_ms` after that block's time. It has the `rules` up to that
+    version."""
+    signing = key(votes_of(member, number))
+    at_ms = world.next_block.timestamp_ms + late_ms
+    readiness = Readiness(member, signing.public, world.height - behind, at_ms, rules)
+    return sign_readiness(readiness, signing, genesis().hash)
+
+
+def announcement(world: World, member: str, number: int = 0) -> NodeAnnounce:
+    return NodeAnnounce(node_of(member, number), ready(world, member, number))
+
+
+def decide(
+    world: World,
+    proposal: ProposalOpen,
+    voters: Iterable[str],
+    shown: Iterable[SignedReadiness] = (),
+) -> Result:
+    """Opens `proposal` and has `voters` (administrators, of whom the first opens) agree, each
+    showing what readiness there is; what became of the last vote."""
+    result = OK
+    for number, voter in enumerate(voters):
+        opened = () if number else (proposal,)
+        result = world.submit(voter, *opened, ProposalVote(proposal.proposal, "for", tuple(shown)))
+    return result
+
+
+def administrator_of(world: World, member: str) -> str:
+    """The name of a member's administrator, in whichever world."""
+    names = (ADMINISTRATORS.get(member, ""), f"{member}-admin", f"{member} admin")
+    return next(each for each in names if queries.principal(world.state, person(each)))
+
+
+def agree(world: World, proposal: ProposalOpen, concerned: str) -> None:
+    """Opens `proposal`, and has all other members vote for it until it is enacted."""
+    voters = [
+        administrator_of(world, each.id)
+        for each in queries.members(world.state)
+        if each.id != concerned and not is_organization_suspended(decoded(world.state), each.id)
+    ]
+    assert world.submit(voters[0], proposal) == OK
+    subject = proposal.subject
+    if isinstance(subject, OrganizationRelease) and subject.successor is not None:
+        hand_over(world, proposal.proposal, concerned, subject.successor)
+        voters.sort(key=lambda each: each != administrator_of(world, subject.successor))
+    codes = [world.submit(each, ProposalVote(proposal.proposal, "for")).code for each in voters]
+    assert set(codes) <= {"ok", "proposal.ended"}, codes
+
+
+def hand_over(world: World, proposal: bytes, member: str, successor: str) -> None:
+    sealed = digest(f"keys of {member}")
+    offer, accept = HandoverOffer(proposal, ENCRYPTION, sealed), HandoverAccept(proposal, sealed)
+    assert world.submit(administrator_of(world, member), offer) == OK
+    assert world.submit(administrator_of(world, successor), accept) == OK
+
+
+def unseat(world: World, member: str) -> None:
+    if member in queries.validators(world.state):
+        agree(world, removal(f"seat of {member}", member, forced=True), member)
+
+
+def leave(world: World, member: str, successor: str | None = None) -> None:
+    """Takes the member's seat, and releases it."""
+    unseat(world, member)
+    agree(world, departure(f"departure of {member}", member, successor), member)
+    assert member in [each.organization for each in queries.former_members(world.state)]

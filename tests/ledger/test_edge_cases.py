@@ -1,0 +1,83 @@
+"""What the ledger accepts, field by field: `edge_cases.txt` has the outcome for every odd value.
+
+`tests/network/test_odd_values.py` commits what is accepted here on real nodes. After a change, look
+at each difference: would every node, client and person get along with a value that is now accepted?
+Then write the file anew with `--rewrite-transcripts`.
+"""
+
+import json
+from itertools import groupby
+from pathlib import Path
+from typing import Any, get_args
+
+import pytest
+
+from chain.keys import EncryptionKey
+from ledger.actions import Action
+from tests.ledger.edge_cases.trials import Tried, try_all
+from tests.ledger.edge_cases.values import fields_of
+
+OUTCOMES = Path(__file__).with_name("edge_cases.txt")
+
+
+@pytest.fixture(scope="module")
+def tried() -> list[Tried]:
+    return try_all()
+
+
+def test_every_field_of_every_action_is_tried_with_odd_values(tried: list[Tried]) -> None:
+    """A new kind of action needs an example in `odd_stories.STORIES`; the rest is generated."""
+    fields = {
+        f"{kind.__struct_config__.tag} {field}"
+        for kind in get_args(Action)
+        for field in fields_of(kind)
+    }
+    assert fields - {f"{each.tag} {each.case.field}" for each in tried} == set()
+
+
+def test_odd_values_have_the_outcome_that_they_always_had(
+    tried: list[Tried], request: pytest.FixtureRequest
+) -> None:
+    now = "".join(
+        f"\n{tag}\n" + "".join(map(described, group(of_kind, lambda each: each.case.field)))
+        for tag, of_kind in group(tried, lambda each: each.tag)
+    ).lstrip()
+    if request.config.getoption("--rewrite-transcripts"):
+        OUTCOMES.write_text(now, "utf-8")
+    assert now == OUTCOMES.read_text("utf-8")
+
+
+def group(tried: list[Tried], key: Any) -> list[tuple[str, list[Tried]]]:
+    return [(name, list(each)) for name, each in groupby(sorted(tried, key=key), key)]
+
+
+def described(field: tuple[str, list[Tried]]) -> str:
+    """A line for the field, and one for each outcome."""
+    name, tried = field
+    lines = [f"  {name}\n"]
+    for outcome, values in group(tried, lambda each: each.outcome):
+        spelled = dict.fromkeys(spell(each.value) for each in values)
+        lines.append(f"    {outcome}: {' '.join(spelled)}\n")
+    return "".join(lines)
+
+
+def spell(value: Any) -> str:
+    """A value in a few characters."""
+    match value:
+        case bytes():
+            return spell_bytes(value)
+        case str() if len(value) > 30:
+            return f'"{value[0]}"*{len(value)}'
+        case tuple():
+            return f"[{len(value)}]"
+        case EncryptionKey(suite, public):
+            return f"{suite}:{spell_bytes(public)}"
+        case _:
+            return json.dumps(value)
+
+
+def spell_bytes(value: bytes) -> str:
+    """In hex, the last byte once if it is repeated: `01 00*31`."""
+    start = value.rstrip(value[-1:])
+    repeated = f"{value[-1]:02x}*{len(value) - len(start)}" if value else "empty"
+    return f"{start[:4].hex()}{'…' * (len(start) > 4)}{'.' * bool(start)}{repeated}"

@@ -1,0 +1,25 @@
+"""The whole bug bank, in one tuple."""
+
+from typing import Final
+
+from tests.simulator.seeded_bugs import (
+    agreement,
+    execution,
+    hardship,
+    liveness,
+    members,
+    memory,
+    upgrades,
+)
+from tests.simulator.seeded_bugs.bug import Bug
+
+BUGS: Final[tuple[Bug, ...]] = (
+    *agreement.BUGS,
+    *memory.BUGS,
+    *execution.BUGS,
+    *liveness.BUGS,
+    *members.BUGS,
+    *hardship.BUGS,
+    *upgrades.BUGS,
+)
+CHECKERS: Final = tuple(f"S{number}" for number in range(1, 10))

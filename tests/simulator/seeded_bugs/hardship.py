@@ -1,0 +1,145 @@
+"""Bugs that show after hours, under load, and where a liar chooses whom it tells what, or shows a
+block of its own. Rule numbers are those of docs/consensus.md."""
+
+from collections import defaultdict
+from dataclasses import replace
+from typing import Any, Final
+
+import pytest
+
+from consensus.messages import PACKET, Packet
+from consensus.replica import Replica
+from consensus.timing import Backoff
+from node.blocks import authentication
+from node.blocks.engine import Engine
+from p2p.gossip import Gossip as Protocol
+from simulator.faults.swarm import Knobs
+from simulator.runtime.network import costly
+from tests.simulator.regressions.switches import expires_by_the_clock_alone, never_insists
+from tests.simulator.seeded_bugs.bug import Bug, under
+from tests.simulator.seeded_bugs.scripts import chosen, slowed
+
+
+def _never_offered_again(patch: pytest.MonkeyPatch) -> None:
+    connected = Protocol.connected
+    patch.setattr(Protocol, "connected", lambda self, member, _: connected(self, member))
+    patch.setattr(Protocol, "offer", lambda *_: None)
+
+
+def _decided_blocks_only(patch: pytest.MonkeyPatch) -> None:
+    def wait(self: Replica, now: float) -> None:
+        if self._catch_up is None:
+            interval_s = self._timing.retransmit_s
+            self._catch_up = Backoff(now + interval_s, interval_s)
+            self._emit(self._here.seek())
+
+    patch.setattr(Replica, "_await_block", wait)
+    never_insists(patch)
+
+
+def _prepares_inside_unchecked(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(authentication, "_prepared", lambda *_: ())
+
+
+def _view_changes_inside_unchecked(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(authentication, "_new_view", lambda *_: ())
+
+
+def _proofs_unchecked(patch: pytest.MonkeyPatch) -> None:
+    async def holds(*_: Any, **__: Any) -> bool:
+        return True
+
+    patch.setattr(Engine, "_holds", holds)
+
+
+def _checked_again(patch: pytest.MonkeyPatch) -> None:
+    receive = Engine.receive
+    received: defaultdict[Engine, list[Packet]] = defaultdict(list)
+
+    def check_all(self: Engine, member: str, raw: bytes) -> None:
+        for packet in received[self]:
+            authentication.authenticate(packet, self.tip.validators, self._genesis_hash)
+        received[self].append(PACKET.decode(raw))
+        receive(self, member, raw)
+
+    patch.setattr(Engine, "receive", check_all)
+
+
+CHECKED_AGAIN: Final = Bug(
+    "all earlier packets are checked again with each new one",
+    "the work for a packet does not grow with the past",
+    _checked_again,
+    "live",
+    0,
+    slowed(work_ms_per_mb=10_000),
+    "slow processors, and links that cost nothing",
+)
+BUGS: Final = (
+    CHECKED_AGAIN,
+    Bug(
+        "attachments of a prepared block expire",
+        "rule 4: no attachment expires that a vote may still need",
+        expires_by_the_clock_alone,
+        "held",
+        8,
+        under(Knobs(4, chaos_s=10, transactions=10, outages=20)),
+        "hours without a quorum",
+    ),
+    Bug(
+        "a certified block is asked for only among decided ones",
+        "rule 5: asked for of all members, by its hash",
+        _decided_blocks_only,
+        "live",
+        2,
+        chosen,
+        "a liar chooses who gets what, and view changes are lost",
+    ),
+    *(
+        Bug(
+            f"transactions are offered once, among {n}",
+            "rule 19: what waits is offered again",
+            _never_offered_again,
+            "live",
+            seed,
+            under(
+                Knobs(
+                    n,
+                    weather=replace(costly(80, 200), loss=0.4),
+                    chaos_s=2,
+                    transactions=0,
+                    bursts=60,
+                    slowness=60,
+                )
+            ),
+            f"n={n}, much is lost, and a slow one has more than it can hand on",
+        )
+        for n, seed in ((10, 1), (13, 2))
+    ),
+    Bug(
+        "Prepares inside a ViewChange unchecked",
+        "rule 14: signatures inside a message are checked",
+        _prepares_inside_unchecked,
+        "S6",
+        0,
+        under(Knobs(4, chaos_s=8, transactions=5, outages=30, byzantine={"a": "counterfeiter"})),
+        "a liar vouches for a block of its own",
+    ),
+    Bug(
+        "ViewChanges inside a NewView unchecked",
+        "rule 14: signatures inside a message are checked",
+        _view_changes_inside_unchecked,
+        "own",
+        0,
+        under(Knobs(4, chaos_s=8, transactions=5, outages=30, byzantine={"b": "counterfeiter"})),
+        "a liar vouches for a block of its own",
+    ),
+    Bug(
+        "the proof in a Status unchecked",
+        "rule 14: certificates are quorums",
+        _proofs_unchecked,
+        "S5",
+        9,
+        under(Knobs(4, chaos_s=10, transactions=20, byzantine={"a": "counterfeiter"})),
+        "a liar vouches for a block of its own",
+    ),
+)

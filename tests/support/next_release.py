@@ -1,0 +1,112 @@
+"""The next release, which only tests have: version 2 of the rules, the wire and the store.
+
+    python -m tests.support.next_release run --dir DIR
+
+is the command `medlock` of that release. Its rules have one more action and one stricter check, its
+batches of transactions one more field, and its store one more key.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Final
+from unittest.mock import patch
+
+from chain.codec import Codec, Record
+from chain.errors import InvalidMessage
+from chain.keys import Suite
+from chain.transaction import ACTION_BYTES_MAX
+from chain.types import Hash, Milliseconds
+from ledger import actions
+from ledger.actions import Action
+from ledger.request import Request
+from ledger.rules import RULES, Lane, Rule
+from ledger.schema.encoding import entry_codec
+from ledger.schema.identity import PrincipalEnrol
+from ledger.versions import RULE_SETS, RuleSet
+from ledger.wellformed import check_action
+from node import release
+from p2p.versions import WIRE_VERSIONS, Release, Translation
+from p2p.wire import CODECS, Kind, TransactionBatch
+from storage import keyspace
+from storage.formats import CONVERSIONS, Conversion
+from storage.protocols import KeyValues
+
+OLD: Final = release.this_release()
+NEW: Final = Release("0.2.0", 2, 1, 2)
+STRICTER: Final = "principal.weak_device"
+"""Version 2 refuses to enrol a device whose encryption key is X25519 alone."""
+CONVERTED: Final = b"m/converted"
+
+
+class NoticePost(Record, frozen=True, tag="notice.post"):
+    """The action that version 2 adds."""
+
+    notice: Hash
+
+
+class NoticeEntry(Record, frozen=True):
+    posted_ms: Milliseconds
+
+
+class CountedBatch(TransactionBatch, frozen=True):
+    """`TransactionBatch` in version 2 of the wire."""
+
+    count: int
+
+
+NOTICE: Final = entry_codec(NoticeEntry, "notice")
+_ACTION: Final = Codec[Action](Action | NoticePost, name="action", bytes_max=ACTION_BYTES_MAX)
+_BATCH: Final = CODECS[Kind.TRANSACTIONS]
+_COUNTED: Final = Codec[CountedBatch](CountedBatch, name=_BATCH.name, bytes_max=9 << 20)
+
+
+def notice_key(notice: bytes) -> bytes:
+    return b"notice/" + notice
+
+
+def _post(request: Request, action: NoticePost) -> None:
+    request.state.write(notice_key(action.notice), NOTICE, NoticeEntry(request.block.timestamp_ms))
+
+
+def _check(action: Action, field: str) -> None:
+    check_action(action, field)
+    match action:
+        case PrincipalEnrol(kind="device") if action.encryption_key.suite == Suite.X25519.value:
+            raise InvalidMessage(STRICTER, f"{field}.encryption_key.suite")
+
+
+def _counted(payload: bytes) -> bytes:
+    items = _BATCH.decode(payload).items
+    return _COUNTED.encode(CountedBatch(items, len(items)))
+
+
+def _uncounted(payload: bytes) -> bytes:
+    return _BATCH.encode(TransactionBatch(_COUNTED.decode(payload).items))
+
+
+def _conversion(_: KeyValues) -> Iterator[Sequence[tuple[bytes, bytes | None]]]:
+    yield [(CONVERTED, b"yes")]
+
+
+@contextmanager
+def installed() -> Iterator[None]:
+    """Makes this process the next release. A node in it that is given `OLD` as its release uses
+    nothing of what is new."""
+    rules = {**RULES, NoticePost: Rule(_post, 1, None, lambda _: (), Lane.NORMAL)}
+    with ExitStack() as stack:
+        for change in (
+            patch.dict(RULE_SETS, {2: RuleSet(NEW.name, _ACTION, _check, rules)}),
+            patch.dict(WIRE_VERSIONS, {2: {Kind.TRANSACTIONS: Translation(_counted, _uncounted)}}),
+            patch.dict(CONVERSIONS, {keyspace.FORMAT_VERSION: Conversion(2, _conversion)}),
+            patch.object(actions, "ACTION", _ACTION),
+            patch.object(release, "VERSION", NEW.name),
+        ):
+            stack.enter_context(change)
+        yield
+
+
+if __name__ == "__main__":
+    from medlock.__main__ import main
+
+    with installed():
+        main()
