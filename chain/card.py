@@ -1,4 +1,4 @@
-"""A member card: the public keys of an organisation, signed with each of its signing keys.
+"""A member card: the public keys of an organization, signed with each of its signing keys.
 
 The signatures show that nobody changed the card on its way, and that its author has the keys. Only
 the fingerprint, compared by another way, shows who the author is. A card belongs to no network: it

@@ -129,7 +129,7 @@ class NodeEntry(Record, frozen=True):
 
 
 class Member(Record, frozen=True):
-    """An organisation, as its card describes it. In genesis, one with a `node` is a validator."""
+    """An organization, as its card describes it. In genesis, one with a `node` is a validator."""
 
     id: MemberId
     name: Annotated[str, Meta(min_length=1, max_length=128)]

@@ -27,7 +27,7 @@ PublicKey = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 Signature = Annotated[bytes, Meta(min_length=64, max_length=64)]
 
 MemberId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,31}\Z")]
-"""An organisation of the consortium; its alphabet needs no Unicode table."""
+"""An organization of the consortium; its alphabet needs no Unicode table."""
 
 ChainId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,47}\Z")]
 Unsigned = Annotated[int, Meta(ge=0, le=2**63 - 1)]

@@ -326,7 +326,7 @@ def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Dire
 
 
 def _default_node(testnet: Testnet, unlocked: UnlockedWallet | None) -> Directory:
-    """The node of the wallet's organisation, else the network's first node."""
+    """The node of the wallet's organization, else the network's first node."""
     own = unlocked.wallet.organization if unlocked else None
     chosen = next((node for node in testnet.nodes if node.org == own), testnet.nodes[0])
     return testnet.directory(chosen.name)

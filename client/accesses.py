@@ -11,7 +11,7 @@ from ledger.schema.consent import AccessEntry, DisputeEntry
 
 
 class Reader(Record, frozen=True):
-    """Who has read: a person, or software (`service`), and the name of their organisation.
+    """Who has read: a person, or software (`service`), and the name of their organization.
 
     `name` is a note with the reader's own name, sealed to the patient; None if nobody has told it.
     """

@@ -253,7 +253,7 @@ class Api:
             raise _other_attachment()
 
     async def records_of(self, owner: bytes) -> AsyncIterator[ListedRecord]:
-        """The current versions of all records of a patient (or of an organisation), by id."""
+        """The current versions of all records of a patient (or of an organization), by id."""
         async for each in self.pages(f"/v1/patients/{owner.hex()}/records", "records"):
             yield _record(each)
 
@@ -262,9 +262,9 @@ class Api:
         return _record((await self._get(f"/v1/records/{record.hex()}")).document())
 
     async def content(self, record: bytes, version: int | None, purpose: Purpose) -> bytes:
-        """The content of a record, which the gateway of the caller's organisation opens for them
+        """The content of a record, which the gateway of the caller's organization opens for them
         after it has logged the access. For staff, whose wallets have no key of their
-        organisation."""
+        organization."""
         query = {"purpose": purpose} | ({} if version is None else {"version": str(version)})
         return (await self._get(f"/v1/records/{record.hex()}/content", query)).body
 

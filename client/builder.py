@@ -208,7 +208,7 @@ class TransactionBuilder:
         return secret
 
     def share_product(self, gtin: str, secret: bytes, member: str, reader: Recipient) -> None:
-        """Seals `secret`, the key of one of the sender's products, to the organisation `member`."""
+        """Seals `secret`, the key of one of the sender's products, to the organization `member`."""
         sealed = seal_product_key(secret, gtin, self.network.chain_id, (reader,))
         self._actions.append(ProductShare(gtin, member, self._attach_sealed(sealed)))
 
@@ -218,7 +218,7 @@ class TransactionBuilder:
         """Registers a patient and opens the general category; returns its key, to write under.
 
         `patient_key` co-signs. The category key is sealed to the patient and to `author`, the
-        sender's organisation.
+        sender's organization.
         """
         name = self._new_category(patient.id)
         key = new_category_key(name, self.random)
@@ -251,7 +251,7 @@ class TransactionBuilder:
     def open_category(
         self, owner: bytes, recipients: tuple[Recipient, ...], category: bytes | None = None
     ) -> CategoryKey:
-        """Opens epoch 0 with the sender's organisation as author; returns its key, to write under.
+        """Opens epoch 0 with the sender's organization as author; returns its key, to write under.
 
         Creates a new category if `category` is None, else uses one that `owner` has with other
         authors.
@@ -290,7 +290,7 @@ class TransactionBuilder:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
     def hand_over(self, proposal: bytes, present: EncryptionKey, successor: EncryptionKey) -> None:
-        """Seals all keys that the sender has of its organisation, among them the `present` one, to
+        """Seals all keys that the sender has of its organization, among them the `present` one, to
         the successor that `proposal` names."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only the wallet of a member has its keys"
@@ -316,8 +316,8 @@ class TransactionBuilder:
         """Grants (or, depending on its effect, denies) `provision` to `grantee`; returns the
         consent's id.
 
-        `grantee` is a clinician's id or an organisation's owner id. The keys in `standing` are
-        sealed to `reader`, the grantee's organisation, in the same transaction.
+        `grantee` is a clinician's id or an organization's owner id. The keys in `standing` are
+        sealed to `reader`, the grantee's organization, in the same transaction.
         """
         consent = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
         assert reader is not None or not standing, "a standing key is sealed to somebody"
@@ -369,7 +369,7 @@ class TransactionBuilder:
         valid_until_ms: int | None = None,
         note: bytes | None = None,
     ) -> bytes:
-        """Asks `patient` for a consent to the sender's organisation; returns the request's id."""
+        """Asks `patient` for a consent to the sender's organization; returns the request's id."""
         request = self.new_case(patient)
         named = tuple(sorted(set(categories)))
         wanted = tuple(sorted(set(purposes)))
@@ -468,7 +468,7 @@ class TransactionBuilder:
         self._actions.append(RecordRetract(record, version))
 
     def enrol(self, principal: GenesisPrincipal) -> None:
-        """Enrols a person, device or service of the sender's own organisation.
+        """Enrols a person, device or service of the sender's own organization.
 
         Raises `InvalidMessage` for a patient or a proxy.
         """

@@ -64,7 +64,7 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
         "ValueSet",
     }
 )
-"""Resources that are never about a patient. In a file, only these may belong to an organisation,
+"""Resources that are never about a patient. In a file, only these may belong to an organization,
 whose records every member can open; all other types need a patient."""
 _RECORD_NUMBER: Final[Value] = {
     "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
@@ -101,7 +101,7 @@ class Bundle:
     """The resources of a file in their order, all with the same owner.
 
     `patient` is the Patient among them. `subject` is the patient whom they are about if there is no
-    Patient. Without both, the resources belong to the organisation.
+    Patient. Without both, the resources belong to the organization.
     """
 
     resources: tuple[Resource, ...]

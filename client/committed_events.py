@@ -1,4 +1,4 @@
-"""Finds events that an organisation has captured already, and compares them with a new capture.
+"""Finds events that an organization has captured already, and compares them with a new capture.
 
 Everything that captures events decides here whether one is "captured already": it must be equal in
 all that has an effect on the ledger, and not only in its text.
@@ -26,7 +26,7 @@ _GONE: Final = frozenset({404, 410})
 @dataclass(frozen=True, slots=True)
 class Recapture:
     """An event that is to be captured, perhaps again. `tags` are those of its patient under each of
-    the organisation's keys (`client.dispensing`); None if no patient is given."""
+    the organization's keys (`client.dispensing`); None if no patient is given."""
 
     identity: EventIdentity
     binding: bool
@@ -36,7 +36,7 @@ class Recapture:
 async def find_event(
     api: Api, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> EventEntry | None:
-    """The entry on the chain that has the id of `event`, captured by the organisation with the
+    """The entry on the chain that has the id of `event`, captured by the organization with the
     owner id `author`, and visible to all members or under one of `keys`."""
     for name in event_names(event, keys):
         for each in comparable(binding=binding):

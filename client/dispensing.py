@@ -18,8 +18,8 @@ _PURPOSE: Final = b"medlock dispense tags"
 
 
 def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
-    """The organisation's keys for tags, the newest first; none if the wallet does not have the
-    organisation's keys."""
+    """The organization's keys for tags, the newest first; none if the wallet does not have the
+    organization's keys."""
     return tuple(keyed(key.secret, _PURPOSE, "sha256").digest() for key in wallet.organization_keys)
 
 
@@ -30,7 +30,7 @@ def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
 
 
 def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
-    """The tags for `patient` on an event under each of the organisation's keys, the newest
+    """The tags for `patient` on an event under each of the organization's keys, the newest
     first."""
     return tuple(tag_of(key, patient, event_id) for key in tag_keys(wallet))
 

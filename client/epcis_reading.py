@@ -39,7 +39,7 @@ REST: Final = "items, quantities, lot or readings"
 
 @dataclass(frozen=True, slots=True)
 class OpenedEvent:
-    """`document` is what its organisation sealed, byte for byte; `differs` names the facts that
+    """`document` is what its organization sealed, byte for byte; `differs` names the facts that
     differ from the chain, and is empty if there are none. `unverifiable` are the products whose
     serial numbers are hidden from this reader, who can check neither them nor what the same hash
     covers (`REST`)."""

@@ -44,7 +44,7 @@ def load_genesis(path: Path) -> Genesis:
 
 
 def save_card(path: Path, card: Card) -> None:
-    """Writes a member card: an organisation's public keys, role and node."""
+    """Writes a member card: an organization's public keys, role and node."""
     write_document(path, to_document(card))
 
 

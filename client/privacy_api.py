@@ -1,4 +1,4 @@
-"""The calls of a privacy officer: what their organisation has to judge, and what its staff has
+"""The calls of a privacy officer: what their organization has to judge, and what its staff has
 read."""
 
 from collections.abc import AsyncIterator
@@ -16,24 +16,24 @@ class PrivacyApi:
         self._api = api
 
     async def reviews_due(self, member: str) -> AsyncIterator[Listed[EmergencyEntry]]:
-        """The emergencies that an organisation has to review, the most urgent first."""
+        """The emergencies that an organization has to review, the most urgent first."""
         async for each in self._api.pages(f"/v1/organizations/{member}/reviews", "emergencies"):
             yield listed_as(each, "emergency", EmergencyEntry)
 
     async def unreviewed_of(self, member: str) -> AsyncIterator[Listed[EmergencyEntry]]:
-        """The emergencies that an organisation has opened and nobody has reviewed."""
+        """The emergencies that an organization has opened and nobody has reviewed."""
         async for each in self._api.pages(f"/v1/organizations/{member}/emergencies", "emergencies"):
             yield listed_as(each, "emergency", EmergencyEntry)
 
     async def disputes_open(self, member: str) -> AsyncIterator[ListedAccess]:
-        """The disputed accesses that an organisation has to judge."""
+        """The disputed accesses that an organization has to judge."""
         async for each in self._api.pages(f"/v1/organizations/{member}/disputes", "accesses"):
             yield listed_access(each)
 
     async def staff_accesses(
         self, member: str, actor: bytes | None, from_ms: int, until_ms: int | None
     ) -> AsyncIterator[ListedAccess]:
-        """What the staff of an organisation, or `actor` alone, read from `from_ms` on and before
+        """What the staff of an organization, or `actor` alone, read from `from_ms` on and before
         `until_ms`, oldest first."""
         query = {"from": str(from_ms)}
         query |= {} if actor is None else {"actor": actor.hex()}
@@ -44,7 +44,7 @@ class PrivacyApi:
             yield listed_access(each)
 
     async def opened_note(self, patient: bytes, digest: bytes) -> str:
-        """The text of a note, which the gateway of the caller's organisation opens for them. For
-        privacy officers, whose wallets have no key of their organisation."""
+        """The text of a note, which the gateway of the caller's organization opens for them. For
+        privacy officers, whose wallets have no key of their organization."""
         path = f"/v1/patients/{patient.hex()}/notes/{digest.hex()}"
         return str(part(await self._api.get_document(path), "text"))

@@ -1,7 +1,7 @@
 """Builds the transaction that puts a bundle.
 
 The patient is new (register, open the general category, put) or known (put), or there is none (the
-organisation's own records, sealed to all members). Pure; the caller finds out which, submits the
+organization's own records, sealed to all members). Pure; the caller finds out which, submits the
 transaction, and saves the wallets once it has succeeded.
 """
 
@@ -42,7 +42,7 @@ class WriteTarget(Protocol):
 
 
 class PutRecord(Record, frozen=True):
-    """A record that the transaction puts. `patient` is None for the organisation's own."""
+    """A record that the transaction puts. `patient` is None for the organization's own."""
 
     id: RecordId
     patient: PrincipalId | None
@@ -63,7 +63,7 @@ class BundleSubmission:
 
 
 def organization_recipient(member: Organization) -> Recipient:
-    """An organisation as a recipient of sealed keys."""
+    """An organization as a recipient of sealed keys."""
     return Recipient(organization_owner(member.id), member.encryption_key)
 
 
@@ -82,7 +82,7 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
     by `wallet`.
 
     `members` are the consortium's, with their encryption keys. A new patient has no keys, unless a
-    test network wants a `demo_wallet`. `own` is where the organisation's own records go;
+    test network wants a `demo_wallet`. `own` is where the organization's own records go;
     without it the wallet's key is used. Raises `InvalidMessage` if the bundle refers to a patient
     whom it does not contain.
     """
@@ -136,7 +136,7 @@ def _author(wallet: Wallet, members: Sequence[Organization]) -> Recipient:
     member = next((each for each in members if each.id == wallet.organization), None)
     if member is None:
         raise InvalidMessage(
-            "wallet.no_organization", "wallet", "putting bundles takes an organisation's wallet"
+            "wallet.no_organization", "wallet", "putting bundles takes an organization's wallet"
         )
     return organization_recipient(member)
 
@@ -144,7 +144,7 @@ def _author(wallet: Wallet, members: Sequence[Organization]) -> Recipient:
 def _organization_key(
     builder: TransactionBuilder, wallet: Wallet, members: Sequence[Organization]
 ) -> CategoryKey:
-    """The key under which the organisation keeps records of its own, readable by all members."""
+    """The key under which the organization keeps records of its own, readable by all members."""
     kept = wallet.current_key(wallet.author)
     if kept is not None:
         return kept

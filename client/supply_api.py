@@ -69,7 +69,7 @@ class SupplyApi:
         return await self._api.get_document(f"/v1/lots/{_named(item_class)}/outcomes")
 
     def dispensings(self, recall: bytes, organization: str) -> AsyncIterator[Any]:
-        """The events by which an organisation gave goods of a recall to patients."""
+        """The events by which an organization gave goods of a recall to patients."""
         path = f"/v1/recalls/{recall.hex()}/dispensings"
         return self._api.pages(path, "dispensings", {"organization": organization})
 
@@ -80,7 +80,7 @@ class SupplyApi:
     async def alerts(
         self, from_height: int | None = None, organization: str | None = None
     ) -> dict[str, Any]:
-        """Attempts since block `from_height`, and what an organisation (None: the caller's) has to
+        """Attempts since block `from_height`, and what an organization (None: the caller's) has to
         deal with."""
         if from_height is None:
             status = await self._api.get_document("/v1/status")

@@ -74,7 +74,7 @@ async def category_target(
 async def event_target(
     api: Api, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
-    """The target for events, or the organisation's own records, that `readers` can open.
+    """The target for events, or the organization's own records, that `readers` can open.
 
     Uses the next epoch if the current one has ended, or is not sealed to all of them because a
     member has joined.
@@ -135,7 +135,7 @@ async def _held(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
 
 
 async def _standing_readers(api: Api, name: CategoryName) -> list[bytes]:
-    """The organisations that have this key because of a consent that is still in force."""
+    """The organizations that have this key because of a consent that is still in force."""
     at_ms = await api.time_ms()
     in_force = {
         each.id

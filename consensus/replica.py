@@ -67,11 +67,11 @@ from consensus.own_votes import rules_out, sealed_by, votes_of
 from consensus.peers import Peers
 from consensus.timing import Backoff, Timers, Timing, is_due
 from consensus.tip import Tip
-from consensus.usage import occupancy
+from consensus.usage import usage
 from consensus.view_change import highest_prepared, new_view_holds
 from consensus.vote_signer import Signer, VoteSigner
 from consensus.votes import Accepted, VoteRecord
-from limits.occupancy import Occupancy
+from limits.usage import Usage
 
 _RESENT: Final = (PrePrepare, NewView, ViewChange, Prepare, Commit)
 
@@ -201,9 +201,9 @@ class Replica:
         until = self.abstains_until
         return explain(*known, work_pending=self._work_pending, abstains_until=until)
 
-    def occupancy(self) -> tuple[Occupancy, ...]:
+    def usage(self) -> tuple[Usage, ...]:
         """What this replica holds beside what no input may exceed."""
-        return occupancy(self._here, self._future)
+        return usage(self._here, self._future)
 
     # Inputs.
 

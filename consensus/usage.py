@@ -7,7 +7,7 @@ from consensus.ballots import BALLOTS_PER_VALIDATOR_MAX
 from consensus.future import HEIGHTS_AHEAD_MAX, FutureVotes
 from consensus.height_state import HeightState
 from consensus.messages import DOMAINS
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 
 VALIDATOR_CANDIDATES_MAX: Final = 2
 """Blocks that the messages of one validator can make a replica keep."""
@@ -15,7 +15,7 @@ OWN_CANDIDATES_MAX: Final = 4
 """Proposed, accepted, prepared, certified: the blocks that a replica itself may name."""
 
 
-def occupancy(state: HeightState, future: FutureVotes) -> tuple[Occupancy, ...]:
+def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
     """The tables of a height and of those after it."""
     n = state.tip.validators.n
     kinds = len(DOMAINS) - 1  # a Status is of no height to come
@@ -25,9 +25,9 @@ def occupancy(state: HeightState, future: FutureVotes) -> tuple[Occupancy, ...]:
         ("future votes", len(future), HEIGHTS_AHEAD_MAX * kinds),
     )
     return (
-        *(Occupancy(name, Filler.MEMBERS, held, share, share * n) for name, held, share in rows),
+        *(Usage(name, Filler.MEMBERS, held, share, share * n) for name, held, share in rows),
         # It takes a primary to propose one, and a quorum to prove one prepared.
-        Occupancy(
+        Usage(
             "candidate blocks", Filler.NODE, len(state.candidates), candidates_max, candidates_max
         ),
     )

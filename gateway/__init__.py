@@ -1,1 +1,1 @@
-"""The gateway: a node acting with the keys of its own organisation."""
+"""The gateway: a node acting with the keys of its own organization."""

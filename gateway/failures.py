@@ -19,8 +19,8 @@ from chain.types import Unsigned
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import patiently
-from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable
+from limits.usage import Filler, Usage
 from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -131,10 +131,10 @@ class Failures:
             for place, waiting in self._waiting.entries(sender):
                 yield sender, place, waiting
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How many there are. Where there are too many, whoever caused the most loses one."""
         most = FAILURES_MAX
-        return Occupancy("gateway failures", Filler.MEMBERS, len(self), most, most)
+        return Usage("gateway failures", Filler.MEMBERS, len(self), most, most)
 
     def __len__(self) -> int:
         return len(self._waiting)

@@ -1,4 +1,4 @@
-"""The gateway: software of the member that runs in its node and uses the organisation's keys.
+"""The gateway: software of the member that runs in its node and uses the organization's keys.
 
 Creates the components and runs their background tasks. Must not know HTTP.
 """
@@ -50,7 +50,7 @@ from gateway.records.record_index_follower import LAG_S, CatalogueUpdater
 from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroducer, StaffNames
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
-from limits.occupancy import Occupancy
+from limits.usage import Usage
 from node.backend import Backend, Busy
 from node.clock import Clock
 from node.operator.database_url import DatabaseUrl
@@ -147,7 +147,7 @@ class Gateway:
         self._webhook = None if url is None else PatientWebhook(submitter, url)
         self._followers: list[Follower] = []
         self.events_readiness = self._readiness(self.supply.indexer.name, EVENTS_FIRST_LIVE)
-        submitter.backend.tables.add(self.occupancy)
+        submitter.backend.tables.add(self.usage)
 
     @staticmethod
     def open(
@@ -238,14 +238,14 @@ class Gateway:
     def _height(self, name: str) -> int:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
 
-    def occupancy(self) -> Iterator[Occupancy]:
+    def usage(self) -> Iterator[Usage]:
         """How full everything here is that others can fill."""
-        yield self.reader.access_logger.occupancy()
-        yield self.local_log.occupancy()
-        yield self.failures.occupancy()
+        yield self.reader.access_logger.usage()
+        yield self.local_log.usage()
+        yield self.failures.usage()
         if self.staff_sessions is not None:
-            yield self.staff_sessions.occupancy()
-        yield from self.supply.occupancy()
+            yield self.staff_sessions.usage()
+        yield from self.supply.usage()
 
     def document(self) -> dict[str, Any]:
         """For `status`: the progress of the consumers, and problems."""
@@ -275,7 +275,7 @@ class Gateway:
 
 
 def service_wallet(directory: Path, passphrase: bytes) -> Wallet | None:
-    """The wallet of the organisation's service; None if the node's keys include none."""
+    """The wallet of the organization's service; None if the node's keys include none."""
     keys_path = directory / "keys"
     if not (keys_path / SERVICE_WALLET).exists():
         return None

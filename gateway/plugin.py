@@ -72,7 +72,7 @@ def _served_by(workers: Workers, extension: Extension) -> Extension:
 def open_companion(
     directory: Directory, passphrase: bytes, config: NodeConfig, backend: NodeBackend, clock: Clock
 ) -> GatewayCompanion:
-    """Opens the gateway. A node without the organisation's service wallet, or with the gateway
+    """Opens the gateway. A node without the organization's service wallet, or with the gateway
     disabled in its configuration, only deletes what the chain has erased."""
     gateway = None
     if config.gateway_enabled:

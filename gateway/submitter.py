@@ -1,4 +1,4 @@
-"""Builds, signs and commits transactions as the organisation's service.
+"""Builds, signs and commits transactions as the organization's service.
 
 The only place in the gateway that signs. Must not know what the transactions are for.
 """
@@ -54,11 +54,11 @@ class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
 
 
 class Submitter:
-    """`member` is the organisation's id, `owner` the id under which it owns and writes records."""
+    """`member` is the organization's id, `owner` the id under which it owns and writes records."""
 
     def __init__(self, backend: Backend, wallet: Wallet, random: Random, clock: Clock) -> None:
-        """`wallet` is the organisation's service wallet."""
-        assert wallet.organization is not None, "a service belongs to an organisation"
+        """`wallet` is the organization's service wallet."""
+        assert wallet.organization is not None, "a service belongs to an organization"
         self.backend = backend
         self.wallet = wallet
         self.random = random
@@ -72,7 +72,7 @@ class Submitter:
 
     @property
     def recipient(self) -> Recipient:
-        """The organisation as a recipient of sealed keys."""
+        """The organization as a recipient of sealed keys."""
         entry = organization_of(decoded(self.backend.store.state), self.member)
         return Recipient(self.owner, entry.encryption_key)
 

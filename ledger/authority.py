@@ -1,5 +1,5 @@
 """Who treats patients, who judges what others did, who decides for a patient's hospital or for a
-regulator; and that nobody signs for a suspended organisation (invariant 16 of docs/ledger.md)."""
+regulator; and that nobody signs for a suspended organization (invariant 16 of docs/ledger.md)."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -35,22 +35,22 @@ OUTSIDERS: Final = bytes(OWNER_BYTES)
 """Stands in indexes for the judge of what a patient's own hospital did."""
 
 STEWARD_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
-"""Who decides about erasures and legal holds for an organisation."""
+"""Who decides about erasures and legal holds for an organization."""
 
 SUSPENDED_MAY: Final = (ErasureAttest, HandoverOffer)
-"""What a suspended organisation can still sign: that it has deleted what was erased, and its keys
+"""What a suspended organization can still sign: that it has deleted what was erased, and its keys
 for a successor. It owes both to its patients, and gains nothing by them."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
-    """The entry of the organisation of a principal."""
+    """The entry of the organization of a principal."""
     entry = state.read(organization_key(member), ORGANIZATION)
     assert entry is not None, "principals belong to members"
     return entry
 
 
 def treats_patients(state: EntryReader, member: str) -> bool:
-    """True if the role of an organisation is one of those that treat patients."""
+    """True if the role of an organization is one of those that treat patients."""
     return organization_of(state, member).role in policies(state).treating_roles
 
 
@@ -77,8 +77,8 @@ def judge_owner(judge: str | None) -> bytes:
 def may_judge(request: Request, judge: str | None, accused: str | None) -> bool:
     """True if the sender is a privacy officer who may judge what `accused` did.
 
-    Nobody judges their own organisation or its predecessors. A regulator always may. In place of a
-    patient's hospital that is accused or gone, any organisation that treats patients may: not every
+    Nobody judges their own organization or its predecessors. A regulator always may. In place of a
+    patient's hospital that is accused or gone, any organization that treats patients may: not every
     consortium has a regulator.
     """
     if request.principal.kind not in PRIVACY_OFFICER_KINDS or request.organization is None:
@@ -94,7 +94,7 @@ def may_judge(request: Request, judge: str | None, accused: str | None) -> bool:
 
 def is_steward(request: Request, home: str) -> bool:
     """True if the sender decides for the patient's hospital `home`, or for a regulator. If that
-    hospital has left without a successor, any organisation that treats patients decides."""
+    hospital has left without a successor, any organization that treats patients decides."""
     if request.principal.kind not in STEWARD_KINDS or request.organization is None:
         return False
     steward = acting_for(request.state, home)
@@ -104,19 +104,19 @@ def is_steward(request: Request, home: str) -> bool:
 
 
 def sender_suspended(request: Request) -> bool:
-    """True if the sender is suspended. `check_may_sign` has checked the organisation."""
+    """True if the sender is suspended. `check_may_sign` has checked the organization."""
     return request.state.read(suspension_key(request.sender), SUSPENSION) is not None
 
 
 def is_organization_suspended(state: EntryReader, member: str) -> bool:
-    """True if an organisation is suspended, as every former member is."""
+    """True if an organization is suspended, as every former member is."""
     return state.read(suspension_key(organization_owner(member)), SUSPENSION) is not None
 
 
 def check_may_sign(
     request: Request, actions: Sequence[Action], approvals: Sequence[Approval]
 ) -> None:
-    """Refuses whatever was signed or co-signed for a suspended organisation or a former member."""
+    """Refuses whatever was signed or co-signed for a suspended organization or a former member."""
     if _acts_for_suspended(request.state, request.principal):
         check_not_former(request.state, request.principal.organization, "sender")
         if not all(isinstance(action, SUSPENDED_MAY) for action in actions):
@@ -130,7 +130,7 @@ def check_may_sign(
 
 
 def _acts_for_suspended(state: EntryReader, principal: PrincipalEntry) -> bool:
-    """Patients and proxies act for themselves, whichever organisation registered them."""
+    """Patients and proxies act for themselves, whichever organization registered them."""
     if principal.kind in PROXY_KINDS:
         return False
     return is_organization_suspended(state, principal.organization)

@@ -38,12 +38,12 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "access.local_log_broken": Explanation(
-            "A deferred access does not continue the organisation's local log as the chain knows "
+            "A deferred access does not continue the organization's local log as the chain knows "
             "it.",
             "Check the local log for changes, and commit its lines in order without omitting any.",
         ),
         "access.not_deferrable": Explanation(
-            "Without a quorum, an organisation can read only its own records and those opened by "
+            "Without a quorum, an organization can read only its own records and those opened by "
             "an emergency.",
             "Wait for a quorum and log the access before you read.",
         ),
@@ -52,9 +52,9 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the id of the access.",
         ),
         "access.not_reader": Explanation(
-            "Clinicians and services read for their organisation, and a service can sign for its "
+            "Clinicians and services read for their organization, and a service can sign for its "
             "colleagues; patients and proxies read for themselves.",
-            "Have the reader sign, or a service of the same organisation.",
+            "Have the reader sign, or a service of the same organization.",
         ),
         "access.not_resolver": Explanation(
             "A dispute is resolved by a privacy officer (an auditor) of the patient's hospital or "
@@ -63,7 +63,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Have one of them sign.",
         ),
         "access.reader_suspended": Explanation(
-            "The reader, or the reader's organisation, is suspended.",
+            "The reader, or the reader's organization, is suspended.",
             "Wait until the members lift the suspension.",
         ),
         "access.resolved_already": Explanation(
@@ -100,7 +100,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Wait for the patient's answer.",
         ),
         "careplan.not_author": Explanation(
-            "Only the organisation that proposed a care plan can revise it.",
+            "Only the organization that proposed a care plan can revise it.",
             "Propose a plan of your own.",
         ),
         "careplan.not_clinician": Explanation(
@@ -130,7 +130,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Read the current epoch and submit again.",
         ),
         "category.not_author": Explanation(
-            "Only staff of an organisation, or patients for themselves, can open and rotate "
+            "Only staff of an organization, or patients for themselves, can open and rotate "
             "categories.",
             "Have one of them sign.",
         ),
@@ -143,7 +143,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "consent.grantee_unknown": Explanation(
-            "The grantee is neither an organisation nor a clinician of the consortium.",
+            "The grantee is neither an organization nor a clinician of the consortium.",
             "Check the grantee in the consent's id.",
         ),
         "consent.revoked_already": Explanation(
@@ -178,7 +178,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "emergency.not_clinician": Explanation(
             "Only a clinician can open an emergency, and only a clinician of the same "
-            "organisation can close it.",
+            "organization can close it.",
             "Have a clinician sign.",
         ),
         "emergency.not_first": Explanation(
@@ -196,16 +196,16 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Have one of them sign.",
         ),
         "emergency.not_treating": Explanation(
-            "Only organisations that treat patients open emergencies; the policy treating_roles "
+            "Only organizations that treat patients open emergencies; the policy treating_roles "
             "says which roles these are.",
             "Ask the patient's hospital, or the patient for consent.",
         ),
         "emergency.open_already": Explanation(
-            "The organisation already has an emergency in force for this patient.",
+            "The organization already has an emergency in force for this patient.",
             "Use that one.",
         ),
         "emergency.review_overdue": Explanation(
-            "The organisation owes the review of another organisation's emergency, and cannot open "
+            "The organization owes the review of another organization's emergency, and cannot open "
             "one of its own until the review is done.",
             "Have the privacy officer review it: medlock emergency list --as AUDITOR names it.",
         ),
@@ -214,7 +214,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Read the review.",
         ),
         "emergency.too_many": Explanation(
-            "Too many emergencies of the organisation are open or wait for their review.",
+            "Too many emergencies of the organization are open or wait for their review.",
             "Close those that are over, and ask the patients' hospitals or a regulator to review "
             "them.",
         ),
@@ -274,7 +274,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "hold.not_permitted": Explanation(
             "Legal holds are placed by an administrator or auditor of the patient's hospital or "
-            "of a regulator, and released by the organisation that placed them or by a regulator.",
+            "of a regulator, and released by the organization that placed them or by a regulator.",
             "Have one of them sign.",
         ),
         "hold.released_already": Explanation(
@@ -290,7 +290,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the id.",
         ),
         "key.in_use": Explanation(
-            "The new key is already a key of this principal or organisation.",
+            "The new key is already a key of this principal or organization.",
             "Generate a new key.",
         ),
         "key.just_replaced": Explanation(
@@ -298,13 +298,13 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Sign again, with a key that is still valid.",
         ),
         "key.leased": Explanation(
-            "This principal signs in with the organisation's identity provider, and has no lasting "
+            "This principal signs in with the organization's identity provider, and has no lasting "
             "key that could be replaced.",
             "End their sessions at the identity provider: their keys end within five minutes.",
         ),
         "key.not_author": Explanation(
             "Only the author releases a category key: an administrator, clinician or service of "
-            "the organisation, or patients for self-reports.",
+            "the organization, or patients for self-reports.",
             "Have the author sign.",
         ),
         "key.not_logged": Explanation(
@@ -313,7 +313,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "key.not_permitted": Explanation(
             "Keys are replaced by their principal, and those of staff also by an administrator of "
-            "the organisation. Only an administrator replaces the key of the organisation.",
+            "the organization. Only an administrator replaces the key of the organization.",
             "Have one of them sign.",
         ),
         "key.overlap_too_long": Explanation(
@@ -342,20 +342,20 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Have an administrator run `medlock gateway allow-sign-in` with this kind.",
         ),
         "lease.not_own_service": Explanation(
-            "Only a service of the administrator's organisation can sign in its staff.",
-            "Name the service of the organisation's gateway.",
+            "Only a service of the administrator's organization can sign in its staff.",
+            "Name the service of the organization's gateway.",
         ),
         "organization.rekey_too_soon": Explanation(
-            "The organisation replaced its key less than an hour ago.",
+            "The organization replaced its key less than an hour ago.",
             "Wait until the hour is over.",
         ),
         "owner.foreign": Explanation(
-            "Staff can write about patients and their own organisation, and patients about "
+            "Staff can write about patients and their own organization, and patients about "
             "themselves.",
             "Check the owner in the id.",
         ),
         "owner.unknown": Explanation(
-            "No registered patient and no organisation has this id.",
+            "No registered patient and no organization has this id.",
             "Register the patient first; the same transaction can do both.",
         ),
         "patient.merged_already": Explanation(
@@ -396,11 +396,11 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "principal.id_reserved": Explanation(
-            "This id is reserved: it is the owner id of an organisation.",
+            "This id is reserved: it is the owner id of an organization.",
             "Generate a new random id.",
         ),
         "principal.not_administrator": Explanation(
-            "Only an administrator can enrol principals, and only in the same organisation.",
+            "Only an administrator can enrol principals, and only in the same organization.",
             "Have an administrator sign.",
         ),
         "principal.unknown": Explanation(
@@ -433,15 +433,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the id, or add the keys of the new proxy.",
         ),
         "reader.not_colleague": Explanation(
-            "Only the reader's own organisation tells the patient the reader's name.",
-            "Have somebody of that organisation sign.",
+            "Only the reader's own organization tells the patient the reader's name.",
+            "Have somebody of that organization sign.",
         ),
         "record.exists": Explanation(
             "A record with this id already exists.",
             "Amend that record if it is yours, or generate a new random id.",
         ),
         "record.not_author": Explanation(
-            "Only the author's organisation can amend or retract a record, and only the patient a "
+            "Only the author's organization can amend or retract a record, and only the patient a "
             "self-report.",
             "Ask the author, or add a record of your own.",
         ),
@@ -566,11 +566,11 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         "card.altered": Explanation(
             "A signature of the member card is not valid: the card was changed after it was "
             "signed.",
-            "Ask the organisation for its card.json again, and compare the fingerprint with them.",
+            "Ask the organization for its card.json again, and compare the fingerprint with them.",
         ),
         "card.not_signed": Explanation(
             "The member card does not have a signature for each of its signing keys.",
-            "Use the card.json that medlock init made for the organisation.",
+            "Use the card.json that medlock init made for the organization.",
         ),
         "card.not_staff": Explanation(
             "The member card names a patient or a proxy.",
@@ -615,14 +615,14 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "genesis.no_administrator": Explanation(
             "The member has no administrator.",
-            "Use the card.json that medlock init made for the organisation.",
+            "Use the card.json that medlock init made for the organization.",
         ),
         "genesis.repeated_principal": Explanation(
             "Two principals have the same id.",
             "Generate a new random id for one of them.",
         ),
         "genesis.reserved_principal": Explanation(
-            "The id of a principal in genesis is reserved: it is the owner id of an organisation.",
+            "The id of a principal in genesis is reserved: it is the owner id of an organization.",
             "Generate a new random id for the principal.",
         ),
         "handover.shared": Explanation(

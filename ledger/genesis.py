@@ -24,7 +24,7 @@ def genesis_writes(genesis: Genesis) -> dict[bytes, bytes]:
     """The initial state, for a genesis that has passed `check_genesis`.
 
     Raises `InvalidMessage` if this release does not have its version of the rules, or if a
-    principal's id is the owner id of an organisation.
+    principal's id is the owner id of an organization.
     """
     rule_set(genesis.parameters.rules_version)
     state = Overlay(decoded(_Empty()))

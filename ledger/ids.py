@@ -19,7 +19,7 @@ _EMERGENCY_SUMMARY: Final = b"emergency summary"
 
 @lru_cache(maxsize=MEMBERS_MAX)
 def organization_owner(member: str) -> bytes:
-    """The owner id of an organisation: 16 bytes that name it as an owner or author in keys and
+    """The owner id of an organization: 16 bytes that name it as an owner or author in keys and
     ids."""
     return sha256(_ORGANIZATION + member.encode("ascii")).digest()[:OWNER_BYTES]
 
@@ -75,7 +75,7 @@ def logged_ms(access: bytes) -> int:
 
 
 def event_category(parties: Iterable[bytes] = ()) -> bytes:
-    """The category of an organisation's events: those that the whole consortium may read, or those
+    """The category of an organization's events: those that the whole consortium may read, or those
     for `parties` (owner ids). The id may reveal the parties, as the seals of the key name them
     anyway. Its beginning lets a wallet tell it from the categories of records."""
     named = b"".join(sorted(set(parties)))

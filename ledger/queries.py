@@ -92,7 +92,7 @@ def validators(state: StateReader) -> ValidatorSet:
 
 
 def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
-    """All organisations that history may name, former members included, by id."""
+    """All organizations that history may name, former members included, by id."""
     return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION_PREFIX))
 
 
@@ -127,12 +127,12 @@ def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
 
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:
-    """The organisation with this id."""
+    """The organization with this id."""
     return decoded(state).read(organization_key(member), ORGANIZATION)
 
 
 def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
-    """The organisation with the owner id `owner`; None if there is none."""
+    """The organization with the owner id `owner`; None if there is none."""
     found = decoded(state).read(organization_owner_key(owner), OWNER)
     return None if found is None else found.organization
 

@@ -62,7 +62,7 @@ class Request:
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"
         self.organization = None if patient else principal.organization
-        """The organisation for which the sender acts; None for patients, who act for themselves."""
+        """The organization for which the sender acts; None for patients, who act for themselves."""
         self.author = sender if patient else organization_owner(principal.organization)
         """The 16 bytes that name the sender as an author in keys: patient id, or owner id."""
 

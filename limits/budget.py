@@ -4,7 +4,7 @@ from collections.abc import Hashable, Iterable
 from functools import lru_cache
 from typing import TypeAlias
 
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 
 Path: TypeAlias = tuple[Hashable, ...]
 """A party, and who of it: for example a member, and one of its people."""
@@ -40,9 +40,9 @@ class FairBudget:
         """What a party has, or who of it."""
         return self._held.get(path, 0)
 
-    def occupancy(self, name: str, filled_by: Filler) -> Occupancy:
+    def usage(self, name: str, filled_by: Filler) -> Usage:
         """How much of it is in use."""
-        return Occupancy(name, filled_by, self.used, self.total // 2, self.total)
+        return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def room(self, path: Path) -> int:
         """How much more `path` can have now; may be negative."""

@@ -12,7 +12,7 @@ from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
 from consensus.evidence import Conviction
 from ledger.prepare import Prepared
-from limits.occupancy import Tables
+from limits.usage import Tables
 from node.condition import Reason
 from storage.attachments import AttachmentStore
 from storage.protocols import Store

@@ -68,7 +68,7 @@ NOT_ADMITTED: Final = Reason(
 )
 FORMER: Final = Reason(
     "member.former",
-    "a vote has released this organisation from the consortium: the other nodes no longer connect "
+    "a vote has released this organization from the consortium: the other nodes no longer connect "
     "with this one, and its chain ends there",
     "stop the node, and delete or keep its data as agreed with the consortium",
 )

@@ -17,7 +17,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from consensus.evidence import EVIDENCE, EVIDENCE_AUTHOR_MAX, Conviction, Evidence
 from consensus.messages import PACKET, Packet, Signed
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from node.blocks.authentication import check_signature
 from node.metrics import Metrics
 from node.validator_sets import validators_at
@@ -78,7 +78,7 @@ class Witness:
                 found.append(Conviction(evidence, key))
         return tuple(found)
 
-    def occupancy(self) -> tuple[Occupancy, ...]:
+    def usage(self) -> tuple[Usage, ...]:
         """What others can make grow here."""
         early = sum(map(len, self._early.values()))
         rows = (
@@ -86,7 +86,7 @@ class Witness:
             ("early evidence", early, EVIDENCE_ITEMS_MAX, len(self._early)),
         )
         return tuple(
-            Occupancy(name, Filler.MEMBERS, held, share, share * owners)
+            Usage(name, Filler.MEMBERS, held, share, share * owners)
             for name, held, share, owners in rows
         )
 

@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from limits.occupancy import Occupancy
+from limits.usage import Usage
 
 _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 
@@ -17,7 +17,7 @@ _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 
 class TableCollector(Collector):
     """How full each bounded table is, at the moment of the question."""
 
-    def __init__(self, tables: Iterable[Occupancy]) -> None:
+    def __init__(self, tables: Iterable[Usage]) -> None:
         self._tables = tables
 
     def collect(self) -> Iterator[GaugeMetricFamily]:

@@ -9,7 +9,7 @@ from msgspec.structs import asdict
 from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
 from consensus.evidence import Conviction
-from limits.occupancy import Tables
+from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome
 from node.blocks.mempool import Entry
@@ -41,7 +41,7 @@ class NodeBackend:
         self.attachments = parts.attachments
         self.registry = parts.metrics.registry
         self.tables = Tables()
-        self.tables.add(node.occupancy)
+        self.tables.add(node.usage)
         self._receipts = ReceiptWriter(parts.store)
         self._lost_seat = LostSeat(parts.me, parts.genesis, parts.store)
         self.gateway: Callable[[], dict[str, Any]] | None = None

@@ -1,4 +1,4 @@
 """Whole networks in one thread: the shipped node over a virtual clock, network and disk.
 
-`World` is the way in; `docs/simulator.md` explains it to readers.
+`Simulation` is the way in; `docs/simulator.md` explains it to readers.
 """

@@ -45,7 +45,7 @@ class Administrators:
     def __init__(self, cluster: Cluster, hand_over: Callable[[Submission], None]) -> None:
         self._cluster = cluster
         self._hand_over = hand_over
-        self._chance = cluster.streams["membership"]
+        self._rng = cluster.streams["membership"]
         self._proposals = 0
         self.submissions: list[Submission] = []
         """All that administrators handed to nodes."""
@@ -59,7 +59,7 @@ class Administrators:
 
     def later(self, look: Callable[[], None]) -> None:
         """Calls `look` when an administrator next has time."""
-        self._cluster.loop.call_later(self._chance.uniform(STEP_S_MIN, STEP_S_MAX), look)
+        self._cluster.loop.call_later(self._rng.uniform(STEP_S_MIN, STEP_S_MAX), look)
 
     def decide(
         self,
@@ -72,7 +72,7 @@ class Administrators:
         with the readiness that is `shown`."""
         entry = self.read(proposal_key(proposal))
         if entry is None:
-            opener = self._chance.choice(self._cluster.consortium.names)
+            opener = self._rng.choice(self._cluster.consortium.names)
             self.act(opener, ProposalOpen(proposal, subject), tries)
         elif PROPOSAL.decode(entry).status == "open":
             for voter in self._voters(proposal, subject):
@@ -86,7 +86,7 @@ class Administrators:
             if name != concerned(subject)
             and self.read(vote_key(proposal, organization_owner(name))) is None
         ]
-        self._chance.shuffle(voters)
+        self._rng.shuffle(voters)
         return voters
 
     def act(self, member: str, action: Action, tries: Tries) -> None:
@@ -106,7 +106,7 @@ class Administrators:
         ]
         if not nodes:
             return
-        node = self._chance.choice(nodes)
+        node = self._rng.choice(nodes)
         raw = cluster.consortium.transaction(member, cluster.signing_ms(node), action)
         submission = Submission(node, raw)
         tries[member] = (cluster.now_s, submission)

@@ -97,7 +97,7 @@ def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Itera
 
 def prepare_worker() -> None:
     """Prepares a worker process. Turns logging off: nodes under faults log a lot, and the trace has
-    what matters. Makes garbage collection rare: a world exists for a second and is then collected
+    what matters. Makes garbage collection rare: a simulation exists for a second and is then collected
     as a whole (see `run_and_clean_up`)."""
     logging.disable(logging.CRITICAL)
     gc.collect()

@@ -42,7 +42,7 @@ class Submission:
 
 
 class Clients:
-    """All of a world. `acknowledged` hears of each receipt, `report` of a client that fails."""
+    """All of a simulation. `acknowledged` hears of each receipt, `report` of a client that fails."""
 
     def __init__(
         self,

@@ -1,5 +1,5 @@
 """The machines of a consortium, the network between them and virtual time, with all that can be
-read from them. `simulator.simulation.World` adds what can be done to them."""
+read from them. `simulator.simulation.Simulation` adds what can be done to them."""
 
 from hashlib import sha256
 
@@ -29,7 +29,7 @@ class Cluster:
         spares: int,
         keep_trace: bool,
     ) -> None:
-        """For the arguments see `World`."""
+        """For the arguments see `Simulation`."""
         self.seed = seed
         self.streams = Streams(seed)
         self.loop = VirtualLoop()

@@ -85,7 +85,7 @@ class Consortium:
         )
         self.genesis = _genesis(publics, parameters, first)
         self.signed: set[bytes] = set()
-        """All transactions that anybody signed, here or in front of `World.submit`."""
+        """All transactions that anybody signed, here or in front of `Simulation.submit`."""
         self._nonce = 0
 
     def transaction(

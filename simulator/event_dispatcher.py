@@ -11,7 +11,7 @@ from simulator.runtime.machine import Committed, Machine, MachineListener
 
 
 class EventDispatcher(MachineListener):
-    """One per world. `cut` is called when an armed crash occurs."""
+    """One per simulation. `cut` is called when an armed crash occurs."""
 
     def __init__(
         self,

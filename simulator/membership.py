@@ -108,7 +108,7 @@ class Membership:
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 
-    def draw_change(self, chance: Random) -> tuple[ChangeKind, str] | None:
+    def draw_change(self, rng: Random) -> tuple[ChangeKind, str] | None:
         """Something that could change now, or None: one thing at a time for each member."""
         present = self._cluster.validators.present.members
         busy = [each.member for each in self.pending]
@@ -125,8 +125,8 @@ class Membership:
         kinds = [kind for kind in _WEIGHTED if choices[kind]]
         if not kinds:
             return None
-        kind = chance.choice(kinds)
-        return kind, chance.choice(choices[kind])
+        kind = rng.choice(kinds)
+        return kind, rng.choice(choices[kind])
 
     # What is done for it.
 

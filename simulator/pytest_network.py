@@ -1,6 +1,6 @@
-"""The simulated network of the pytest fixture `medlock_network`: a `World` with async methods.
+"""The simulated network of the pytest fixture `medlock_network`: a `Simulation` with async methods.
 
-The test is a task on the world's own loop, so whatever it awaits lets virtual time pass, and the
+The test is a task on the simulation's own loop, so whatever it awaits lets virtual time pass, and the
 nodes work meanwhile.
 """
 
@@ -16,7 +16,7 @@ from ledger.actions import Action
 from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.runtime.disk import Loss
-from simulator.simulation import WAIT_S, NotReached, World
+from simulator.simulation import WAIT_S, NotReached, Simulation
 
 POLL_S: Final = 0.01
 """How often `until` looks, in virtual seconds."""
@@ -44,19 +44,19 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
     def __init__(self, n: int, seed: int, *, within_s: float, again: str) -> None:
         """`within_s` bounds the test in virtual seconds; `again` is the line that repeats it."""
-        self.world = World(n, seed)
+        self.simulation = Simulation(n, seed)
         self.seed = seed
         self._within_s = within_s
         self._again = again
         try:
-            self.world.start()
-            self.world.until(self._all_connected, CONNECTED_S)
+            self.simulation.start()
+            self.simulation.until(self._all_connected, CONNECTED_S)
         except BaseException:
-            self.world.close()
+            self.simulation.close()
             raise
 
     def _all_connected(self) -> bool:
-        others = self.world.validators.present.n - 1
+        others = self.simulation.validators.present.n - 1
         return all(len(self.status(name).peers) == others for name in self.names)
 
     # What there is.
@@ -64,21 +64,21 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
     @property
     def names(self) -> tuple[str, ...]:
         """All nodes."""
-        return self.world.names
+        return self.simulation.names
 
     @property
     def quorum(self) -> int:
         """How many of them decide."""
-        return self.world.validators.present.quorum
+        return self.simulation.validators.present.quorum
 
     @property
     def now_s(self) -> float:
         """Virtual seconds since the beginning."""
-        return self.world.now_s
+        return self.simulation.now_s
 
     def status(self, name: str) -> NodeStatus:
         """Where node `name` is."""
-        process, height = self.world.machines[name].process, self.world.height(name)
+        process, height = self.simulation.machines[name].process, self.simulation.height(name)
         if process is None:
             return NodeStatus(name, running=False, height=height)
         replica = process.node.engine.replica
@@ -94,33 +94,33 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
     def has(self, name: str, submission: Submission) -> bool:
         """True where node `name` is up and holds the transaction in a block."""
-        return submission.id != b"" and self.world.has_transaction(name, submission.id)
+        return submission.id != b"" and self.simulation.has_transaction(name, submission.id)
 
     # What can be done to it.
 
     async def partition(self, *groups: Collection[str], abrupt: bool = False) -> None:
         """Only members of one group hear each other; who is in none hears nobody. Connections fall
         silent, or break at once where `abrupt`. Replaces earlier partitions."""
-        self.world.partition(*groups, abrupt=abrupt)
+        self.simulation.partition(*groups, abrupt=abrupt)
 
     async def heal(self) -> None:
         """Every partition ends."""
-        self.world.heal()
+        self.simulation.heal()
 
     async def crash(self, name: str, loss: Loss = "lost") -> None:
         """The machine loses power, and unsynced writes as `loss` says: "kept", "lost", "torn"."""
-        self.world.crash(name, loss)
+        self.simulation.crash(name, loss)
 
     async def restart(self, *names: str) -> None:
         """Starts these, or all that are down."""
-        self.world.start(*names)
+        self.simulation.start(*names)
 
     # Clients.
 
     def transaction(self, member: str, *actions: Action) -> bytes:
         """Signed by the administrator of `member`; without actions it enrols somebody."""
-        at_ms = self.world.signing_ms(*self.world.running)
-        return self.world.consortium.transaction(member, at_ms, *actions)
+        at_ms = self.simulation.signing_ms(*self.simulation.running)
+        return self.simulation.consortium.transaction(member, at_ms, *actions)
 
     async def submit(
         self,
@@ -131,7 +131,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
     ) -> Submission:
         """A client hands a transaction (by default a new one) to `node` (by default any that runs).
         Does not wait: see `acknowledged`, or look at its `state` now and then."""
-        return self.world.submit(node, raw=raw, attachments=attachments)
+        return self.simulation.submit(node, raw=raw, attachments=attachments)
 
     async def acknowledged(self, submission: Submission, within_s: float = WAIT_S) -> Submission:
         """Waits until the client has its receipt. Raises `NotReached` where that does not come, or
@@ -164,14 +164,14 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
     def drive(self, test: Coroutine[Any, Any, object]) -> None:
         """Runs `test` to its end on the virtual loop, checking every invariant. What goes wrong is
         raised with a note that says how to see it again."""
-        task = self.world.loop.create_task(test, name="test")
+        task = self.simulation.loop.create_task(test, name="test")
         try:
             try:
-                self.world.until(task.done, self._within_s)
+                self.simulation.until(task.done, self._within_s)
             finally:
                 self._end(task)
             task.result()
-            self.world.advance(0)
+            self.simulation.advance(0)
         except (Exception, asyncio.CancelledError) as failure:
             failure.add_note(self._story(failure))
             raise
@@ -179,11 +179,11 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
     def _end(self, task: asyncio.Task[object]) -> None:
         if not task.done():
             task.cancel()
-            self.world.loop.settle()
+            self.simulation.loop.settle()
 
     def _story(self, failure: BaseException) -> str:
         kind = "an invariant was violated" if isinstance(failure, Violation) else "last transitions"
-        transitions = [each for each in self.world.trace.last() if each.what != "status"]
+        transitions = [each for each in self.simulation.trace.last() if each.what != "status"]
         events = "\n".join(map(str, transitions[-LAST_EVENTS:]))
         return f"{kind}:\n{events}\nmedlock: seed {self.seed}; reproduce: {self._again}"
 
@@ -193,4 +193,4 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self.world.close()
+        self.simulation.close()

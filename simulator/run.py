@@ -26,7 +26,7 @@ from simulator.faults.chaos import Chaos, mend
 from simulator.faults.swarm import Knobs, draw
 from simulator.runtime.machine import Committed
 from simulator.runtime.network import Weather
-from simulator.simulation import NotReached, World
+from simulator.simulation import NotReached, Simulation
 
 RECOVERY_S: Final = 300.0
 """How long a healed core may take for anything; view changes are what is counted exactly."""
@@ -94,15 +94,15 @@ def run_seed(
     keep_trace: bool = False,
     real_signatures: bool = False,
     invariants: Iterable[Callable[[], Observer]] = INVARIANTS,
-    finished: Callable[[World], None] = lambda _: None,
-    course: Callable[[World, Knobs, DecisionViews], None] | None = None,
+    finished: Callable[[Simulation], None] = lambda _: None,
+    course: Callable[[Simulation, Knobs, DecisionViews], None] | None = None,
 ) -> Outcome:
-    """Runs `seed`, with its own knobs unless others are given. `finished` sees the world before it
+    """Runs `seed`, with its own knobs unless others are given. `finished` sees the simulation before it
     is closed. `course` takes the place of the usual chaos, healing and demands."""
     knobs = knobs or draw(seed)
     goals, views = GoalWatch(), DecisionViews()
     outcome = Outcome(seed, knobs.n)
-    world = World(
+    simulation = Simulation(
         knobs.n,
         seed,
         weather=knobs.weather,
@@ -113,137 +113,141 @@ def run_seed(
         spares=knobs.spares,
     )
     try:
-        (course or _run)(world, knobs, views)
+        (course or _run)(simulation, knobs, views)
     except Violation as violation:
         outcome.invariant, outcome.violation = violation.invariant, str(violation)
-        outcome.last = list(map(str, world.trace.last()))
+        outcome.last = list(map(str, simulation.trace.last()))
     finally:
         outcome.goals = sorted(goals.reached)
-        conclude(world, outcome)
-        finished(world)
-        world.close()
+        conclude(simulation, outcome)
+        finished(simulation)
+        simulation.close()
     return outcome
 
 
-def conclude(world: World, outcome: Outcome) -> None:
-    """Puts into `outcome` what the world counted."""
-    outcome.heights = max(world.heights().values())
-    outcome.acknowledged = len(world.acknowledged)
-    outcome.virtual_s = world.now_s
-    outcome.faults = world.trace.faults
-    outcome.views = sorted(world.views_seen)
-    outcome.trace_hash = world.trace.hash
+def conclude(simulation: Simulation, outcome: Outcome) -> None:
+    """Puts into `outcome` what the simulation counted."""
+    outcome.heights = max(simulation.heights().values())
+    outcome.acknowledged = len(simulation.acknowledged)
+    outcome.virtual_s = simulation.now_s
+    outcome.faults = simulation.trace.faults
+    outcome.views = sorted(simulation.views_seen)
+    outcome.trace_hash = simulation.trace.hash
 
 
-def _run(world: World, knobs: Knobs, views: DecisionViews) -> None:
-    chaos = Chaos(world, knobs)
+def _run(simulation: Simulation, knobs: Knobs, views: DecisionViews) -> None:
+    chaos = Chaos(simulation, knobs)
     chaos.prepare()
-    world.start()
+    simulation.start()
     chaos.run()
-    core = heal_core(world)
-    demand_liveness(world, core, views)
-    demand_convergence(world)
-    demand_clean_end(world)
+    core = heal_core(simulation)
+    demand_liveness(simulation, core, views)
+    demand_convergence(simulation)
+    demand_clean_end(simulation)
 
 
-def heal_core(world: World, prepare: Callable[[list[str]], None] = lambda _: None) -> list[str]:
+def heal_core(
+    simulation: Simulation, prepare: Callable[[list[str]], None] = lambda _: None
+) -> list[str]:
     """Ends all trouble for a random quorum of honest machines with their votes, and stops the
     rest for good, some liars aside. Returns the quorum (see `_core`), of which `prepare` hears
     first."""
-    world.membership.stop()
-    world.amendments.stop()
-    core = _core(world)
+    simulation.membership.stop()
+    simulation.amendments.stop()
+    core = _core(simulation)
     prepare(core)
-    world.network.weather = CALM
-    for name, machine in world.machines.items():
+    simulation.network.weather = CALM
+    for name, machine in simulation.machines.items():
         machine.clock.shift(0)
         machine.clock.drift_ppm = 0
         if machine.slowness > 1:
-            world.slow(name, 1.0)
-        if name not in core and machine.process is not None and not world.stays(name):
-            world.crash(name)
+            simulation.slow(name, 1.0)
+        if name not in core and machine.process is not None and not simulation.stays(name):
+            simulation.crash(name)
         elif machine.process is not None:
             machine.process.power.disarm()
             if machine.process.owner.paused:
-                world.resume(name)
-    world.network.end_late_connections()
-    world.heal()
+                simulation.resume(name)
+    simulation.network.end_late_connections()
+    simulation.heal()
     for name in core:
-        if world.machines[name].platter.faults.broken:
-            if name in world.running:
-                world.crash(name)
-            mend(world, name)
-        elif name not in world.running:
-            mend(world, name)
-        assert name in world.running, f"{name} does not start"
+        if simulation.machines[name].platter.faults.broken:
+            if name in simulation.running:
+                simulation.crash(name)
+            mend(simulation, name)
+        elif name not in simulation.running:
+            mend(simulation, name)
+        assert name in simulation.running, f"{name} does not start"
     return core
 
 
-def _core(world: World) -> list[str]:
+def _core(simulation: Simulation) -> list[str]:
     """A random quorum of those who vote next. Where that is not enough, with some more: a change of
     validators that no machine of the core has decided yet takes a quorum of those who voted before
     it; and one that is under way may come to be while the core recovers, which then has to be a
     quorum of those who vote after it."""
-    chance, machines, seats = world.streams["healing"], world.machines, world.validators
+    rng, machines, seats = simulation.streams["healing"], simulation.machines, simulation.validators
     sound = [
         name
         for name, machine in machines.items()
         if machine.honest
         and not machine.votes_lost
-        and world.administrators.is_known(machine.member)
+        and simulation.administrators.is_known(machine.member)
     ]
     voters = [name for name in sound if machines[name].member in seats.present]
-    core = chance.sample(voters, seats.present.quorum)
-    later = world.membership.reachable()
-    while not _is_enough(world, core, later):
-        core.append(chance.choice([name for name in sound if name not in core]))
+    core = rng.sample(voters, seats.present.quorum)
+    later = simulation.membership.reachable()
+    while not _is_enough(simulation, core, later):
+        core.append(rng.choice([name for name in sound if name not in core]))
     return sorted(core)
 
 
-def _is_enough(world: World, core: list[str], later: list[frozenset[str]]) -> bool:
-    machines, seats = world.machines, world.validators
+def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[str]]) -> bool:
+    machines, seats = simulation.machines, simulation.validators
     known = max(machines[name].height for name in core)
     before = [set(seats.at(each).members) for each in range(known + 1, seats.decided + 2)]
     members = {machines[name].member for name in core}
     return all(len(members & each) >= quorum(len(each)) for each in (*before, *later))
 
 
-def demand_liveness(world: World, core: list[str], views: DecisionViews) -> None:
+def demand_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
     """The core commits a new transaction, within f+2 view changes of where it stood once its last
     member had caught up."""
     demand(
-        world,
-        lambda: len({world.height(name) for name in core}) == 1,
+        simulation,
+        lambda: len({simulation.height(name) for name in core}) == 1,
         core[0],
         "the healed core does not converge",
     )
-    stood = {name: (world.height(name) + 1, world.view(name)) for name in core}
+    stood = {name: (simulation.height(name) + 1, simulation.view(name)) for name in core}
     # A liar that goes on may learn of heights only now that were decided before.
-    decided = max(map(world.height, world.running))
+    decided = max(map(simulation.height, simulation.running))
     views.reset()
-    _demand_what_waits(world, core)
-    submission = _see_through(world, core)
+    _demand_what_waits(simulation, core)
+    submission = _see_through(simulation, core)
     if submission.state == "pending" or submission.refusal == EXPIRED:
-        submission = _see_through(world, core)
+        submission = _see_through(simulation, core)
     if submission.state != "acknowledged":
         why = submission.refusal or submission.state
         sentence = f"the healed core does not take a transaction: {why}"
-        raise Violation("live", core[0], world.height(core[0]), sentence)
+        raise Violation("live", core[0], simulation.height(core[0]), sentence)
     for height, view in views.highest.items():
         begun = max((at for reached, at in stood.values() if reached == height), default=0)
-        if height > decided and view > begun + world.validators.at(height).f + 2:
+        if height > decided and view > begun + simulation.validators.at(height).f + 2:
             sentence = f"decided in view {view}, the healed core stood in view {begun}"
             raise Violation("live", core[0], height, sentence)
-    demand_what_was_acknowledged(world, core)
+    demand_what_was_acknowledged(simulation, core)
 
 
-def _demand_what_waits(world: World, core: list[str]) -> None:
+def _demand_what_waits(simulation: Simulation, core: list[str]) -> None:
     """What clients handed to the core before is decided, though nobody submits anything new. That
     excludes what no block may carry yet, because it was signed by a clock that was far ahead, and
     what names an attachment that only others hold."""
-    latest_ms = max(map(world.signing_ms, core)) + world.parameters.present.validity_ms_max
+    latest_ms = (
+        max(map(simulation.signing_ms, core)) + simulation.parameters.present.validity_ms_max
+    )
 
-    lives = [world.machines[name].process for name in core]
+    lives = [simulation.machines[name].process for name in core]
     stores = [each.node.parts.attachments for each in lives if each is not None]
 
     def is_complete(entry: Entry) -> bool:
@@ -252,37 +256,37 @@ def _demand_what_waits(world: World, core: list[str]) -> None:
         )
 
     def waits(submission: Submission) -> bool:
-        process = world.machines[submission.node].process
+        process = simulation.machines[submission.node].process
         entry = process.node.parts.mempool.find(submission.raw) if process is not None else None
         return (
             entry is not None
-            and world.now_ms < entry.prepared.transaction.valid_until_ms <= latest_ms
+            and simulation.now_ms < entry.prepared.transaction.valid_until_ms <= latest_ms
             and is_complete(entry)
         )
 
-    waiting = [each for each in world.submissions if each.node in core and waits(each)]
+    waiting = [each for each in simulation.submissions if each.node in core and waits(each)]
     demand(
-        world,
+        simulation,
         lambda: not any(map(waits, waiting)),
         core[0],
         "what a node of the healed core holds is not committed",
     )
 
 
-def _see_through(world: World, core: list[str]) -> Submission:
+def _see_through(simulation: Simulation, core: list[str]) -> Submission:
     """What a client hands to the first of `core`, once it is on all of them, or refused. It may
     expire meanwhile, and is refused or stays pending: where a block that was prepared while clocks
     were an hour ahead comes before it."""
-    submission = world.submit(core[0])
-    end_ms = world.signing_ms(core[0]) + VALID_MS
+    submission = simulation.submit(core[0])
+    end_ms = simulation.signing_ms(core[0]) + VALID_MS
     demand(
-        world,
+        simulation,
         lambda: (
             submission.state == "refused"
-            or (submission.state == "pending" and world.signing_ms(core[0]) >= end_ms)
+            or (submission.state == "pending" and simulation.signing_ms(core[0]) >= end_ms)
             or (
                 submission.state != "pending"
-                and all(world.has_transaction(name, submission.id) for name in core)
+                and all(simulation.has_transaction(name, submission.id) for name in core)
             )
         ),
         core[0],
@@ -291,65 +295,65 @@ def _see_through(world: World, core: list[str]) -> Submission:
     return submission
 
 
-def demand_what_was_acknowledged(world: World, core: list[str]) -> None:
+def demand_what_was_acknowledged(simulation: Simulation, core: list[str]) -> None:
     """Everything that any client holds a receipt for is on all of the core, at its place. What some
     of it decided this very moment the others may still be about to."""
-    receipts = world.acknowledged
-    _await_places(world, receipts, core)
+    receipts = simulation.acknowledged
+    _await_places(simulation, receipts, core)
     for acknowledged in receipts:
         place = acknowledged.place
         assert place is not None, "it was acknowledged"
         for name in core:
-            if not world.has_transaction(name, acknowledged.id):
+            if not simulation.has_transaction(name, acknowledged.id):
                 sentence = f"a transaction acknowledged by {acknowledged.node} is lost"
                 raise Violation("live", name, place.height, sentence)
-            found = world.place(name, acknowledged.id)
+            found = simulation.place(name, acknowledged.id)
             if found != (place.height, place.index):
                 sentence = f"acknowledged by {acknowledged.node} at another place than {found}"
                 raise Violation("live", name, place.height, sentence)
 
 
-def _await_places(world: World, receipts: list[Submission], names: list[str]) -> None:
+def _await_places(simulation: Simulation, receipts: list[Submission], names: list[str]) -> None:
     """Until all of `names` are at the height of the last of `receipts`."""
     highest = max((each.place.height for each in receipts if each.place), default=0)
     demand(
-        world,
-        lambda: all(world.height(name) >= highest for name in names),
+        simulation,
+        lambda: all(simulation.height(name) >= highest for name in names),
         names[0],
         f"not all come to height {highest}, of which somebody holds a receipt",
     )
 
 
-def demand_convergence(world: World) -> None:
+def demand_convergence(simulation: Simulation) -> None:
     """Everyone honest comes back, learns everything, and holds the same state."""
-    for name, machine in world.machines.items():
+    for name, machine in simulation.machines.items():
         if machine.honest and machine.process is None:
-            mend(world, name)
-    for name in world.running:
-        if world.machines[name].ledger.rotten:
+            mend(simulation, name)
+    for name in simulation.running:
+        if simulation.machines[name].ledger.rotten:
             # Its operator has read the log.
-            world.crash(name)
-            world.wipe(name, "data")
-            world.start(name)
-    honest = known_and_honest(world)
+            simulation.crash(name)
+            simulation.wipe(name, "data")
+            simulation.start(name)
+    honest = known_and_honest(simulation)
     demand(
-        world,
-        lambda: _all_run_at_one_tip(world, honest),
+        simulation,
+        lambda: _all_run_at_one_tip(simulation, honest),
         honest[0],
         "laggards do not converge",
     )
-    _end_abstention(world, honest)
-    world.advance(1.0)
-    exported = {world.exported(name) for name in honest if name in world.running}
-    if len({world.machines[name].tip for name in honest}) == 1 and len(exported) > 1:
-        height = world.height(honest[0])
+    _end_abstention(simulation, honest)
+    simulation.advance(1.0)
+    exported = {simulation.exported(name) for name in honest if name in simulation.running}
+    if len({simulation.machines[name].tip for name in honest}) == 1 and len(exported) > 1:
+        height = simulation.height(honest[0])
         raise Violation("live", honest[0], height, "exported states differ at one tip")
-    demand_receipts(world, honest)
+    demand_receipts(simulation, honest)
 
 
-def _all_run_at_one_tip(world: World, names: list[str]) -> bool:
+def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
     """Asked after every callback: what tells soonest comes first."""
-    machines = [world.machines[name] for name in names]
+    machines = [simulation.machines[name] for name in names]
     height = machines[0].height
     return (
         all(machine.height == height for machine in machines)
@@ -358,71 +362,73 @@ def _all_run_at_one_tip(world: World, names: list[str]) -> bool:
     )
 
 
-def demand_receipts(world: World, honest: list[str]) -> None:
+def demand_receipts(simulation: Simulation, honest: list[str]) -> None:
     """The last thing that was acknowledged proves itself, from everyone, to whoever has the genesis
     file and knows nothing of who has voted since. One of them may have decided it this moment."""
-    receipts = world.acknowledged
+    receipts = simulation.acknowledged
     if not receipts:
         return
-    _await_places(world, receipts, honest)
+    _await_places(simulation, receipts, honest)
     last = max(receipts, key=lambda each: each.place.height if each.place else 0)
     for name in honest:
-        process = world.machines[name].process
+        process = simulation.machines[name].process
         assert process is not None, "all have converged"
         try:
             raw = ReceiptWriter(process.store).write(last.id)
-            verify_receipt(RECEIPT.decode(raw or b""), world.genesis)
+            verify_receipt(RECEIPT.decode(raw or b""), simulation.genesis)
         except InvalidMessage as refusal:
             sentence = f"its receipt does not verify: {refusal}"
-            raise Violation("live", name, world.height(name), sentence) from refusal
+            raise Violation("live", name, simulation.height(name), sentence) from refusal
 
 
-def known_and_honest(world: World) -> list[str]:
+def known_and_honest(simulation: Simulation) -> list[str]:
     """Machines that run, do not lie, and are connected with: of a node that was never announced
     nobody knows."""
-    machines, is_known = world.machines, world.administrators.is_known
+    machines, is_known = simulation.machines, simulation.administrators.is_known
     return [
-        name for name in world.running if machines[name].honest and is_known(machines[name].member)
+        name
+        for name in simulation.running
+        if machines[name].honest and is_known(machines[name].member)
     ]
 
 
-def _end_abstention(world: World, honest: list[str]) -> None:
+def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
     """With the chain two heights further, a node without its vote record votes again."""
     for _ in range(ABSTENTION_HEIGHTS):
-        if not any(world.is_abstaining(name) for name in honest):
+        if not any(simulation.is_abstaining(name) for name in honest):
             return
-        world.advance(STATUS_S)
-        height = world.height(honest[0])
-        world.submit(honest[0])
+        simulation.advance(STATUS_S)
+        height = simulation.height(honest[0])
+        simulation.submit(honest[0])
         demand(
-            world,
-            partial(_all_above, world, honest, height),
+            simulation,
+            partial(_all_above, simulation, honest, height),
             honest[0],
             "nothing commits while a node abstains",
         )
     for name in honest:
-        if world.is_abstaining(name):
-            raise Violation("live", name, world.height(name), "abstains for ever")
+        if simulation.is_abstaining(name):
+            raise Violation("live", name, simulation.height(name), "abstains for ever")
 
 
-def _all_above(world: World, names: list[str], height: int) -> bool:
-    return all(world.height(name) > height for name in names)
+def _all_above(simulation: Simulation, names: list[str], height: int) -> bool:
+    return all(simulation.height(name) > height for name in names)
 
 
-def demand_clean_end(world: World) -> None:
+def demand_clean_end(simulation: Simulation) -> None:
     """Every node stops when asked, and leaves no task behind."""
-    for name in world.running:
-        world.crash(name, "kept")
-    world.advance(0.001)
-    if world.leftovers():
-        world.advance(CLEARING_S)
-    if left := world.leftovers():
+    for name in simulation.running:
+        simulation.crash(name, "kept")
+    simulation.advance(0.001)
+    if simulation.leftovers():
+        simulation.advance(CLEARING_S)
+    if left := simulation.leftovers():
         raise Violation("leak", left[0], -1, f"{len(left)} tasks go on after their node has ended")
 
 
-def demand(world: World, condition: Callable[[], bool], node: str, sentence: str) -> None:
+def demand(simulation: Simulation, condition: Callable[[], bool], node: str, sentence: str) -> None:
     """Waits for `condition`; if it does not come, `sentence` says what `node` failed to do."""
     try:
-        world.until(condition, RECOVERY_S)
+        simulation.until(condition, RECOVERY_S)
     except NotReached as late:
-        raise Violation("live", node, world.height(node), f"{sentence}: {late}") from late
+        raise Violation("live", node, simulation.height(node), f"{sentence}: {late}") from late

@@ -1,12 +1,12 @@
-"""A world: a consortium's machines, the network between them, virtual time, and the invariants.
+"""A simulation: a consortium's machines, the network between them, virtual time, and the invariants.
 
-    with World(4, seed=7) as world:
-        world.start()
-        world.submit("a")
-        world.partition({"a", "b"}, {"c", "d"})
-        world.advance(20)
-        world.heal()
-        world.until(lambda: world.height("c") >= 1)
+    with Simulation(4, seed=7) as simulation:
+        simulation.start()
+        simulation.submit("a")
+        simulation.partition({"a", "b"}, {"c", "d"})
+        simulation.advance(20)
+        simulation.heal()
+        simulation.until(lambda: simulation.height("c") >= 1)
 
 Everything is synchronous: calls act at the present virtual moment, `advance` and `until` let time
 pass. They raise the first violated invariant as a `Violation`.
@@ -59,10 +59,10 @@ class NotReached(Exception):  # noqa: N818 - what did not happen
     """A condition that `until` waited for did not come."""
 
 
-class World(Cluster):
+class Simulation(Cluster):
     """See the module. Close it, or use it as a context manager."""
 
-    def __init__(  # noqa: PLR0913 - all that a world begins with, each by name
+    def __init__(  # noqa: PLR0913 - all that a simulation begins with, each by name
         self,
         n: int = 4,
         seed: int | str = 0,
@@ -155,7 +155,7 @@ class World(Cluster):
             genesis=self.genesis,
             keyring=self.consortium.keys[member],
             loop=self.loop,
-            chance=self.streams[f"machine/{name}"],
+            rng=self.streams[f"machine/{name}"],
             listener=self._listener,
         )
         return machine
@@ -350,7 +350,7 @@ class World(Cluster):
         self.fault("EIO" if fail else "disk replaced", name)
 
     def shift_clock(self, name: str, offset_ms: int) -> None:
-        """The wall clock of `name` is that far from the world's."""
+        """The wall clock of `name` is that far from the simulation's."""
         self.machines[name].clock.shift(offset_ms)
         self.fault("clock jump", name, f"{offset_ms} ms")
 
@@ -535,7 +535,7 @@ class World(Cluster):
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.power.on = False
-                self._over(machine, "stop", "the world ends")
+                self._over(machine, "stop", "the simulation ends")
         with suppress(Stuck):  # it was reported when it came
             self.loop.settle()
         self._closing.close()
@@ -545,7 +545,7 @@ class World(Cluster):
         """Tasks that still run when every life has ended, whoever began them: leaks."""
         return sorted(task.get_name() for task in asyncio.all_tasks(self.loop))
 
-    def __enter__(self) -> "World":
+    def __enter__(self) -> "Simulation":
         return self
 
     def __exit__(

@@ -12,7 +12,7 @@ from pathlib import Path
 from threading import RLock
 from typing import Final
 
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from storage import keyspace
 from storage.blocks import Changes
 from storage.disk import RealDisk
@@ -336,9 +336,9 @@ class AttachmentStore:
         """How much of the quota is in use."""
         return self._pending.used_bytes
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """The same, beside the quota."""
-        return self._pending.room.occupancy("uploads", Filler.MEMBERS | Filler.CALLERS)
+        return self._pending.room.usage("uploads", Filler.MEMBERS | Filler.CALLERS)
 
     def drop(self, hashes: Iterable[bytes]) -> None:
         """Overwrites and forgets those of `hashes` that are pending; leaves committed ones alone.

@@ -39,7 +39,7 @@ PATIENT_SYSTEMS: Final = (
 )
 """Who issues the record numbers of the samples, and of patients that Synthea generates."""
 ADMINISTRATOR: Final = "-administrator"
-"""Follows the organisation's id in the name of its administrator's demo wallet."""
+"""Follows the organization's id in the name of its administrator's demo wallet."""
 
 
 @dataclass(frozen=True, slots=True)

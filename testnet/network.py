@@ -186,7 +186,7 @@ def purge(testnet: Testnet) -> None:
 async def operating(
     testnet: Testnet, name: str, deadline_s: float = ANSWER_S
 ) -> AsyncIterator[Transport]:
-    """The API of a node, spoken to as its own organisation's service."""
+    """The API of a node, spoken to as its own organization's service."""
     wallet = testnet.directory(name).load_wallet(NodeConfig())
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         yield Transport(

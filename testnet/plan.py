@@ -22,7 +22,7 @@ PORT_TRIES_MAX: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class PlannedMember:
-    """An organisation. Only those with a node vote."""
+    """An organization. Only those with a node vote."""
 
     id: str
     name: str

@@ -49,7 +49,7 @@ def list_command(invocation: Invocation) -> None:
         )
         for each in found
     ]
-    titles = ("organisation", "role", "node", "consensus", "standing")
+    titles = ("organization", "role", "node", "consensus", "standing")
     print_document(
         {"organizations": found, "former": [to_document(each) for each in consortium.former]},
         "\n".join([table(titles, rows), *map(_departure, consortium.former)]),
@@ -85,11 +85,11 @@ def card_command(path: Path | None, directory: Path | None) -> None:
     "--fingerprint",
     "expected",
     type=Fingerprint(),
-    help="The fingerprint that the organisation has told you; another card is refused.",
+    help="The fingerprint that the organization has told you; another card is refused.",
 )
 @administrator_command
 def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
-    """Propose to admit the organisation of CARD, as an administrator of any member. Its node then
+    """Propose to admit the organization of CARD, as an administrator of any member. Its node then
     follows the chain; `medlock validator admit` gives it a seat."""
     card = read_card(path)
     found = card_fingerprint(card)
@@ -98,7 +98,7 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
             "E013",
             f"{path} has the fingerprint {found}",
             why="it is not the card whose fingerprint you were told",
-            fix="ask the organisation for its card.json again",
+            fix="ask the organization for its card.json again",
         )
     say(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
     propose(invocation, OrganizationAdmit(card))
@@ -142,9 +142,9 @@ def release(invocation: Invocation, name: str, successor: str | None, loss: str 
 @click.option("--to", "successor", metavar="ORG", required=True, help="The successor.")
 @member_command
 def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
-    """Seal your organisation's encryption keys to the successor that PROPOSAL names, with the
+    """Seal your organization's encryption keys to the successor that PROPOSAL names, with the
     service wallet. This cannot be taken back: even if the proposal fails, the successor can open
-    everything that was sealed to your organisation."""
+    everything that was sealed to your organization."""
     wanted = identifier(proposal_id, 16, "PROPOSAL")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -155,7 +155,7 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
         ):
             raise OperatorError(
                 "E070",
-                f"this is no proposal to release your organisation with {successor} as successor",
+                f"this is no proposal to release your organization with {successor} as successor",
                 fix=f"medlock proposal show {proposal_id} says what it asks for",
             )
         await session.organization(successor)
@@ -163,7 +163,7 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
         if all(each.public != keys[wallet.organization] for each in wallet.organization_keys):
             raise OperatorError(
                 "E070",
-                "this wallet does not have the organisation's present encryption key",
+                "this wallet does not have the organization's present encryption key",
                 fix="use the service wallet: give the node's directory with --dir, and no --as",
             )
         builder = session.builder()
@@ -181,7 +181,7 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
 @organization.command("rotate-key")
 @click.option(
     "--service-wallet",
-    help="For an organisation without a gateway: the wallet that gets the new key.",
+    help="For an organization without a gateway: the wallet that gets the new key.",
 )
 @click.option(
     "--overlap",
@@ -193,7 +193,7 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
 )
 @administrator_command
 def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: int) -> None:
-    """Replace the organisation's encryption key, as its administrator.
+    """Replace the organization's encryption key, as its administrator.
 
     The old key opens nothing that is written after the overlap. The new one is on disk before the
     ledger knows it; back up the service wallet afterwards.

@@ -86,7 +86,7 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     rows = [
         (each["organization"], each["side"], moment(each["voted_ms"])) for each in found["votes"]
     ]
-    votes = table(("organisation", "vote", "at"), rows, none="no votes yet")
+    votes = table(("organization", "vote", "at"), rows, none="no votes yet")
     if counted.entry.status == "open":
         _say_consequences(counted.entry.subject)
     print_document(found, f"{lines(head)}\n\n{votes}")

@@ -64,7 +64,7 @@ def demo_links(network: Testnet) -> dict[str, str]:
 
 
 def link_as(network: Testnet, name: str, page: str = "") -> str:
-    """Opens `page` with the demo wallet `name`: at its organisation's node, else hospital A's."""
+    """Opens `page` with the demo wallet `name`: at its organization's node, else hospital A's."""
     wallet = resolve(_options(network, name)).unlocked.wallet
     own = [node for node in network.nodes if node.org == wallet.organization]
     return link((own[0] if own else network.node(HOSPITAL)).api, wallet, page)

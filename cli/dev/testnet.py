@@ -349,7 +349,7 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
         (name, "with a node" if name in voting else "without a node", network.wallet(name) or "-")
         for name in network.organizations
     ]
-    say("\n" + table(("demo identity", "organisation", "wallet"), rows))
+    say("\n" + table(("demo identity", "organization", "wallet"), rows))
     say(
         "\n"
         + table(("pages", "link, signed in as a demo person"), list(demo_links(network).items()))

@@ -111,15 +111,15 @@ async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, A
 async def replace_organization_key(
     invocation: Invocation, session: Session, service_wallet: str | None, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces the organisation's key. Its gateway makes the new one; without a gateway, this
+    """Replaces the organization's key. Its gateway makes the new one; without a gateway, this
     command does, in `service_wallet`."""
     member = session.wallet.organization
     if session.wallet.kind != "administrator":
-        raise OperatorError("E030", "only an administrator replaces the organisation's key")
+        raise OperatorError("E030", "only an administrator replaces the organization's key")
     if (await gateway_service(session) is None) == (service_wallet is None):
         raise OperatorError(
             "E070",
-            "--service-wallet is for organisations without a gateway, and they need it",
+            "--service-wallet is for organizations without a gateway, and they need it",
             why="the new key has to be made where the old one is used",
         )
 
@@ -149,7 +149,7 @@ async def replace_organization_key(
 
 
 async def gateway_service(session: Session) -> bytes | None:
-    """The service as which the gateway of the wallet's organisation signs; None if it has no
+    """The service as which the gateway of the wallet's organization signs; None if it has no
     gateway. Only its own node can tell."""
     member = session.wallet.organization
     try:

@@ -1,4 +1,4 @@
-"""`medlock principal`: the people, devices and services of an organisation."""
+"""`medlock principal`: the people, devices and services of an organization."""
 
 import asyncio
 import json
@@ -42,7 +42,7 @@ def principal() -> None:
 @click.argument("card", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @administrator_command
 def enrol(invocation: Invocation, card: Path) -> None:
-    """Enrol the owner of a card, as an administrator of their organisation. CARD is a file with the
+    """Enrol the owner of a card, as an administrator of their organization. CARD is a file with the
     output of `medlock wallet show --card --json`; - reads from stdin."""
     person = read_principal(card)
 
@@ -70,7 +70,7 @@ def enrol(invocation: Invocation, card: Path) -> None:
 @click.argument("principal_id", metavar="ID")
 @member_command
 def show(invocation: Invocation, principal_id: str) -> None:
-    """Show the kind, the organisation and the public keys of a principal."""
+    """Show the kind, the organization and the public keys of a principal."""
     wanted = identifier(principal_id, 16, "ID")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -83,15 +83,15 @@ def show(invocation: Invocation, principal_id: str) -> None:
 @principal.command("list")
 @administrator_command
 def list_command(invocation: Invocation) -> None:
-    """List the people, devices and services of an organisation, as its administrator."""
+    """List the people, devices and services of an organization, as its administrator."""
 
     async def act(session: Session) -> list[dict[str, Any]]:
         if session.wallet.organization is None:
-            raise OperatorError("E030", "patients and proxies belong to no organisation")
+            raise OperatorError("E030", "patients and proxies belong to no organization")
         try:
             known = (await session.api.get_document("/v1/gateway/staff-names"))["names"]
         except ApiError as error:
-            # Only the organisation's own gateway knows names.
+            # Only the organization's own gateway knows names.
             if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
                 raise
             known = []
@@ -153,7 +153,7 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
     )
     if made["kind"] in STAFF_KINDS:
         say(
-            "If the old wallet was stolen, and has the organisation's key or has written records "
+            "If the old wallet was stolen, and has the organization's key or has written records "
             "or events, run `medlock organization rotate-key` too."
         )
     else:

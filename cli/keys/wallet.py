@@ -80,7 +80,7 @@ def wallet() -> None:
     default="patient",
     help="The kind of principal.",
 )
-@click.option("--org", help="The organisation; not for patients and proxies.")
+@click.option("--org", help="The organization; not for patients and proxies.")
 @click.option(
     "--demo",
     is_flag=True,
@@ -220,7 +220,7 @@ def forget(
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
-    """Delete a patient's keys from an organisation's wallet. Required after an erasure where
+    """Delete a patient's keys from an organization's wallet. Required after an erasure where
     wallets are kept outside the node. Existing copies of the wallet are not changed."""
     forgotten = identifier(patient, 16, "PSEUDONYM")
     only = None if category is None else identifier(category, 16, "--category")

@@ -35,8 +35,8 @@ def gateway() -> None:
 @connection_options
 @json_option
 def reindex(options: ConnectionOptions) -> None:
-    """Rebuild the indexes from the chain: records that the organisation wrote, records owned by
-    organisations, and EPCIS events. Records that others wrote about patients stay as they are
+    """Rebuild the indexes from the chain: records that the organization wrote, records owned by
+    organizations, and EPCIS events. Records that others wrote about patients stay as they are
     indexed: opening them again would be an access."""
 
     async def ask() -> dict[str, Any]:

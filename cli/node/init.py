@@ -39,14 +39,14 @@ from storage.votes import VoteStore
 
 
 @click.command()
-@click.option("--org", required=True, help="The organisation's id: a-z, 0-9 and -.")
+@click.option("--org", required=True, help="The organization's id: a-z, 0-9 and -.")
 @click.option(
     "--role",
     type=click.Choice(get_args(Role)),
-    help="The role of a new organisation. Leave it out to add a node for a member.",
+    help="The role of a new organization. Leave it out to add a node for a member.",
 )
 @node_directory
-@click.option("--name", help="The organisation's display name (default: the id).")
+@click.option("--name", help="The organization's display name (default: the id).")
 @click.option("--address", help="HOST:PORT at which peers reach this node (default: --p2p-listen).")
 @click.option(
     "--api-listen",
@@ -124,7 +124,7 @@ def init(  # noqa: PLR0913 - one option each
     forbid_core_dumps()
     if role is not None:
         if admitted:
-            raise OperatorError("E070", "--role is for a new organisation, and excludes --admitted")
+            raise OperatorError("E070", "--role is for a new organization, and excludes --admitted")
         advice = setup.create_member(name or org, role, passphrase_file, with_node=not no_node)
     elif setup.genesis is None or name or no_node:
         raise OperatorError("E070", "Missing option '--role'.")
@@ -148,13 +148,13 @@ class _Setup:
     def create_member(
         self, name: str, role: Role, passphrase_file: Path | None, *, with_node: bool
     ) -> str:
-        """Creates wallets and card of a new organisation, and its node; returns the next steps."""
+        """Creates wallets and card of a new organization, and its node; returns the next steps."""
         directory = self.directory
         if self._is_founder():
             raise OperatorError(
                 "E070",
                 f"the genesis file has a member {self.org} already",
-                why="--role creates a new organisation, with new keys",
+                why="--role creates a new organization, with new keys",
                 fix="to add a node for that member, leave out --role; else choose another --org",
             )
         passphrase = self._passphrase(passphrase_file)
@@ -192,7 +192,7 @@ class _Setup:
                 "E007",
                 f"the genesis file has no member {self.org}",
                 why="it names only the founders",
-                fix="give --role ROLE for an organisation that wants to join, or --admitted for "
+                fix="give --role ROLE for an organization that wants to join, or --admitted for "
                 "one that is a member already",
             )
         add_node(directory.keys_path, new_node_keys(self.org, os.urandom), passphrase, os.urandom)

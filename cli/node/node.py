@@ -137,7 +137,7 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     "wallet",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     envvar="MEDLOCK_AS",
-    help="The wallet of an administrator of the organisation (default: the directory's).",
+    help="The wallet of an administrator of the organization (default: the directory's).",
 )
 @click.option(
     "--passphrase-fd",

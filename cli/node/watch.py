@@ -218,17 +218,17 @@ def _tables(document: dict[str, Any]) -> list[str]:
 
 
 def _keys(keys: dict[str, Any]) -> str:
-    """Whether the gateway has its keys, and how far the replacement of the organisation's is."""
+    """Whether the gateway has its keys, and how far the replacement of the organization's is."""
     if not keys["has_service_key"]:
         return "the ledger refuses the service's key: run `medlock principal rotate-key --gateway`"
     if not keys["has_organization_key"]:
         return (
-            "the organisation's key is missing: restore the newest service wallet, or run "
+            "the organization's key is missing: restore the newest service wallet, or run "
             "`medlock organization rotate-key`"
         )
     if keys["replaced_ms"] is None:
-        return "in order; the organisation's key was never replaced"
-    begun = f"the organisation's key was replaced at {moment(keys['replaced_ms'])}"
+        return "in order; the organization's key was never replaced"
+    begun = f"the organization's key was replaced at {moment(keys['replaced_ms'])}"
     until = moment(keys["overlap_until_ms"])
     if keys["overlap"]:
         return f"{begun}; earlier epochs have ended, those of the overlap end at {until}"

@@ -130,7 +130,7 @@ def requests_command(invocation: Invocation, patient: str | None) -> None:
         )
         for each in found
     ]
-    titles = ("request", "organisation", "purposes", "categories", "asked", "answer", "note")
+    titles = ("request", "organization", "purposes", "categories", "asked", "answer", "note")
     print_document({"requests": found}, table(titles, rows, none="no requests"))
 
 
@@ -140,7 +140,7 @@ def requests_command(invocation: Invocation, patient: str | None) -> None:
 @click.option(
     "--deny", "effect", flag_value="deny", help="Deny; without a consent, access stays denied."
 )
-@click.option("--to", "clinician", help="Permit only this clinician of the organisation, by id.")
+@click.option("--to", "clinician", help="Permit only this clinician of the organization, by id.")
 @purpose_option
 @category_option
 @until_options
@@ -221,7 +221,7 @@ def log(
     until: str | None,
 ) -> None:
     """List every logged access to a patient's records, oldest first. An auditor who names no
-    patient gets what the staff of their own organisation has read, by default in the last seven
+    patient gets what the staff of their own organization has read, by default in the last seven
     days."""
     reader = None if actor is None else identifier(actor, 16, "--actor")
     from_ms = None if start is None else time_ms(start, "--from")
@@ -252,13 +252,13 @@ async def _week_ago_ms(session: Session) -> int:
 @access.command()
 @personal_command
 def disputes(invocation: Invocation) -> None:
-    """List the disputed accesses that your organisation has to judge, as an auditor."""
+    """List the disputed accesses that your organization has to judge, as an auditor."""
     names: dict[bytes, str | None] = {}
 
     async def act(session: Session) -> list[dict[str, Any]]:
         organization = session.wallet.organization
         if organization is None:
-            raise OperatorError("E070", "disputes are for auditors of an organisation")
+            raise OperatorError("E070", "disputes are for auditors of an organization")
         return [
             await _access(session, each, names)
             async for each in PrivacyApi(session.api).disputes_open(organization)

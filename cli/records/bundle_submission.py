@@ -186,7 +186,7 @@ class BundleSubmitter:
             if error.status == HTTPStatus.FORBIDDEN:
                 raise OperatorError(
                     "E070",
-                    "only your organisation's own node recognises its patients",
+                    "only your organization's own node recognises its patients",
                     fix="name it with --node, or the patient with --patient PSEUDONYM",
                 ) from None
             if error.code != "http.no_such_path":
@@ -200,7 +200,7 @@ class BundleSubmitter:
         return await category_target(self.api, reader, owner, chosen)
 
     async def _own_place(self, wallet: Wallet) -> CategoryTarget | None:
-        """The category and key for the organisation's own records, if the wallet has written
+        """The category and key for the organization's own records, if the wallet has written
         any."""
         kept = wallet.current_key(wallet.author)
         if kept is None or wallet.organization is None:

@@ -262,7 +262,7 @@ def list_command(invocation: Invocation, patient: str | None) -> None:
         )
         for each in found
     ]
-    titles = ("plan", "organisation", "version", "proposed", "answer")
+    titles = ("plan", "organization", "version", "proposed", "answer")
     print_document(document, table(titles, rows, none="no care plans"))
 
 

@@ -81,7 +81,7 @@ def grant(  # noqa: PLR0913 - one a flag, called by click
     deny: bool,
     standing: bool,
 ) -> None:
-    """Permit or deny reading to an organisation (by name) or a clinician (by id). Without
+    """Permit or deny reading to an organization (by name) or a clinician (by id). Without
     --purpose, the consent covers every purpose; without --category, every category. Signed by the
     patient, or by a proxy whose appointment covers it."""
     until_ms = end_ms(until, days)
@@ -172,7 +172,7 @@ def list_command(invocation: Invocation, patient: str | None, everything: bool) 
 )
 @click.option(
     "--author",
-    help="The author of the records, by the organisation's name (default: the patient's hospital).",
+    help="The author of the records, by the organization's name (default: the patient's hospital).",
 )
 @click.option("--actor", help="The id of the reader (default: the wallet's owner).")
 @click.option(
@@ -281,8 +281,8 @@ async def _organization(session: Session, grantee: bytes) -> Recipient:
             return organization_recipient(member)
     raise OperatorError(
         "E070",
-        "--standing is for organisations only, not for a clinician",
-        fix="grant the consent to the clinician's organisation",
+        "--standing is for organizations only, not for a clinician",
+        fix="grant the consent to the clinician's organization",
     )
 
 

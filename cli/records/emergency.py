@@ -73,7 +73,7 @@ def open_command(
 @click.argument("emergency_id", metavar="EMERGENCY")
 @personal_command
 def close(invocation: Invocation, emergency_id: str) -> None:
-    """Close emergency access early, as a clinician of the organisation that opened it."""
+    """Close emergency access early, as a clinician of the organization that opened it."""
     wanted = identifier(emergency_id, 32, "EMERGENCY")
     made = invocation.enact(EmergencyClose(wanted), {"emergency": emergency_id})
     print_document(made, f"closed at height {made['height']}")
@@ -87,7 +87,7 @@ def close(invocation: Invocation, emergency_id: str) -> None:
 def review(
     invocation: Invocation, emergency_id: str, outcome: Outcome, note_file: Path | None
 ) -> None:
-    """Review another organisation's emergency access that has ended, as an auditor of the patient's
+    """Review another organization's emergency access that has ended, as an auditor of the patient's
     hospital or of a regulator."""
     wanted = identifier(emergency_id, 32, "EMERGENCY")
     words = read_note(note_file)
@@ -115,12 +115,12 @@ def review(
 @click.option(
     "--opened",
     is_flag=True,
-    help="For an auditor: what their own organisation opened and nobody has reviewed.",
+    help="For an auditor: what their own organization opened and nobody has reviewed.",
 )
 @member_command
 def list_command(invocation: Invocation, patient: str | None, opened: bool) -> None:  # noqa: FBT001 - click's
     """List the emergency accesses to a patient's records, with reasons and reviews. An auditor who
-    names no patient gets those that their organisation has to review, the most urgent first."""
+    names no patient gets those that their organization has to review, the most urgent first."""
 
     async def act(session: Session) -> list[dict[str, Any]]:
         at_ms = await ledger_ms(session.api)
@@ -149,7 +149,7 @@ def list_command(invocation: Invocation, patient: str | None, opened: bool) -> N
         )
         for each in found
     ]
-    titles = ("emergency", "organisation", "opened by", "opened", "ends", "status", "review", "why")
+    titles = ("emergency", "organization", "opened by", "opened", "ends", "status", "review", "why")
     print_document({"emergencies": found}, table(titles, rows, none="no emergencies"))
 
 

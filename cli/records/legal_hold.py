@@ -66,7 +66,7 @@ def place(
 @click.argument("hold_id", metavar="HOLD")
 @administrator_command
 def release(invocation: Invocation, hold_id: str) -> None:
-    """Release a hold, as an administrator or auditor of the organisation that placed it, or of a
+    """Release a hold, as an administrator or auditor of the organization that placed it, or of a
     regulator."""
     wanted = identifier(hold_id, 32, "HOLD")
     made = invocation.enact(HoldRelease(wanted), {"hold": hold_id})
@@ -95,7 +95,7 @@ def list_command(invocation: Invocation, patient: str | None) -> None:
         )
         for each in found
     ]
-    titles = ("hold", "organisation", "what", "placed", "released", "note")
+    titles = ("hold", "organization", "what", "placed", "released", "note")
     print_document({"holds": found}, table(titles, rows, none="no holds"))
 
 

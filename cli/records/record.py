@@ -92,9 +92,9 @@ def get(
     wait_s: float,
     actor: str | None,
 ) -> None:
-    """Print a record's resource as canonical JSON. A record of another organisation opens if a
+    """Print a record's resource as canonical JSON. A record of another organization opens if a
     consent or an emergency permits it: the access is logged on the chain first, then the author's
-    node releases the key. Clinicians read through the gateway of their organisation."""
+    node releases the key. Clinicians read through the gateway of their organization."""
     wanted = identifier(record_id, 32, "ID")
     reader = None if actor is None else identifier(actor, 16, "--actor")
 
@@ -110,7 +110,7 @@ def get(
 @connection_options
 @json_option
 def list_command(options: ConnectionOptions, patient: str | None) -> None:
-    """List the current versions of all records of a patient or an organisation."""
+    """List the current versions of all records of a patient or an organization."""
     endpoint = resolve_member(options)
     owner = identifier(patient, 16, "--patient") if patient else endpoint.unlocked.wallet.author
 

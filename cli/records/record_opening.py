@@ -1,8 +1,8 @@
 """Opens records: a patient's own at once, all others after the access is logged on the chain.
 
 The order matters: decide, commit the access, and only then open. The author's node releases the key
-to the reader's organisation once the access is committed. So clinicians, whose wallets have no key
-of their organisation, read through its gateway.
+to the reader's organization once the access is committed. So clinicians, whose wallets have no key
+of their organization, read through its gateway.
 """
 
 import asyncio
@@ -82,7 +82,7 @@ async def _read_by_gateway(
 
 async def _is_logged(session: Session, listed: ListedRecord) -> bool:
     """True for a patient's record, unless the patient reads it. It makes no difference that the
-    reader's organisation wrote it: the patient may have denied it to them."""
+    reader's organization wrote it: the patient may have denied it to them."""
     if listed.entry.content is None or owner_of(listed.id) == session.wallet.principal:
         return False
     return owner_of(listed.id) not in await session.names()

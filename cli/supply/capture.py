@@ -337,7 +337,7 @@ def add_capture(
     if capture_options.patient is not None:
         tags = tags_of(builder.sender, capture_options.patient, event_id)
         if not tags:
-            raise OperatorError("E070", "--patient needs the wallet of an organisation's service")
+            raise OperatorError("E070", "--patient needs the wallet of an organization's service")
         tag = tags[0]
 
     def facts(named: bytes, content: EventContent) -> SupplyCapture:

@@ -1,5 +1,5 @@
 """Arguments that the supply commands share: items, lots and products, as barcodes or identifiers,
-and notes, which are sealed to organisations."""
+and notes, which are sealed to organizations."""
 
 import datetime as dt
 import re

@@ -1,7 +1,7 @@
 """`medlock supply recall patients`: finds the patients who got recalled goods, at the site that
 dispensed them.
 
-The chain has a tag for each dispensing. Only the organisation's keys can compute it, from the
+The chain has a tag for each dispensing. Only the organization's keys can compute it, from the
 event's id and the site's own name for the patient. So the names stay on this machine, and no
 request to the node reveals them.
 """
@@ -62,7 +62,7 @@ def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
         if member is None or not keys:
             raise OperatorError(
                 "E070",
-                "patients can only be found with the wallet of an organisation's service",
+                "patients can only be found with the wallet of an organization's service",
                 fix="give --as the service wallet that captured the dispensing events",
             )
         search = _Search(session, session.reader(), keys, names, session.products())

@@ -50,10 +50,10 @@ from node.operator.errors import OperatorError
 ID_BYTES: Final = 16
 _COUNT: Final = click.IntRange(0, 10**12)
 _PROGRESS: Final = (
-    *("organisation", "holds", "dispensed", "times given"),
+    *("organization", "holds", "dispensed", "times given"),
     *("acknowledged", "held", "dispensed", "notified"),
 )
-"""The columns of a recall's progress: what the ledger knows, and what the organisation says."""
+"""The columns of a recall's progress: what the ledger knows, and what the organization says."""
 
 
 @click.group()
@@ -164,7 +164,7 @@ def acknowledge(
     resolved: int,
     notified: int,
 ) -> None:
-    """Report what your organisation holds and has dispensed of the recalled goods. A later report
+    """Report what your organization holds and has dispensed of the recalled goods. A later report
     replaces an earlier one."""
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
     totals = as_totals(held, "--held"), as_totals(dispensed, "--dispensed")
@@ -188,7 +188,7 @@ def acknowledge(
 )
 @administrator_command
 def close(invocation: Invocation, recall_id: str, lift: bool) -> None:  # noqa: FBT001 - click's
-    """Close a recall, as the organisation that opened it or as a regulator. Without --lift, the
+    """Close a recall, as the organization that opened it or as a regulator. Without --lift, the
     goods stay blocked."""
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
     made = invocation.enact(RecallClose(wanted, lift), {"recall": recall_id, "lifted": lift})
@@ -243,7 +243,7 @@ def list_command(invocation: Invocation) -> None:
         )
         for each in found
     ]
-    titles = ("recall", "class", "organisation", "opened", "state", "scope")
+    titles = ("recall", "class", "organization", "opened", "state", "scope")
     print_document({"recalls": found}, table(titles, rows, none="no recalls"))
 
 
@@ -306,11 +306,11 @@ def place(
 @click.option(
     "--of",
     "organization",
-    help="The organisation that placed the quarantine; for regulators (default: your own).",
+    help="The organization that placed the quarantine; for regulators (default: your own).",
 )
 @administrator_command
 def release(invocation: Invocation, subject: str, organization: str | None) -> None:
-    """Release goods from quarantine, as the organisation that placed it or as a regulator."""
+    """Release goods from quarantine, as the organization that placed it or as a regulator."""
     wanted = as_subject(subject)
 
     async def act(session: Session) -> dict[str, Any]:

@@ -31,7 +31,7 @@ ALERTS: Final = {
     "suspect": "it is reported as suspect",
     "verification": "you, its manufacturer, are asked whether it is genuine",
 }
-"""Alerts of an organisation, as text."""
+"""Alerts of an organization, as text."""
 MILLI: Final = 1_000
 THINGS_SHOWN_MAX: Final = 3
 """How many items of an attempt are printed; the JSON output has all of them."""
@@ -87,11 +87,11 @@ def trace(invocation: Invocation, item_or_lot: str, documents: bool, after: int)
 @click.command()
 @click.option("--since", type=click.IntRange(min=0), help="Show attempts from this height on.")
 @click.option(
-    "--of", "organization", help="The organisation whose alerts are shown (default: your own)."
+    "--of", "organization", help="The organization whose alerts are shown (default: your own)."
 )
 @member_command
 def alerts(invocation: Invocation, since: int | None, organization: str | None) -> None:
-    """Show rejected attempts of all members, and the alerts for your organisation: recalls, overdue
+    """Show rejected attempts of all members, and the alerts for your organization: recalls, overdue
     shipments, expiry, temperature excursions, suspect goods, open verification requests."""
 
     async def act(session: Session) -> dict[str, Any]:

@@ -104,7 +104,7 @@ def register(  # noqa: PLR0913 - one for each option
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
-    """The wallet's organisation, and the wallet itself if it is not the organisation's service."""
+    """The wallet's organization, and the wallet itself if it is not the organization's service."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization
@@ -170,7 +170,7 @@ def party() -> None:
 @click.argument("gln")
 @administrator_command
 def register_party(invocation: Invocation, gln: str) -> None:
-    """Register a Global Location Number of your organisation, as its administrator."""
+    """Register a Global Location Number of your organization, as its administrator."""
     wanted = _gln(gln)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -190,7 +190,7 @@ def register_party(invocation: Invocation, gln: str) -> None:
 @click.argument("gln")
 @member_command
 def show_party(invocation: Invocation, gln: str) -> None:
-    """Show the organisation to which a Global Location Number belongs."""
+    """Show the organization to which a Global Location Number belongs."""
     wanted = _gln(gln)
 
     async def act(session: Session) -> dict[str, Any]:

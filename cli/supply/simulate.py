@@ -60,7 +60,7 @@ class Tally:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An organisation that captures: its wallet, at its node."""
+    """An organization that captures: its wallet, at its node."""
 
     endpoint: Endpoint
     api: Api

@@ -1,4 +1,4 @@
-"""Category keys: K(owner, category, author organisation, epoch), which encrypts the keys of
+"""Category keys: K(owner, category, author organization, epoch), which encrypts the keys of
 contents.
 
 K is sealed to each of its readers; all these seals are one attachment, whose hash is on the chain.
@@ -41,7 +41,7 @@ class CategoryKey(Redacted, frozen=True):
 
 
 class Recipient(Record, frozen=True):
-    """Somebody to whom a key is sealed: a principal, or an organisation under its
+    """Somebody to whom a key is sealed: a principal, or an organization under its
     `organization_owner`. A patient who has no `key` yet gets no seal."""
 
     id: PrincipalId
@@ -147,7 +147,7 @@ def open_category_key(
         raise NotForUs(
             "key.not_sealed_to_us",
             "the category key is sealed to others",
-            "ask the author organisation for access",
+            "ask the author organization for access",
         )
     for sealed, key in ours:
         try:

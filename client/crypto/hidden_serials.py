@@ -1,4 +1,4 @@
-"""Hidden serial numbers in a wallet: the product keys of its organisation, and the names of packs
+"""Hidden serial numbers in a wallet: the product keys of its organization, and the names of packs
 on the chain. The node is asked by tag; it never sees a hidden serial number."""
 
 from chain.errors import InvalidMessage
@@ -14,7 +14,7 @@ from client.wallets.wallet import Wallet
 
 class ProductKeys:
     """Asks a node once for each product, and opens keys that are sealed to the wallet or to its
-    organisation. Raises `Tampered` for an attachment with a wrong hash or seal."""
+    organization. Raises `Tampered` for an attachment with a wrong hash or seal."""
 
     def __init__(self, api: Api, wallet: Wallet, chain_id: str) -> None:
         self._api = api

@@ -1,7 +1,7 @@
-"""The key for a product's hidden serial numbers, sealed to the organisations that may identify its
+"""The key for a product's hidden serial numbers, sealed to the organizations that may identify its
 packs.
 
-The manufacturer creates it once; with it, each organisation computes the same tags from the serial
+The manufacturer creates it once; with it, each organization computes the same tags from the serial
 numbers on its packs (`client.epcis.facts.hidden_serial`). The chain has only the hash of each
 attachment.
 """
@@ -108,12 +108,12 @@ def sealed_to(product: Mapping[str, Any], organization: str | None) -> str | Non
 
 
 def not_shared(gtin: str, manufacturer: str = "the manufacturer") -> NotForUs:
-    """The error for an organisation that does not have the key of the product `gtin`."""
+    """The error for an organization that does not have the key of the product `gtin`."""
     return NotForUs(
         "product.key_not_shared",
         f"the serial numbers of product {gtin} are hidden, and its key is not sealed to us",
         f"ask {manufacturer} for it: medlock supply product share {gtin} MEMBER; where your"
-        " organisation has it, its service's wallet opens it",
+        " organization has it, its service's wallet opens it",
     )
 
 

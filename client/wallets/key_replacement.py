@@ -39,7 +39,7 @@ def pending_card(wallet: Wallet) -> GenesisPrincipal:
 
 
 def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
-    """`wallet` with a new key for its organisation, as the last of `organization_keys`."""
+    """`wallet` with a new key for its organization, as the last of `organization_keys`."""
     return replace(wallet, organization_keys=_one_more(wallet.organization_keys, random))
 
 
@@ -59,7 +59,7 @@ def settled(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 
 def organization_settled(wallet: Wallet, current: EncryptionKey) -> Wallet:
-    """`wallet` with the organisation's `current` key in use, if it has that key."""
+    """`wallet` with the organization's `current` key in use, if it has that key."""
     return replace(wallet, organization_keys=_first(current, wallet.organization_keys))
 
 

@@ -1,6 +1,6 @@
 """A wallet: the keys of one principal, in a file that is encrypted with a passphrase.
 
-Also contains category keys, which only this principal's organisation may know. In memory a wallet
+Also contains category keys, which only this principal's organization may know. In memory a wallet
 is a value; a change creates another value, which replaces the file atomically. Its representation
 is empty; `show_document` and `card` contain what may be shown.
 
@@ -46,7 +46,7 @@ _Seed = Annotated[bytes, Meta(min_length=32, max_length=32)]
 class Wallet(Redacted, frozen=True):
     """`organization` is None for a patient's own wallet. The keys in use come first.
 
-    `organization_keys` open what is sealed to the organisation; a gateway's wallet has them.
+    `organization_keys` open what is sealed to the organization; a gateway's wallet has them.
     `pending_signing_seeds` wait for the ledger to accept them (`client.wallets.key_replacement`).
     """
 
@@ -68,7 +68,7 @@ class Wallet(Redacted, frozen=True):
 
     @property
     def author(self) -> bytes:
-        """The id under which it writes records: its organisation's, or a patient's own."""
+        """The id under which it writes records: its organization's, or a patient's own."""
         if self.organization is None:
             return self.principal
         return organization_owner(self.organization)

@@ -24,8 +24,8 @@ from node.api.server.routing import Route, answers
 
 
 class FlaggedAccess(Record, frozen=True):
-    """An access with its reader's `name`, if the organisation knows it. Only what people read has
-    `flags`: the organisation has `no_encounter` with the patient within 30 days; the patient has
+    """An access with its reader's `name`, if the organization knows it. Only what people read has
+    `flags`: the organization has `no_encounter` with the patient within 30 days; the patient has
     the name of a `colleague`; reader and patient have the `same_family_name`."""
 
     logged: AccessDocument
@@ -41,7 +41,7 @@ class FlaggedAccessPage(Record, frozen=True):
 
 
 class GivenKeys(Record, frozen=True):
-    """An activation or a recovery with its signer's `name`, if the organisation knows it."""
+    """An activation or a recovery with its signer's `name`, if the organization knows it."""
 
     given: GivenKeysEntry
     name: str | None
@@ -55,7 +55,7 @@ class GivenKeysPage(Record, frozen=True):
 
 
 async def accesses(call: Call) -> web.Response:
-    """What the staff of the gateway's organisation has read, oldest first."""
+    """What the staff of the gateway's organization has read, oldest first."""
     gateway = gateway_of(call)
     member = _own_organization(call)
     await gateway.indexed()
@@ -78,7 +78,7 @@ async def accesses(call: Call) -> web.Response:
 
 
 async def given_keys(call: Call) -> web.Response:
-    """The activations and recoveries that the staff of the gateway's organisation has signed."""
+    """The activations and recoveries that the staff of the gateway's organization has signed."""
     member = _own_organization(call)
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
@@ -93,13 +93,13 @@ async def given_keys(call: Call) -> web.Response:
 
 
 def _own_organization(call: Call) -> str:
-    """The gateway's organisation. Raises `Problem` (403) unless it is the caller's."""
+    """The gateway's organization. Raises `Problem` (403) unless it is the caller's."""
     member = gateway_of(call).submitter.member
     if call.authenticated.member != member:
         raise Problem(
             403,
             "auth.organization",
-            "only its own privacy officers see the names of an organisation's staff",
+            "only its own privacy officers see the names of an organization's staff",
             fix=f"ask the node of {call.authenticated.member}",
         )
     return member

@@ -46,7 +46,7 @@ async def prepare_service_keys(call: Call) -> web.Response:
 
 
 async def prepare_organization_key(call: Call) -> web.Response:
-    """A new key for the organisation."""
+    """A new key for the organization."""
     return await _prepared(call, _for_administrator(call).prepare_organization_key())
 
 
@@ -63,7 +63,7 @@ def _for_administrator(call: Call) -> ServiceKeys:
             403,
             "auth.administrator",
             "only an administrator has the gateway make new keys",
-            fix="sign in as an administrator of this organisation",
+            fix="sign in as an administrator of this organization",
         )
     return gateway_of(call).service_keys
 
@@ -110,7 +110,7 @@ KEY_ROUTES: Final = (
         "GET",
         "/v1/gateway/staff-names",
         "listStaffNames",
-        "The names of the organisation's staff",
+        "The names of the organization's staff",
         names,
         _OPERATE,
         answers(StaffNameList),

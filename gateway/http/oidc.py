@@ -1,4 +1,4 @@
-"""The routes by which a browser signs in with the organisation's OpenID Connect provider.
+"""The routes by which a browser signs in with the organization's OpenID Connect provider.
 
 They need no access token: a ticket or a session's token in the body takes its place. No cookie is
 involved, so another site cannot use them in somebody's name.
@@ -139,7 +139,7 @@ def _sessions(call: Call) -> Iterator[StaffSessions]:
         raise Problem(401, "oidc.not_accepted", detail, fix="sign in again") from None
     except NoRole:
         detail = "the account has no role that permits this"
-        fix = "ask whoever manages the organisation's accounts for the role"
+        fix = "ask whoever manages the organization's accounts for the role"
         raise Problem(403, "oidc.no_role", detail, fix=fix) from None
     except ProviderError as error:
         _LOG.warning("staff cannot sign in with the identity provider: %s", error)
@@ -155,7 +155,7 @@ OIDC_ROUTES: Final = (
         "GET",
         _BASE,
         "getIdentityProvider",
-        "The OpenID Connect provider of the organisation's staff",
+        "The OpenID Connect provider of the organization's staff",
         provider,
         PUBLIC,
         answers(ProviderDocument),

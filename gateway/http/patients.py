@@ -131,7 +131,7 @@ async def duplicates(call: Call) -> web.Response:
             "search.no_person",
             "people ask about a patient, not about all patients",
             field="query.patient",
-            fix="name the patient; the organisation's service lists all",
+            fix="name the patient; the organization's service lists all",
         )
     _log_search(call, "for duplicates of a patient")
     known = gateway_of(call).known_patients

@@ -1,4 +1,4 @@
-"""The routes about recalls that need the organisation's keys, which its staff do not have."""
+"""The routes about recalls that need the organization's keys, which its staff do not have."""
 
 import logging
 from typing import Annotated, Final
@@ -62,7 +62,7 @@ class MatchPage(Record, frozen=True):
 
 
 async def patients(call: Call) -> web.Response:
-    """Which of the candidates got recalled goods from the organisation. No name is kept."""
+    """Which of the candidates got recalled goods from the organization. No name is kept."""
     gateway = gateway_of(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = from_document(Candidates, parse_json(body)).patients
@@ -114,7 +114,7 @@ RECALL_ROUTES: Final = (
         "POST",
         "/v1/recalls/{id}/patients",
         "findRecallPatients",
-        "Which of the listed patients got recalled goods from the organisation",
+        "Which of the listed patients got recalled goods from the organization",
         patients,
         # The answer is about patients, so the right to query goods is not enough.
         fhir("rs", "Patient"),
@@ -131,7 +131,7 @@ RECALL_ROUTES: Final = (
         "GET",
         "/v1/recalls/{id}/note",
         "readRecallNote",
-        "Open the note of a recall, for the organisation's staff",
+        "Open the note of a recall, for the organization's staff",
         note,
         scoped(Scope.EPCIS_QUERY),
         answers(NoteDocument),

@@ -1,9 +1,9 @@
-"""The routes by which staff read with their own wallets what is sealed to their organisation.
+"""The routes by which staff read with their own wallets what is sealed to their organization.
 
 The gateway has the key. For a clinician it decides, logs the access in their name and opens the
 record, exactly as for a FHIR read. For a privacy officer it opens notes: the reason of an emergency
-and of a dispute is sealed to the organisation that has to judge it. The only notes that it opens
-for others are patients' answers to the organisation's care plans.
+and of a dispute is sealed to the organization that has to judge it. The only notes that it opens
+for others are patients' answers to the organization's care plans.
 """
 
 from http import HTTPStatus
@@ -112,7 +112,7 @@ async def note(call: Call) -> web.Response:
 
 
 async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
-    """True if the note came with the answer to a care plan of the caller's organisation, and the
+    """True if the note came with the answer to a care plan of the caller's organization, and the
     caller may know of the patient."""
     plans = await ask(call, lambda state: care_plans_of(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
@@ -165,7 +165,7 @@ RECORD_ROUTES: Final = (
         "GET",
         "/v1/patients/{owner}/notes/{hash}",
         "readNote",
-        "Open a note to the organisation: any for privacy officers, else answers to its care plans",
+        "Open a note to the organization: any for privacy officers, else answers to its care plans",
         note,
         Access(frozenset({Scope.LEDGER_AUDIT}), fhir=FhirNeed("r", "CarePlan")),
         answers(NoteDocument),

@@ -1,1 +1,1 @@
-"""The vault, the organisation's category keys in it, and to whom they are released."""
+"""The vault, the organization's category keys in it, and to whom they are released."""

@@ -1,4 +1,4 @@
-"""The keys of former members whose successor the organisation is (docs/adr/0049).
+"""The keys of former members whose successor the organization is (docs/adr/0049).
 
 They stay in their attachments on the chain. The category keys that they open are only sealed to
 readers and never stored, so our own readers need a logged access and a release like all others.
@@ -18,7 +18,7 @@ from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
-from ledger.governance import queries
+from ledger.governance import governance_queries
 from ledger.governance.succession import former_member
 from ledger.ids import organization_owner
 from ledger.schema.consortium import OrganizationRelease
@@ -92,7 +92,7 @@ class Inheritance:
     def _acceptable(self, offer: HandoverOffer) -> str | None:
         """The member that makes `offer`, if it is to us, waits for us and is good."""
         state = decoded(self._submitter.backend.store.state)
-        proposal = queries.proposal(state, offer.proposal)
+        proposal = governance_queries.proposal(state, offer.proposal)
         latest = state.read(handover_key(offer.proposal), HANDOVER)
         assert proposal is not None, "an offer names a proposal that exists"
         assert isinstance(proposal.subject, OrganizationRelease), "and that releases a member"

@@ -1,4 +1,4 @@
-"""Releases category keys to other organisations whose accesses are on the chain.
+"""Releases category keys to other organizations whose accesses are on the chain.
 
 The access is committed before the key is released, and no person is involved. The same holds for
 emergencies: the node of the patient's hospital releases the key of the summary that it wrote. A
@@ -41,8 +41,8 @@ class DueRelease(NamedTuple):
 
 
 class KeyReleaser:
-    """A `gateway.follower.BlockConsumer`. Handles other organisations' accesses to what our
-    organisation wrote."""
+    """A `gateway.follower.BlockConsumer`. Handles other organizations' accesses to what our
+    organization wrote."""
 
     name = "release"
     kinds: frozenset[type[Action]] = frozenset({AccessLog})
@@ -75,7 +75,7 @@ class KeyReleaser:
             await self._release([one])
 
     def _warn(self, emergencies: Sequence[bytes]) -> None:
-        """Logs which other organisations had opened unusually many emergencies."""
+        """Logs which other organizations had opened unusually many emergencies."""
         recent: dict[str, int] = {}
         with self._submitter.backend.store.snapshot() as state:
             for each in emergencies:
@@ -101,7 +101,7 @@ class KeyReleaser:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
-            # A release is for an organisation, not for one of its readers.
+            # A release is for an organization, not for one of its readers.
             found: dict[tuple[CategoryName, bytes], DueRelease] = {}
             inherited = self._inheritance.authors(state)
             for each in accesses:

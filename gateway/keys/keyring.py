@@ -1,6 +1,6 @@
-"""Finds category keys: in the vault, or sealed to the organisation on the chain.
+"""Finds category keys: in the vault, or sealed to the organization on the chain.
 
-Keeps what it finds. Must not know who may read: a key that is sealed to the organisation is its
+Keeps what it finds. Must not know who may read: a key that is sealed to the organization is its
 own, and reads are decided and logged elsewhere.
 """
 
@@ -26,7 +26,7 @@ CLOSED_MAX: Final = 65_536
 
 
 class Keyring:
-    """The keys that the organisation has, or can open."""
+    """The keys that the organization has, or can open."""
 
     def __init__(self, submitter: Submitter, vault: Vault) -> None:
         self._submitter = submitter
@@ -41,7 +41,7 @@ class Keyring:
         """The key of that name; None if it is sealed to others only, or its attachment is not on
         this node.
 
-        Looks in the vault, then in the epoch's seals, then for a release to this organisation.
+        Looks in the vault, then in the epoch's seals, then for a release to this organization.
         Raises `Tampered` if it is sealed to us but does not open. Works without the database.
         """
         return await self._submitter.backend.in_thread(lambda: self.search(name))

@@ -1,4 +1,4 @@
-"""Gives a patient who has new keys everything that our organisation or its predecessors have
+"""Gives a patient who has new keys everything that our organization or its predecessors have
 written about them.
 
 Each epoch that has records is sealed to the new encryption key. No private key of the patient is

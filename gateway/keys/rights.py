@@ -61,7 +61,7 @@ class ReleasedKey(NamedTuple):
 
 
 def reader_of(access: AccessEntry) -> bytes:
-    """To whom a key is released: an organisation's owner id, or a proxy's own id."""
+    """To whom a key is released: an organization's owner id, or a proxy's own id."""
     if access.organization is None:
         return access.actor
     return organization_owner(access.organization)

@@ -21,7 +21,7 @@ The order of a rotation, under one lock:
 
 What a crash leaves:
 - before 3: nothing; the follower's cursor is behind, so the block comes again;
-- between 3 and 4: the key is on the chain, sealed to this organisation, and `Keyring` finds it;
+- between 3 and 4: the key is on the chain, sealed to this organization, and `Keyring` finds it;
 - after 4: nothing to do; when the block comes again, no epoch is overdue.
 """
 
@@ -279,7 +279,7 @@ def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Re
     patient = queries.principal(state, name.owner)
     assert patient is not None, "only patients' categories are rotated"
     found = {name.owner: Recipient(name.owner, patient.encryption_key)}
-    # The author too, which is this organisation: after a crash the chain is where it finds the key.
+    # The author too, which is this organization: after a crash the chain is where it finds the key.
     for owner in (name.author, *standing_readers(state, name, at_ms)):
         member = queries.organization_of_owner(state, owner)
         organization = None if member is None else queries.organization(state, member)

@@ -37,7 +37,7 @@ UpdateWallet: TypeAlias = Callable[[Callable[[Wallet], Wallet]], Wallet]
 
 class KeysDocument(Record, frozen=True):
     """Whether the gateway has the keys that the ledger names for its `service` and its
-    organisation. The times are those of the last replacement of the organisation's key; when
+    organization. The times are those of the last replacement of the organization's key; when
     `overlap` has become false, the old key opens nothing that is written."""
 
     service: PrincipalId
@@ -65,7 +65,7 @@ class ServiceKeys:
         return pending_card(await self._change(lambda it: with_pending_keys(it, random)))
 
     async def prepare_organization_key(self) -> EncryptionKey:
-        """A new key for the organisation, durable at return. Raises `Busy`, `WalletError`, and
+        """A new key for the organization, durable at return. Raises `Busy`, `WalletError`, and
         `Rejected` if the ledger would not take it yet."""
         submitter = self._submitter
 

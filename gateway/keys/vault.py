@@ -46,7 +46,7 @@ _LIKENESS: Final = 1
 
 
 class PatientEntry(Redacted, frozen=True):
-    """Whom a `version` of a Patient record is about. `is_ours`: our organisation wrote it."""
+    """Whom a `version` of a Patient record is about. `is_ours`: our organization wrote it."""
 
     record: RecordId
     version: Version
@@ -64,7 +64,7 @@ class Vault(Cursors):
     return, or with the caller's transaction."""
 
     def __init__(self, database: Database, author: bytes) -> None:
-        """`author` is our organisation's owner id."""
+        """`author` is our organization's owner id."""
         super().__init__(database)
         database.declare(SCHEMA)
         self.database = database
@@ -171,11 +171,11 @@ class Vault(Cursors):
         return next((each for each in found if each.record == record), None)
 
     def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
-        """The Patient records of our organisation for `owner`, and whom each is about."""
+        """The Patient records of our organization for `owner`, and whom each is about."""
         return tuple((each.record, each.person) for each in self._ours(owner))
 
     def patients_numbered(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
-        """The Patient records of our organisation that have `number` now, and whom each is
+        """The Patient records of our organization that have `number` now, and whom each is
         about."""
         found = self._entries(
             "SELECT tag, sealed FROM person_term JOIN person USING (tag) "
@@ -273,7 +273,7 @@ def open_vault(
 ) -> Vault:
     """The vault of the node in `directory`, or in the PostgreSQL database at `url`.
 
-    `passphrase` opens DIR/keys, `author` is the organisation's owner id. Raises `OperatorError`:
+    `passphrase` opens DIR/keys, `author` is the organization's owner id. Raises `OperatorError`:
     E009 and E010 for the key, E029 for files of an earlier version. Does not connect yet.
     """
     folder = directory / GATEWAY_FOLDER

@@ -1,1 +1,1 @@
-"""Staff sign in with their organisation's OpenID Connect provider (ADR 0042)."""
+"""Staff sign in with their organization's OpenID Connect provider (ADR 0042)."""

@@ -20,8 +20,8 @@ from gateway.submitter import Submitter
 from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX, may_lease
 from ledger.schema.identity import SIGNING_KEYS_MAX, KeyLease, LeasedKind
-from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable
+from limits.usage import Filler, Usage
 
 LEASE_MS: Final = LEASE_MS_MAX - 30_000
 """Short enough to have ended in time at a node whose clock is behind."""
@@ -120,10 +120,10 @@ class StaffSessions:
                 ):
                     await self._commit(KeyLease(last.principal, last.kind, last.signing_key, 0))
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How many sessions there are."""
         held = len(self._sessions)
-        return Occupancy("staff sessions", Filler.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
+        return Usage("staff sessions", Filler.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
 
     async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
         # Counted from before the provider is asked, so that no delay makes a lease end later.

@@ -20,7 +20,7 @@ ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
 
 
 class AccessFlags:
-    """For one request. `staff` are the names of the organisation's people. Blocks."""
+    """For one request. `staff` are the names of the organization's people. Blocks."""
 
     def __init__(self, catalogue: Catalogue, staff: Iterable[str]) -> None:
         self._catalogue = catalogue

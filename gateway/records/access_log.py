@@ -20,7 +20,7 @@ from ledger.ids import access_id
 from ledger.rules import weight_of
 from ledger.schema.consent import AccessLog
 from limits.budget import FairBudget
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from node.backend import Busy
 
 COMMIT_S: Final = 5.0
@@ -97,9 +97,9 @@ class AccessLogger:
             for actor, count in actors.items():
                 self._places.give_back((actor,), count)
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How many accesses are to be logged."""
-        return self._places.occupancy("accesses to log", Filler.CALLERS)
+        return self._places.usage("accesses to log", Filler.CALLERS)
 
     async def _log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
         call = _Call()

@@ -144,7 +144,7 @@ class Eraser:
         try:
             await submitter.commit(builder)
         except Rejected as refusal:
-            # We attested it before a restart, or the organisation no longer stores data.
+            # We attested it before a restart, or the organization no longer stores data.
             _LOG.info("the ledger refused the attestation of an erasure: %s", refusal.code)
         else:
             _LOG.info("attested an erasure")

@@ -25,7 +25,7 @@ from ledger.access.local_log import EMPTY, LOCAL_ACCESS, local_access, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import Deferred
 from limits.budget import FairBudget
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreMissing
 from storage.marks import HighWaterMark, Mark
@@ -48,7 +48,7 @@ _BLANK: Final = bytes(_HEAD_BYTES)
 
 
 class LocalLogBroken(Exception):  # noqa: N818 - says what is the matter
-    """The log differs from what was written. `line` counts from 1, over the organisation's whole
+    """The log differs from what was written. `line` counts from 1, over the organization's whole
     log."""
 
     code: Final = "local_log.broken"
@@ -131,9 +131,9 @@ class LocalLog:
         self._lines.append(line)
         self._room.take((line.action.actor,), _size(line))
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How full the file is."""
-        return self._room.occupancy("local log", Filler.CALLERS)
+        return self._room.usage("local log", Filler.CALLERS)
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         """The lines that the chain, whose state of this log is `known`, does not have yet, in

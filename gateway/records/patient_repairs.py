@@ -1,6 +1,6 @@
 """Merges two records of one person, and separates two people who share one pseudonym.
 
-A separation first ends the keys that both could read, on the chain. Then what this organisation
+A separation first ends the keys that both could read, on the chain. Then what this organization
 wrote about the other person is put again under their pseudonym, with all versions, and erased where
 it was. If that is interrupted, the same call goes on with what is left, once it names the other
 person: new ids follow from the old ones, so references between the records hold.
@@ -160,7 +160,7 @@ class PatientRepairs:
         return new_record_id(other, hmac.digest(secret, other + record, "sha256")[:16])
 
     def _records(self, patient: bytes, chosen: Collection[bytes]) -> list[_Record]:
-        """What our organisation wrote about `patient`."""
+        """What our organization wrote about `patient`."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             if chosen and is_held(state, patient, None):

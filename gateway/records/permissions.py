@@ -30,7 +30,7 @@ _PATIENT: Final[PrincipalKind] = "patient"
 
 @dataclass(frozen=True, slots=True)
 class Requester:
-    """Who of the gateway's organisation reads, and for what purpose."""
+    """Who of the gateway's organization reads, and for what purpose."""
 
     principal: bytes
     purpose: Purpose
@@ -40,7 +40,7 @@ class Requester:
 class Group:
     """All records of one owner with the same category and author.
 
-    `decision` is for the whole group; None if the owner is an organisation, whose records every
+    `decision` is for the whole group; None if the owner is an organization, whose records every
     member may read. If it denies, `singly` is true if some of the records may still be permitted,
     because a consent is for a data period.
     """
@@ -69,7 +69,7 @@ class Basis:
 class ReadPlan:
     """A version that may be read. `entry` is that version, and has a content.
 
-    `basis` is None for an organisation's own record, whose reads are not logged. `at_once`: the
+    `basis` is None for an organization's own record, whose reads are not logged. `at_once`: the
     access is logged for the whole category and author instead of this record.
     """
 
@@ -86,7 +86,7 @@ class Permissions:
     """Evaluates one requester, in one state, for one time."""
 
     def __init__(self, state: StateReader, requester: Requester, member: str, at_ms: int) -> None:
-        """`member` is the requester's organisation, `at_ms` the time of the next block."""
+        """`member` is the requester's organization, `at_ms` the time of the next block."""
         self._state = decoded(state)
         self._requester = requester
         self._member = member
@@ -98,7 +98,7 @@ class Permissions:
 
     def groups(self, owner: bytes) -> tuple[Group, ...]:
         """Every group of `owner`, including denied ones. Raises `Unknown` if there is no such
-        patient or organisation."""
+        patient or organization."""
         if owner not in self._groups:
             self._check_known(owner)
             self._groups[owner] = {
@@ -231,7 +231,7 @@ class Permissions:
     # Decisions.
 
     def decision(self, record: bytes) -> Decision | None:
-        """The decision on the current version of `record`; None for an organisation's own record,
+        """The decision on the current version of `record`; None for an organization's own record,
         which every member may read. Raises `Unknown`."""
         target = target_of(self._state, record)
         if target is None:
@@ -253,12 +253,12 @@ class Permissions:
         return patient_queries.decision(self._state, self._actor, target, purpose, self._at_ms)
 
     def _refusal(self, target: Target) -> Decision | None:
-        """For organisations' own records: a decision if this requester may read none of them."""
+        """For organizations' own records: a decision if this requester may read none of them."""
         why = refused(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 
     def _is_own(self, owner: bytes) -> bool:
-        """True if `owner` is an organisation."""
+        """True if `owner` is an organization."""
         return queries.organization_of_owner(self._state, owner) is not None
 
 

@@ -26,11 +26,11 @@ from ledger.schema.fields import Purpose
 from ledger.state import DecodedState
 
 ANY_STAFF: Final = b""
-"""Stands for everybody of the organisation whom none of the patient's consents names."""
+"""Stands for everybody of the organization whom none of the patient's consents names."""
 END_MS: Final = (1 << 43) - 1
 """Later than every block (the year 2248), and small enough to be part of a 63-bit number."""
 GRANTEES_MAX: Final = 4_096
-"""Grantees of one patient among whom the organisation's clinicians are looked for."""
+"""Grantees of one patient among whom the organization's clinicians are looked for."""
 _DECISION_COST: Final = 10
 """What a decision costs apart from its consents, each of which costs 1."""
 

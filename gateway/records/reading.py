@@ -1,6 +1,6 @@
 """Reads records through the gateway: decided by the ledger, logged on the chain, then opened.
 
-The only way from a requester to plaintext. Without a quorum, only what the organisation wrote
+The only way from a requester to plaintext. Without a quorum, only what the organization wrote
 itself and the summaries of an open emergency can be read, after a line in the local log is on disk;
 the chain commits it later. Must not know HTTP or what is in a record.
 """
@@ -41,7 +41,7 @@ PIECE_BYTES: Final = 1 << 20
 class Opened:
     """A version of a record in plaintext: `content` is what its author sealed, byte for byte.
 
-    `access` and `transaction` name the logged access on the chain; None for an organisation's own
+    `access` and `transaction` name the logged access on the chain; None for an organization's own
     record, and for an access that is only in the local log so far.
     """
 
@@ -107,12 +107,12 @@ class AuditedReader:
             yield Permissions(state, requester, self._submitter.member, at_ms)
 
     async def groups(self, requester: Requester, owner: bytes) -> tuple[Group, ...]:
-        """Every category and author of `owner` (a patient, or an organisation by its owner id) with
+        """Every category and author of `owner` (a patient, or an organization by its owner id) with
         the decision for `requester`, including denials. Raises `Unknown`."""
         return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
-        """The decision on the current version of `record`; None for an organisation's own, which
+        """The decision on the current version of `record`; None for an organization's own, which
         every member may read. Raises `Unknown`."""
         return await self._evaluate(requester, lambda permissions: permissions.decision(record))
 
@@ -278,7 +278,7 @@ class AuditedReader:
             refusal = Unavailable(busy.code, busy.cause, busy.retry_after_s)
             return dict.fromkeys(plans, refusal)
         except InvalidMessage as invalid:
-            cause = "the ledger refuses log entries of this organisation's service"
+            cause = "the ledger refuses log entries of this organization's service"
             return dict.fromkeys(plans, Unavailable(invalid.code, cause))
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadRefused] = {}
         for (_, covered), outcome in zip(claims, outcomes, strict=True):

@@ -1,6 +1,6 @@
-"""The catalogue: an index of the records that this organisation may search.
+"""The catalogue: an index of the records that this organization may search.
 
-Contains the current versions of what the organisation wrote, of organisations' own records, and of
+Contains the current versions of what the organization wrote, of organizations' own records, and of
 what it has opened of others. Being in the index gives no right: every search checks the permissions
 of its caller again. The index is in the gateway's database, is never replicated, and can be rebuilt
 from the chain. Must not know HTTP.
@@ -192,7 +192,7 @@ class Catalogue:
             return self._index.ending_in(rows, suffix)
 
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
-        """What is indexed of the resources of one type that our organisation wrote about
+        """What is indexed of the resources of one type that our organization wrote about
         `patients`, without a check of permissions."""
         own = self._submitter.owner
         with self._reading() as rows:
@@ -300,7 +300,7 @@ class Catalogue:
                 self._written.notify_all()
 
     async def index(self, records: Sequence[bytes], height: int = 0, *, anew: bool = False) -> None:
-        """Opens and indexes those of `records` that the organisation may index and, unless `anew`,
+        """Opens and indexes those of `records` that the organization may index and, unless `anew`,
         that are not in the catalogue yet; withdraws outdated versions. See `add` for `height`.
 
         Raises `Busy` if a content or its sealed key is not on this node yet.
@@ -314,7 +314,7 @@ class Catalogue:
                 await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
 
     async def rebuild(self) -> int:
-        """Indexes anew what the organisation may open without a log entry; returns the number of
+        """Indexes anew what the organization may open without a log entry; returns the number of
         records in the index. Searches find everything meanwhile. A record on which this fails is
         logged and left as it is."""
         after = b""
@@ -383,7 +383,7 @@ class Catalogue:
         return wanted, outdated
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
-        """True for what our organisation wrote, and for organisations' own records, which every
+        """True for what our organization wrote, and for organizations' own records, which every
         member may open without a log entry."""
         if entry.organization == self._submitter.member:
             return True
@@ -424,7 +424,7 @@ def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
 def _listing(state: DecodedState, item: CatalogueItem, entry: bytes | None) -> Listing:
     owner = owner_of(item.record)
     public = owner == item.author and queries.organization_of_owner(state, owner) is not None
-    # Every member reads organisations' own records without a log entry: none is about a patient.
+    # Every member reads organizations' own records without a log entry: none is about a patient.
     if public and item.resource and item.resource["resourceType"] not in SHAREABLE_TYPES:
         entry = None
     return Listing(

@@ -22,7 +22,7 @@ AT_ONCE_RECORDS: Final = 64
 LAG_S: Final = 0.05
 """How long to wait before a new block is indexed: nobody waits for records written another way."""
 SENDERS_MAX: Final = 65_536
-"""Senders whose organisation is remembered."""
+"""Senders whose organization is remembered."""
 SHARE: Final = 20
 """For larger blocks, one part in this many of the time is spent on indexing."""
 
@@ -39,7 +39,7 @@ class CatalogueUpdater:
     def __init__(
         self, catalogue: Catalogue, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
-        """`member` is our organisation. Blocks up to the height that is `awaited` by requests are
+        """`member` is our organization. Blocks up to the height that is `awaited` by requests are
         indexed without pauses."""
         self._catalogue = catalogue
         self._backend = backend
@@ -52,7 +52,7 @@ class CatalogueUpdater:
         return any(True for _ in _changes(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Indexes the records of `block` that the organisation may index."""
+        """Indexes the records of `block` that the organization may index."""
         await self._look_up_senders(block)
         records = [
             change.record
@@ -68,7 +68,7 @@ class CatalogueUpdater:
                 await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
 
     def _may_concern_us(self, sender: bytes, change: Change) -> bool:
-        """False for another organisation's new record about a patient. These are most records of a
+        """False for another organization's new record about a patient. These are most records of a
         busy chain, and each would cost a read of the state."""
         organization = self._organizations[sender]
         if organization == self._member or not isinstance(change, RecordPut):
@@ -76,7 +76,7 @@ class CatalogueUpdater:
         return owner_of(change.record) == organization_owner(organization)
 
     async def _look_up_senders(self, block: FollowedBlock) -> None:
-        """Remembers the senders' organisations, which never change."""
+        """Remembers the senders' organizations, which never change."""
         senders = dict.fromkeys(each.sender for each in block.actions)
         unknown = [each for each in senders if each not in self._organizations]
         if not unknown:

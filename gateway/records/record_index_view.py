@@ -41,7 +41,7 @@ class View:
         self, query: Query, position: Position | None = None, *, patients: bool = True
     ) -> Found:
         """The page of `query` at `position`, among what the requester may see; without `patients`
-        only among what belongs to organisations."""
+        only among what belongs to organizations."""
         return self._search(patients=patients).find(query, position)
 
     def history(
@@ -61,7 +61,7 @@ class View:
         return self._search().owners(query, limit)
 
     def is_organizations(self, owner: bytes) -> bool:
-        """True if `owner` is an organisation, and so what it owns is about no patient."""
+        """True if `owner` is an organization, and so what it owns is about no patient."""
         return queries.organization_of_owner(self.state, owner) is not None
 
     def everything(

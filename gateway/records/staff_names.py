@@ -1,7 +1,7 @@
 """Tells patients the names of the staff who read their records.
 
 The names come from a file that the operator writes, or from the identity provider: the chain knows
-people by random ids. When somebody of our organisation has read a patient's data for the first
+people by random ids. When somebody of our organization has read a patient's data for the first
 time, their name is sealed to the patient, and to those who act for the patient; and again when the
 patient has new keys.
 """
@@ -132,7 +132,7 @@ class ReaderIntroducer:
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Names the readers of our organisation to patients who do not know them."""
+        """Names the readers of our organization to patients who do not know them."""
         due = await self._submitter.backend.in_thread(lambda: self._look(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]

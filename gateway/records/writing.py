@@ -1,6 +1,6 @@
 """Writes records, whatever they contain.
 
-A record is sealed under the current epoch of the organisation's category key. If somebody who has
+A record is sealed under the current epoch of the organization's category key. If somebody who has
 lost the right to read holds that epoch's key, it is rotated first. If the epoch ends before the
 transaction is committed, the content is sealed again, once. Must not know FHIR.
 """
@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 class Destination(NamedTuple):
     """Where a record is written: its owner, and the category; None means the general category.
-    `readers` are the members to whom the key of one of the organisation's own categories is sealed;
+    `readers` are the members to whom the key of one of the organization's own categories is sealed;
     None means all."""
 
     owner: bytes
@@ -125,8 +125,8 @@ class RecordWriter:
         self._renewed: dict[Destination, frozenset[str]] = {}
 
     async def key_for(self, owner: bytes, category: bytes | None = None) -> CategoryKey:
-        """The key under which the organisation may write for `owner` now: the current epoch of the
-        general category, or of `category`. Opens the category if the organisation has not written
+        """The key under which the organization may write for `owner` now: the current epoch of the
+        general category, or of `category`. Opens the category if the organization has not written
         there yet; rotates its key if somebody holds it who must not.
 
         Raises `Rejected` (`owner.unknown`, `scope.erased` …), `NoQuorum`, `Busy`.
@@ -141,7 +141,7 @@ class RecordWriter:
         return None if name is None else await self._keyring.find(name)
 
     async def _renew(self, destination: Destination) -> None:
-        """Opens the next epoch of one of the organisation's own categories if a member that may
+        """Opens the next epoch of one of the organization's own categories if a member that may
         read it has joined since. The ledger itself ends the epochs when a member leaves."""
         backend = self._submitter.backend
         members = frozenset(each.id for each in queries.members(backend.store.state))
@@ -288,7 +288,7 @@ class RecordWriter:
         }
 
     async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
-        """The categories as they are open for the organisation, in any epoch; opens them if
+        """The categories as they are open for the organization, in any epoch; opens them if
         necessary."""
         in_thread = self._submitter.backend.in_thread
         names: dict[Destination, CategoryName] = {}
@@ -363,7 +363,7 @@ class RecordWriter:
 
 
 class _ToOpen(NamedTuple):
-    """A category to which the organisation has not written yet (None for a new category), or one of
+    """A category to which the organization has not written yet (None for a new category), or one of
     its own whose epoch has `ended`."""
 
     category: bytes | None
@@ -380,7 +380,7 @@ class _ToOpen(NamedTuple):
 def _recipients(
     state: DecodedState, destination: Destination, submitter: Submitter
 ) -> tuple[Recipient, ...]:
-    """The patient and our organisation; for the organisation's own categories, their readers."""
+    """The patient and our organization; for the organization's own categories, their readers."""
     owner = destination.owner
     if owner == submitter.owner:
         return tuple(

@@ -68,12 +68,12 @@ from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
-"""What an organisation can read without a quorum: its own records, and emergency summaries whose
+"""What an organization can read without a quorum: its own records, and emergency summaries whose
 keys it has in escrow."""
 
 
 def ask(request: Request, action: AccessRequest) -> None:
-    """A clinician or a service asks a patient for a consent to its organisation."""
+    """A clinician or a service asks a patient for a consent to its organization."""
     if request.organization is None or request.principal.kind not in READER_KINDS:
         raise Rejected("access.not_reader", "request")
     if sender_suspended(request):
@@ -208,7 +208,7 @@ def log(request: Request, action: AccessLog) -> None:
 
 
 def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
-    """Lists the access for the reader's organisation, and drops the oldest if they are too many."""
+    """Lists the access for the reader's organization, and drops the oldest if they are too many."""
     # By a number and not by time, so that the oldest is found without a scan: a block has many
     # accesses, and each scan would read all changes of the block.
     count_key = staff_accesses_key(request.author)
@@ -222,7 +222,7 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:
-    """The reader: the sender, or somebody of its organisation for whom a service signs."""
+    """The reader: the sender, or somebody of its organization for whom a service signs."""
     kind = request.principal.kind
     if kind in PROXY_KINDS:
         if action.actor != request.sender:
@@ -332,7 +332,7 @@ def _was_open(
 
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Requires that the access is the next line of the organisation's local log."""
+    """Requires that the access is the next line of the organization's local log."""
     key = local_log_key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
@@ -367,7 +367,7 @@ def _open_key(access: bytes, entry: DisputeEntry) -> bytes:
 
 
 def resolve(request: Request, action: AccessResolve) -> None:
-    """A privacy officer from outside of the organisation that made the access answers a dispute."""
+    """A privacy officer from outside of the organization that made the access answers a dispute."""
     patient = owner_of(action.access)
     access = request.state.read(access_key(action.access), ACCESS)
     entry = request.state.read(access_dispute_key(action.access), DISPUTE)

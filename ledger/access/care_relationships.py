@@ -1,4 +1,4 @@
-"""Who of an organisation's staff may know that there is anything about a patient.
+"""Who of an organization's staff may know that there is anything about a patient.
 
 Follows from `ledger.access.decision`: whoever could read something for some purpose may know of the
 patient. Privacy officers read no records; they know of the patients whose hospital they work for,
@@ -34,7 +34,7 @@ _PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
 
 def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -> bool:
     """True if `reader`, a member of staff, may know at block time `at_ms` that there is anything
-    about `patient`. Everybody may know what belongs to an organisation."""
+    about `patient`. Everybody may know what belongs to an organization."""
     view = decoded(state)
     if queries.organization_of_owner(view, patient) is not None:
         return True
@@ -60,7 +60,7 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
-    """True if `consent` names `reader` or the organisation they work for. They may see it whatever
+    """True if `consent` names `reader` or the organization they work for. They may see it whatever
     it says: a refusal names the consents behind it."""
     return grantee_of(consent) in {reader, organization_owner(member)}
 
@@ -107,7 +107,7 @@ def _moments(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int |
 
 
 def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[ConsentEntry]:
-    """The consents of a patient that name the reader or their organisation."""
+    """The consents of a patient that name the reader or their organization."""
     for grantee in (actor.principal, _own(actor)):
         listed = state.read(consents_in_force_key(patient, grantee), CONSENTS)
         for consent in listed.consents if listed is not None else ():
@@ -117,7 +117,7 @@ def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[Cons
 
 
 def _own(actor: Actor) -> bytes:
-    assert actor.organization is not None, "staff works for an organisation"
+    assert actor.organization is not None, "staff works for an organization"
     return organization_owner(actor.organization)
 
 

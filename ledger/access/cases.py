@@ -1,4 +1,4 @@
-"""Emergencies, disputes and erasures by organisation and time, for its reports."""
+"""Emergencies, disputes and erasures by organization and time, for its reports."""
 
 from collections.abc import Iterator
 from itertools import islice, takewhile
@@ -45,7 +45,7 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Lists a case that begins with this block under each organisation that it concerns, or
+    """Lists a case that begins with this block under each organization that it concerns, or
     under its successor."""
     entry = ListedCaseEntry(kind, case)
     for member in members:

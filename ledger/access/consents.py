@@ -64,8 +64,8 @@ def grant(request: Request, action: ConsentGrant) -> None:
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
-    """The owner id of the grantee's organisation; the grantee can be a clinician or an
-    organisation."""
+    """The owner id of the grantee's organization; the grantee can be a clinician or an
+    organization."""
     principal = state.read(principal_key(grantee), PRINCIPAL)
     if principal is not None and principal.kind == "clinician":
         return organization_owner(principal.organization)

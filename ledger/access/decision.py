@@ -67,21 +67,21 @@ Why = Literal[
 ]
 WHY: Final[Mapping[Why, str]] = MappingProxyType(
     {
-        "author": "The reader's organisation is the author.",
-        "author.duty_to_treat": "The reader's organisation is the author and has a duty to treat, "
-        "which the patient's denial for the organisation does not stop.",
+        "author": "The reader's organization is the author.",
+        "author.duty_to_treat": "The reader's organization is the author and has a duty to treat, "
+        "which the patient's denial for the organization does not stop.",
         "consent.contradicted": "Equally specific consents contradict each other, and the denial "
         "wins.",
         "consent.denies": "The most specific consent in force denies the access.",
         "consent.permits": "The most specific consent in force permits the access.",
-        "emergency": "The reader's organisation has opened an emergency that is still in force.",
+        "emergency": "The reader's organization has opened an emergency that is still in force.",
         "nothing_permits": "No consent in force fits, and what nothing permits is denied.",
         "patient": "The reader is the patient.",
         "proxy": "The reader is a proxy of the patient, and the appointment covers the access.",
-        "reader.not_permitted_kind": "Only clinicians and services read for their organisation; "
+        "reader.not_permitted_kind": "Only clinicians and services read for their organization; "
         "patients and proxies read for themselves.",
-        "reader.suspended": "The reader, or the reader's organisation, is suspended.",
-        "reader.unknown": "No principal has this id, or it belongs to another organisation.",
+        "reader.suspended": "The reader, or the reader's organization, is suspended.",
+        "reader.unknown": "No principal has this id, or it belongs to another organization.",
         "scope.erased": "The content is erased, or about to be erased.",
     }
 )
@@ -90,7 +90,7 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
 Exemption = Literal["author.duty_to_treat", "emergency"]
 EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
     {
-        "author.duty_to_treat": "The organisation may still read for treatment what it wrote "
+        "author.duty_to_treat": "The organization may still read for treatment what it wrote "
         "itself, because it has a duty to treat. To stop one of its clinicians, deny access to "
         "them in person.",
         "emergency": "A clinician can still open emergency access to the emergency summary, which "
@@ -101,7 +101,7 @@ EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
 
 
 class Actor(Value, frozen=True):
-    """A reader: a principal of an organisation; None for patients and proxies, who read for
+    """A reader: a principal of an organization; None for patients and proxies, who read for
     themselves."""
 
     principal: bytes
@@ -111,7 +111,7 @@ class Actor(Value, frozen=True):
 class Target(Value, frozen=True):
     """What is read: a record or, without one, everything of a category and author.
 
-    `author` is a patient or an organisation's owner id. `recorded_ms` is the block time of the
+    `author` is a patient or an organization's owner id. `recorded_ms` is the block time of the
     record's current version, which a consent's data period refers to.
     """
 
@@ -189,8 +189,8 @@ def decide(
 def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """`decide` for somebody of an organisation, if neither they nor the target are `refused`."""
-    assert actor.organization is not None, "staff reads for an organisation"
+    """`decide` for somebody of an organization, if neither they nor the target are `refused`."""
+    assert actor.organization is not None, "staff reads for an organization"
     considered = fitting_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
         why = author_right(state, actor, considered, purpose)
@@ -230,7 +230,7 @@ def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
 
 
 def is_suspended(state: EntryReader, actor: Actor) -> bool:
-    """True if the principal, or the organisation for which it acts, is suspended."""
+    """True if the principal, or the organization for which it acts, is suspended."""
     if state.read(suspension_key(actor.principal), SUSPENSION) is not None:
         return True
     if actor.organization is None:
@@ -260,7 +260,7 @@ def fitting_consents(
 ) -> tuple[Considered, ...]:
     """The consents in force that apply, most specific first; among equals denials before
     permissions, then by id. A denial counts for every id of the person."""
-    assert actor.organization is not None, "consents are for organisations and their clinicians"
+    assert actor.organization is not None, "consents are for organizations and their clinicians"
     found: list[Considered] = []
     for patient, (grantee, clinician) in product(
         same_person(state, target.patient),
@@ -311,8 +311,8 @@ def author_right(
 ) -> Why | None:
     """Why the staff of the author may read what it wrote; None if a denial stops them.
 
-    A denial for the reader in person stops every purpose. One for the whole organisation does not
-    stop treatment, where the organisation has a duty to treat.
+    A denial for the reader in person stops every purpose. One for the whole organization does not
+    stop treatment, where the organization has a duty to treat.
     """
     assert actor.organization is not None, "patients are authors in person"
     if not considered or permits(considered):
@@ -324,7 +324,7 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """True if a denial for the whole organisation does not stop it from treating the patient."""
+    """True if a denial for the whole organization does not stop it from treating the patient."""
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 
@@ -335,7 +335,7 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
     owner = state.read(organization_owner_key(grantee), OWNER)
     member = principal.organization if principal is not None else None
     member = owner.organization if owner is not None else member
-    assert member is not None, "a consent names a clinician or an organisation"
+    assert member is not None, "a consent names a clinician or an organization"
     if entry.effect == "permit" or not treats_patients(state, member):
         return ()
     found: list[Exemption] = []
@@ -363,9 +363,9 @@ def _why_denied(considered: Sequence[Considered]) -> Why:
 def open_emergency(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> bytes | None:
-    """The emergency in force of the reader's organisation that covers the target, if there is
+    """The emergency in force of the reader's organization that covers the target, if there is
     one."""
-    assert actor.organization is not None, "emergencies are for organisations"
+    assert actor.organization is not None, "emergencies are for organizations"
     if purpose != EMERGENCY_PURPOSE:
         return None
     owner = organization_owner(actor.organization)

@@ -94,7 +94,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
 
 
 def _unreviewed_keys(emergency: bytes, entry: EmergencyEntry) -> tuple[bytes, bytes]:
-    """The two indexes in which an emergency stands until it is reviewed: under the organisation
+    """The two indexes in which an emergency stands until it is reviewed: under the organization
     that owes the review, and under the one that opened it."""
     opener = organization_owner(entry.organization)
     return (
@@ -104,7 +104,7 @@ def _unreviewed_keys(emergency: bytes, entry: EmergencyEntry) -> tuple[bytes, by
 
 
 def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> bytes | None:
-    """The emergency whose review the organisation has owed for longest; None if none is overdue.
+    """The emergency whose review the organization has owed for longest; None if none is overdue.
 
     Only who owes a review can do something about it, so nobody else is refused for it.
     """
@@ -117,7 +117,7 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 
 
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
-    """How many unreviewed emergencies the organisation has opened in a short time; refuses one that
+    """How many unreviewed emergencies the organization has opened in a short time; refuses one that
     has too many altogether."""
     prefix = EMERGENCY_UNREVIEWED_PREFIX + request.author
     listed = islice(request.state.scan(prefix, CASE), rules.emergencies_max)
@@ -136,7 +136,7 @@ def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:
 
 
 def close(request: Request, action: EmergencyClose) -> None:
-    """A clinician of the organisation ends its emergency early. Keys that it was given do not open
+    """A clinician of the organization ends its emergency early. Keys that it was given do not open
     what is written afterwards."""
     entry = _read(request, action.emergency)
     if request.organization != entry.organization or request.principal.kind != "clinician":
@@ -150,7 +150,7 @@ def close(request: Request, action: EmergencyClose) -> None:
 
 
 def review(request: Request, action: EmergencyReview) -> None:
-    """A privacy officer from outside of the organisation reviews its emergency after the end."""
+    """A privacy officer from outside of the organization reviews its emergency after the end."""
     entry = _read(request, action.emergency)
     if not may_judge(request, entry.reviewer, entry.organization):
         raise Rejected("emergency.not_reviewer", "emergency")

@@ -14,7 +14,7 @@ from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import BasisKind, CaseId, Cited, Deferred, Purpose
 
 EMPTY: Final = LocalLogEntry(ZERO_HASH, 0)
-"""The beginning of every organisation's local log."""
+"""The beginning of every organization's local log."""
 
 
 class LocalAccess(Record, frozen=True):

@@ -99,7 +99,7 @@ _FIRST_WINDOW_MS: Final = 3_600_000
 
 
 class Release(NamedTuple):
-    """A category key that was sealed to a reader: an organisation's owner id, or a person's."""
+    """A category key that was sealed to a reader: an organization's owner id, or a person's."""
 
     category: bytes
     author: bytes
@@ -214,7 +214,7 @@ def _with_moved(
 
 
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:
-    """The sealed name of somebody who has read the data of `patient`, if their organisation has
+    """The sealed name of somebody who has read the data of `patient`, if their organization has
     told it."""
     return decoded(state).read(reader_key(patient, reader), READER)
 
@@ -287,7 +287,7 @@ def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
 
 
 def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
-    """True for an emergency of an organisation that had opened unusually many in a short time."""
+    """True for an emergency of an organization that had opened unusually many in a short time."""
     return entry.recent >= policies(decoded(state)).emergency_surge
 
 
@@ -350,7 +350,7 @@ def erasures_of(
 def attestations(
     state: StateReader, erasure: bytes
 ) -> tuple[tuple[str, AttestationEntry | None], ...]:
-    """The attestations of an erasure, by organisation; None for a member that owes one.
+    """The attestations of an erasure, by organization; None for a member that owes one.
 
     Members with a node owe one, unless they were admitted after the content was erased.
     """
@@ -394,7 +394,7 @@ def holds_of(
 
 
 def local_log(state: StateReader, member: str) -> LocalLogEntry:
-    """How much of an organisation's local log of deferred accesses is committed."""
+    """How much of an organization's local log of deferred accesses is committed."""
     key = local_log_key(organization_owner(member))
     return decoded(state).read(key, LOCAL_LOG) or EMPTY
 

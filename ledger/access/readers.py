@@ -1,4 +1,4 @@
-"""The rule by which a patient learns who has read: the reader's organisation seals the name to
+"""The rule by which a patient learns who has read: the reader's organization seals the name to
 them."""
 
 from chain.errors import Rejected

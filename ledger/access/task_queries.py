@@ -1,4 +1,4 @@
-"""Queries by duty, without naming a patient: what the privacy officers of an organisation have to
+"""Queries by duty, without naming a patient: what the privacy officers of an organization have to
 judge, and what its staff has read. Each works on any `StateReader`."""
 
 from collections import Counter

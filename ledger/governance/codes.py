@@ -38,44 +38,44 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a key for this node; two members cannot vote with the same key.",
         ),
         "node.not_administrator": Explanation(
-            "Only an administrator can announce the node of an organisation.",
+            "Only an administrator can announce the node of an organization.",
             "Have an administrator sign.",
         ),
         "organization.exists": Explanation(
-            "An organisation with this id is a member, or was one.",
-            "Nothing to do if it is the same one. Another organisation needs another id.",
+            "An organization with this id is a member, or was one.",
+            "Nothing to do if it is the same one. Another organization needs another id.",
         ),
         "organization.former": Explanation(
-            "The organisation is a former member: a vote has released it from the consortium, for "
+            "The organization is a former member: a vote has released it from the consortium, for "
             "good.",
             "Turn to its successor; medlock organization list names it. To come back, it needs a "
             "new id and a new admission.",
         ),
         "organization.has_goods": Explanation(
-            "The organisation has goods in its custody, for which nobody would be responsible.",
+            "The organization has goods in its custody, for which nobody would be responsible.",
             "Have it ship, dispense or destroy them first, and capture these events.",
         ),
         "organization.has_seat": Explanation(
-            "The organisation is a validator.",
+            "The organization is a validator.",
             "Remove its seat first, with medlock validator remove.",
         ),
         "organization.has_shipments": Explanation(
-            "Shipments from or to the organisation are under way.",
+            "Shipments from or to the organization are under way.",
             "Have each received, or taken back by its sender.",
         ),
         "organization.id_taken": Explanation(
-            "A principal has the id that would name this organisation as an owner.",
+            "A principal has the id that would name this organization as an owner.",
             "Make a card with another id, and ask the member that enrolled this principal why it "
             "did.",
         ),
         "organization.suspended": Explanation(
-            "The transaction is signed or co-signed for a suspended organisation, which can only "
+            "The transaction is signed or co-signed for a suspended organization, which can only "
             "attest erasures and hand its keys to a successor.",
             "Wait until the members lift the suspension by a vote.",
         ),
         "organization.too_many": Explanation(
             "The consortium has had the maximum number of members.",
-            "No further organisation can join this network.",
+            "No further organization can join this network.",
         ),
         "organization.unknown": Explanation(
             "No member has this id.",
@@ -109,7 +109,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Nothing to do.",
         ),
         "proposal.not_administrator": Explanation(
-            "Only administrators open proposals and vote, for their organisation.",
+            "Only administrators open proposals and vote, for their organization.",
             "Have an administrator sign.",
         ),
         "proposal.too_few_voters": Explanation(
@@ -165,7 +165,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Sign for the successor; medlock organization list names it.",
         ),
         "successor.suspended": Explanation(
-            "A suspended organisation cannot be a successor.",
+            "A suspended organization cannot be a successor.",
             "Reinstate it first, or name another member.",
         ),
         "successor.unsuitable": Explanation(
@@ -178,7 +178,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Admit another validator first.",
         ),
         "validator.no_node": Explanation(
-            "The organisation has not announced a node.",
+            "The organization has not announced a node.",
             "Have its administrator announce the node first.",
         ),
         "validator.not_ready": Explanation(
@@ -188,7 +188,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "urgent removal can be proposed as forced.",
         ),
         "validator.suspended": Explanation(
-            "A suspended organisation cannot become a validator.",
+            "A suspended organization cannot become a validator.",
             "Reinstate it first.",
         ),
         "validator.too_many": Explanation(

@@ -1,4 +1,4 @@
-"""How an organisation stops being a member, and hands its keys to a successor (invariant 20 of
+"""How an organization stops being a member, and hands its keys to a successor (invariant 20 of
 docs/ledger.md). Must not know how votes are counted."""
 
 from typing import Final
@@ -72,7 +72,7 @@ def _check_successor(state: EntryReader, member: str, successor: str, field: str
 
 
 def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> None:
-    """Makes the organisation a former member. Its entry stays, without a node, for the history that
+    """Makes the organization a former member. Its entry stays, without a node, for the history that
     names it."""
     state, member, now_ms = request.state, subject.organization, request.block.timestamp_ms
     owner, entry = organization_owner(member), organization_of(state, member)
@@ -87,7 +87,7 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> N
     left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
     state.write(former_member_key(owner), FORMER_MEMBER, left)
     state.write(organization_key(member), ORGANIZATION, replace(entry, node=None))
-    # A suspension that no vote can lift: every rule that stops a suspended organisation stops a
+    # A suspension that no vote can lift: every rule that stops a suspended organization stops a
     # former member too, and no transaction has to read one more entry.
     state.write_rare(SUSPENSION_PREFIX, suspension_key(owner), SUSPENSION, SuspensionEntry(now_ms))
     # Transactions that were sealed to it before this block can be committed while they are valid.

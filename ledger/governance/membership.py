@@ -55,7 +55,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     """
     if request.principal.kind != "administrator":
         raise Rejected("node.not_administrator", "node")
-    assert request.organization is not None, "administrators act for their organisation"
+    assert request.organization is not None, "administrators act for their organization"
     member, node, said = request.organization, action.node, action.readiness.readiness
     if said.member != member:
         raise Rejected("readiness.other_member", "readiness.readiness.member")

@@ -1,4 +1,4 @@
-"""How an organisation becomes a member: by genesis or by a vote, with the same entries."""
+"""How an organization becomes a member: by genesis or by a vote, with the same entries."""
 
 from chain.errors import Rejected
 from chain.genesis import MEMBERS_MAX, Member
@@ -29,7 +29,7 @@ def check_joining(state: Overlay, member: Member, field: str) -> None:
     owner = organization_owner(member.id)
     if state.read(organization_key(member.id), ORGANIZATION) is not None:
         raise Rejected("organization.exists", f"{field}.id")
-    # Whoever has this id as a principal would own the records of the organisation.
+    # Whoever has this id as a principal would own the records of the organization.
     if state.read(principal_key(owner), PRINCIPAL) is not None:
         raise Rejected("organization.id_taken", f"{field}.id")
     for index, principal in enumerate(member.principals):
@@ -49,7 +49,7 @@ def check_admissible(state: Overlay, member: Member, field: str) -> None:
 
 
 def add_member(state: Overlay, member: Member) -> None:
-    """Writes the organisation, its node and its principals. It gets no seat."""
+    """Writes the organization, its node and its principals. It gets no seat."""
     owner = organization_owner(member.id)
     entry = OrganizationEntry(
         member.id, member.name, member.role, member.encryption_key, member.node

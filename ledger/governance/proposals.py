@@ -170,7 +170,7 @@ def _administrated(request: Request) -> str:
     """The member whose administrator the sender is."""
     if request.principal.kind != "administrator":
         raise Rejected("proposal.not_administrator", "proposal")
-    assert request.organization is not None, "administrators act for their organisation"
+    assert request.organization is not None, "administrators act for their organization"
     return request.organization
 
 

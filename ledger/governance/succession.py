@@ -11,7 +11,7 @@ from ledger.state import EntryReader
 
 
 def former_member(state: EntryReader, member: str) -> FormerMemberEntry | None:
-    """How an organisation has left; None if it has not."""
+    """How an organization has left; None if it has not."""
     return state.read(former_member_key(organization_owner(member)), FORMER_MEMBER)
 
 

@@ -1,4 +1,4 @@
-"""Signing keys that count for minutes, for staff who sign in with their organisation's identity
+"""Signing keys that count for minutes, for staff who sign in with their organization's identity
 provider (invariant 19 of docs/ledger.md).
 
 An administrator says for which kinds of staff a service may lease keys. The service asks the
@@ -28,7 +28,7 @@ LEASE_MS_MAX: Final = 300_000
 
 
 def delegate(request: Request, action: LeaseDelegate) -> None:
-    """By an administrator with a wallet, for a service of their organisation."""
+    """By an administrator with a wallet, for a service of their organization."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "service")
     check_lasting(request, "service")
@@ -48,7 +48,7 @@ def lease(request: Request, action: KeyLease) -> None:
     now_ms = request.block.timestamp_ms
     leased = ValidKey(action.signing_key, min(action.valid_until_ms, now_ms + LEASE_MS_MAX))
     member = request.principal.organization
-    # They keep no key from one day to the next: their organisation opens what is for them.
+    # They keep no key from one day to the next: their organization opens what is for them.
     encryption_key = organization_of(request.state, member).encryption_key
     before = request.state.read(principal_key(action.principal), PRINCIPAL)
     if before is None:

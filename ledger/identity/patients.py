@@ -25,7 +25,7 @@ FIRST_EPOCH: Final = 0
 
 
 def register(request: Request, action: PatientRegister) -> None:
-    """Adds a patient and a first category, whose author is the organisation that registers."""
+    """Adds a patient and a first category, whose author is the organization that registers."""
     _check_registrar(request)
     check_new(request.state, action.patient, "patient")
     if (action.signing_key is None) != (action.encryption_key is None):
@@ -54,7 +54,7 @@ def _check_registrar(request: Request) -> None:
 
 def check_owner(request: Request, owner: bytes, field: str) -> None:
     """Checks that the sender may write about `owner`: staff about any patient and about their own
-    organisation, patients about themselves."""
+    organization, patients about themselves."""
     if owner == request.author:
         return
     if request.organization is None:

@@ -164,7 +164,7 @@ def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> N
 
 
 def _own(request: Request, record: bytes, field: str) -> RecordEntry:
-    """A record of the sender's organisation."""
+    """A record of the sender's organization."""
     entry = request.state.read(record_key(record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", field)

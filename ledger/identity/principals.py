@@ -25,11 +25,11 @@ from ledger.schema.identity import (
 from ledger.state import Overlay
 
 STAFF_KINDS: Final = ("administrator", "clinician", "device", "service", "auditor")
-"""Kinds that act for their organisation."""
+"""Kinds that act for their organization."""
 
 
 def enrol(request: Request, action: PrincipalEnrol) -> None:
-    """An administrator adds a principal to its own organisation."""
+    """An administrator adds a principal to its own organization."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "principal")
     if action.kind == "administrator":
@@ -44,7 +44,7 @@ def enrol(request: Request, action: PrincipalEnrol) -> None:
 
 
 def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
-    """Adds a new principal to the state, and to the list of their organisation's staff."""
+    """Adds a new principal to the state, and to the list of their organization's staff."""
     check_new(state, principal, "principal")
     state.write(principal_key(principal), PRINCIPAL, entry)
     listed = staff_prefix(organization_owner(entry.organization)) + principal
@@ -59,7 +59,7 @@ def check_lasting(request: Request, field: str) -> None:
 
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
-    """Refuses an id that belongs to a principal, or is the owner id of an organisation."""
+    """Refuses an id that belongs to a principal, or is the owner id of an organization."""
     if state.read(principal_key(principal), PRINCIPAL) is not None:
         raise Rejected("principal.exists", field)
     if state.read(organization_owner_key(principal), OWNER) is not None:

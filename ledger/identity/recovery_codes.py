@@ -40,7 +40,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "recovery.not_judge": Explanation(
             "An objection is overruled by a privacy officer (an auditor) of a regulator, or of "
-            "another organisation that treats patients.",
+            "another organization that treats patients.",
             "Have one of them check the case and sign.",
         ),
         "recovery.not_objected": Explanation(

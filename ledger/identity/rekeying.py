@@ -1,4 +1,4 @@
-"""An organisation replaces its encryption key (invariant 18 of docs/ledger.md).
+"""An organization replaces its encryption key (invariant 18 of docs/ledger.md).
 
 The ledger cannot see to whom a category key is sealed, so all epochs of all authors end: at once,
 and again after the overlap, during which a transaction that was sealed to the old key may still
@@ -41,7 +41,7 @@ def check_interval(last: Rekeying | None, at_ms: int) -> None:
 
 
 def rekey(request: Request, action: OrganizationRekey) -> None:
-    """By an administrator, for their own organisation."""
+    """By an administrator, for their own organization."""
     if request.principal.kind != "administrator":
         raise Rejected("key.not_permitted", "encryption_key")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:

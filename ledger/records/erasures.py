@@ -148,7 +148,7 @@ def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEn
 
 
 def _is_retained(request: Request, found: Found) -> bool:
-    """True for a record of an organisation whose retention period is not over."""
+    """True for a record of an organization whose retention period is not over."""
     record = found.entry
     if found.hash is None or not isinstance(record, RecordEntry) or record.organization is None:
         return False

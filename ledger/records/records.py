@@ -36,7 +36,7 @@ def put(request: Request, action: RecordPut) -> None:
 
 
 def amend(request: Request, action: RecordAmend) -> None:
-    """The next version, by the author's organisation, under the current epoch of its category
+    """The next version, by the author's organization, under the current epoch of its category
     key."""
     _check_writer(request)
     current = _current(request, action)
@@ -71,7 +71,7 @@ def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEnt
 
 
 def _is_author(request: Request, record: bytes, entry: RecordEntry) -> bool:
-    """Self-reports belong to their patient, all other records to the author's organisation."""
+    """Self-reports belong to their patient, all other records to the author's organization."""
     if entry.organization is None:
         return request.sender == owner_of(record)
     return request.organization == entry.organization
@@ -79,7 +79,7 @@ def _is_author(request: Request, record: bytes, entry: RecordEntry) -> bool:
 
 def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> None:
     if request.organization is not None and owner_of(record) == request.author:
-        return  # An organisation's own records: no patient asks to erase them.
+        return  # An organization's own records: no patient asks to erase them.
     if is_record_erased(request.state, record):
         raise Rejected("scope.erased", "record")
     categories = () if entry.content is None else (entry.content.category,)

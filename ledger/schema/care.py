@@ -24,13 +24,13 @@ class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
 
 
 class EmergencyClose(Record, frozen=True, tag="emergency.close"):
-    """A clinician of the same organisation ends an emergency early."""
+    """A clinician of the same organization ends an emergency early."""
 
     emergency: CaseId
 
 
 class EmergencyReview(Record, frozen=True, tag="emergency.review"):
-    """A privacy officer from outside of the organisation reviews its emergency after the end."""
+    """A privacy officer from outside of the organization reviews its emergency after the end."""
 
     emergency: CaseId
     outcome: Outcome
@@ -46,7 +46,7 @@ class CarePlanPropose(Record, frozen=True, tag="careplan.propose"):
 
 
 class CarePlanRevise(Record, frozen=True, tag="careplan.revise"):
-    """The next version, by the organisation that proposed the plan. The patient answers it anew."""
+    """The next version, by the organization that proposed the plan. The patient answers it anew."""
 
     plan: CaseId
     version: Version
@@ -63,7 +63,7 @@ class CarePlanRespond(Record, frozen=True, tag="careplan.respond"):
 
 
 class GoalReport(Record, frozen=True, tag="goal.report"):
-    """A report by the patient, or a clinician of the organisation, on a goal of an accepted
+    """A report by the patient, or a clinician of the organization, on a goal of an accepted
     plan."""
 
     plan: CaseId
@@ -103,7 +103,7 @@ class HoldPlace(Record, frozen=True, tag="hold.place"):
 
 
 class HoldRelease(Record, frozen=True, tag="hold.release"):
-    """Lifts a hold, by the organisation that placed it or by a regulator."""
+    """Lifts a hold, by the organization that placed it or by a regulator."""
 
     hold: CaseId
 
@@ -133,7 +133,7 @@ class EmergencyEntry(Record, frozen=True):
     """Break-glass access, in force while block time < `ends_ms`.
 
     `reviewer` owes the review until `review_by_ms`: the patient's hospital, or None if that opened
-    the emergency itself. `recent` is how many emergencies the organisation had opened in a short
+    the emergency itself. `recent` is how many emergencies the organization had opened in a short
     time (the policy `emergency_surge_ms`), this one included.
     """
 
@@ -163,7 +163,7 @@ CaseKind = Literal["emergency", "dispute", "erasure"]
 
 
 class ListedCaseEntry(Record, frozen=True):
-    """Points from an organisation's history to a case; a dispute has the id of its access."""
+    """Points from an organization's history to a case; a dispute has the id of its access."""
 
     kind: CaseKind
     case: Annotated[bytes, Meta(min_length=32, max_length=40)]
@@ -295,19 +295,19 @@ def emergency_key(emergency: bytes) -> bytes:
 
 
 def emergency_latest_key(patient: bytes, organization: bytes) -> bytes:
-    """The key that names an organisation's latest emergency for a patient."""
+    """The key that names an organization's latest emergency for a patient."""
     return b"".join((EMERGENCY_LATEST_PREFIX, patient, organization))
 
 
 def emergency_review_key(reviewer: bytes, review_by_ms: int, emergency: bytes) -> bytes:
-    """The key of a review that an organisation owes, or (`authority.OUTSIDERS`) somebody else."""
-    # `emergencies` reads only the first key of an organisation: the deadline has to come first.
+    """The key of a review that an organization owes, or (`authority.OUTSIDERS`) somebody else."""
+    # `emergencies` reads only the first key of an organization: the deadline has to come first.
     deadline = time_bytes(review_by_ms)
     return b"".join((EMERGENCY_REVIEW_PREFIX, reviewer, deadline, emergency))
 
 
 def emergency_unreviewed_key(organization: bytes, opened_ms: int, emergency: bytes) -> bytes:
-    """The key of an emergency that is open or not reviewed, under the organisation that opened
+    """The key of an emergency that is open or not reviewed, under the organization that opened
     it."""
     opened = time_bytes(opened_ms)
     return b"".join((EMERGENCY_UNREVIEWED_PREFIX, organization, opened, emergency))
@@ -370,7 +370,7 @@ def hold_open_key(home: bytes, placed_ms: int, hold: bytes) -> bytes:
 
 
 def case_history_key(organization: bytes, opened_ms: int, listed: ListedCaseEntry) -> bytes:
-    """The key of a case in the history of an organisation."""
+    """The key of a case in the history of an organization."""
     # Senders choose ids, so cases of two kinds can have the same one.
     name = sha256(LISTED_CASE.encode(listed)).digest()
     return b"".join((CASE_HISTORY_PREFIX, organization, time_bytes(opened_ms), name))

@@ -96,7 +96,7 @@ class ConsentRevoke(Record, frozen=True, tag="consent.revoke"):
 
 
 class AccessRequest(Record, frozen=True, tag="access.request"):
-    """Asks a patient for a consent to the sender's organisation, until `valid_until_ms`."""
+    """Asks a patient for a consent to the sender's organization, until `valid_until_ms`."""
 
     request: CaseId
     purposes: Annotated[Purposes, Meta(min_length=1)]
@@ -114,7 +114,7 @@ class AccessDecide(Record, frozen=True, tag="access.decide"):
 
 
 class AccessLog(Record, frozen=True, tag="access.log"):
-    """`actor` is about to read: the sender, or somebody of its organisation.
+    """`actor` is about to read: the sender, or somebody of its organization.
 
     Names up to 128 `records` of the patient, or everything of one `category` and `author`. `cited`
     is the consent or the emergency, if that is the `basis`.
@@ -285,14 +285,14 @@ class DisputedEntry(Record, frozen=True):
 
 
 class StaffAccessEntry(Record, frozen=True):
-    """Points to an access by the staff of an organisation, and says whose it was."""
+    """Points to an access by the staff of an organization, and says whose it was."""
 
     access: AccessId
     actor: PrincipalId
 
 
 class StaffAccessesEntry(Record, frozen=True):
-    """How many accesses the staff of an organisation has made. The last ones are listed under their
+    """How many accesses the staff of an organization has made. The last ones are listed under their
     numbers, which count from 0."""
 
     count: Unsigned
@@ -300,7 +300,7 @@ class StaffAccessesEntry(Record, frozen=True):
 
 class ReaderEntry(Record, frozen=True):
     """The name of somebody who has read a patient's data, sealed to the patient by the reader's
-    organisation."""
+    organization."""
 
     organization: MemberId
     note: Hash
@@ -308,7 +308,7 @@ class ReaderEntry(Record, frozen=True):
 
 
 class LocalLogEntry(Record, frozen=True):
-    """How much of an organisation's local log of deferred accesses is committed."""
+    """How much of an organization's local log of deferred accesses is committed."""
 
     head: Hash
     entries: Unsigned
@@ -381,21 +381,21 @@ def reader_key(patient: bytes, reader: bytes) -> bytes:
 
 
 def dispute_open_key(resolver: bytes, disputed_ms: int, access: bytes) -> bytes:
-    """The key of a dispute that an organisation has to answer, or (`authority.OUTSIDERS`) somebody
+    """The key of a dispute that an organization has to answer, or (`authority.OUTSIDERS`) somebody
     else."""
     return b"".join((DISPUTE_OPEN_PREFIX, resolver, time_bytes(disputed_ms), access))
 
 
 def staff_access_key(organization: bytes, number: int) -> bytes:
-    """The key of an access by an organisation's staff."""
+    """The key of an access by an organization's staff."""
     return b"".join((STAFF_ACCESS_PREFIX, organization, time_bytes(number)))
 
 
 def staff_accesses_key(organization: bytes) -> bytes:
-    """The key of the number of accesses by an organisation's staff."""
+    """The key of the number of accesses by an organization's staff."""
     return STAFF_ACCESSES_PREFIX + organization
 
 
 def local_log_key(organization: bytes) -> bytes:
-    """The key of the head of an organisation's local log."""
+    """The key of the head of an organization's local log."""
     return LOCAL_LOG_PREFIX + organization

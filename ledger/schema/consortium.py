@@ -32,13 +32,13 @@ ACTIVATION_BLOCKS_MAX: Final = 1_000_000
 
 
 class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
-    """Makes the organisation a member. Its node becomes a peer, without a seat."""
+    """Makes the organization a member. Its node becomes a peer, without a seat."""
 
     card: Card
 
 
 class OrganizationRelease(Record, frozen=True, tag="organization.release"):
-    """Makes the organisation a former member, for good. Either a `successor` takes over its
+    """Makes the organization a former member, for good. Either a `successor` takes over its
     patients and its keys, or `loss` says what is lost with it."""
 
     organization: MemberId
@@ -47,25 +47,25 @@ class OrganizationRelease(Record, frozen=True, tag="organization.release"):
 
 
 class OrganizationSuspend(Record, frozen=True, tag="organization.suspend"):
-    """Suspends the organisation: what is signed for it is rejected."""
+    """Suspends the organization: what is signed for it is rejected."""
 
     organization: MemberId
 
 
 class OrganizationReinstate(Record, frozen=True, tag="organization.reinstate"):
-    """Lifts the organisation's suspension."""
+    """Lifts the organization's suspension."""
 
     organization: MemberId
 
 
 class ValidatorAdmit(Record, frozen=True, tag="validator.admit"):
-    """Makes the organisation's node a validator, from the next height on."""
+    """Makes the organization's node a validator, from the next height on."""
 
     organization: MemberId
 
 
 class ValidatorRemove(Record, frozen=True, tag="validator.remove"):
-    """The organisation's node is no longer a validator, from the next height on. The organisation
+    """The organization's node is no longer a validator, from the next height on. The organization
     stays a member, and its node an observer.
 
     `forced`: even if the remaining validators do not show that they are ready.
@@ -116,7 +116,7 @@ Subject: TypeAlias = (
 
 
 def concerned(subject: Subject) -> str | None:
-    """The organisation that `subject` is about, which does not vote on it; None if it is about the
+    """The organization that `subject` is about, which does not vote on it; None if it is about the
     whole consortium."""
     match subject:
         case OrganizationAdmit():
@@ -147,7 +147,7 @@ class ProposalVote(Record, frozen=True, tag="proposal.vote"):
 
 
 class NodeAnnounce(Record, frozen=True, tag="node.announce"):
-    """An administrator names, or replaces, the node of its own organisation.
+    """An administrator names, or replaces, the node of its own organization.
 
     `readiness` is signed with `node.consensus_key`, which proves possession.
     """

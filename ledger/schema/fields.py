@@ -30,7 +30,7 @@ Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 (`client.crypto.content`)."""
 
 ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
-"""The patient, the grantee (a clinician, or an organisation's owner id), 16 random bytes."""
+"""The patient, the grantee (a clinician, or an organization's owner id), 16 random bytes."""
 
 CaseId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """The patient and 16 random bytes: a request, access, emergency, care plan, erasure or hold."""
@@ -79,7 +79,7 @@ ALWAYS: Final = Period(0, 2**53 - 1)
 
 
 class StandingKey(Record, frozen=True):
-    """A category key that the patient seals to the grantee's organisation with the consent."""
+    """A category key that the patient seals to the grantee's organization with the consent."""
 
     category: CategoryId
     author: PrincipalId

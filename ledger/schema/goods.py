@@ -37,7 +37,7 @@ Disposition = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+
 
 
 class PartyRegister(Record, frozen=True, tag="party.register"):
-    """Registers a Global Location Number for the sender's organisation."""
+    """Registers a Global Location Number for the sender's organization."""
 
     gln: Gln
 
@@ -62,7 +62,7 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
 
 
 class ProductShare(Record, frozen=True, tag="product.share"):
-    """Seals the key for a product's hidden serial numbers to another organisation."""
+    """Seals the key for a product's hidden serial numbers to another organization."""
 
     gtin: Gtin
     organization: MemberId
@@ -70,7 +70,7 @@ class ProductShare(Record, frozen=True, tag="product.share"):
 
 
 class EventContent(Record, frozen=True):
-    """The sealed document of an event, under a category key of the sender's organisation
+    """The sealed document of an event, under a category key of the sender's organization
     (`ledger.ids.event_record` gives its record id)."""
 
     category: CategoryId
@@ -148,7 +148,7 @@ class History(Record, frozen=True):
 
 
 class PartyEntry(Record, frozen=True):
-    """The organisation that registered a Global Location Number."""
+    """The organization that registered a Global Location Number."""
 
     organization: MemberId
 
@@ -376,7 +376,7 @@ class LooseEntry(Record, frozen=True):
 
 
 class ShareEntry(Record, frozen=True):
-    """The key for hidden serial numbers, sealed to an organisation."""
+    """The key for hidden serial numbers, sealed to an organization."""
 
     sealed: Hash
     shared_ms: Milliseconds
@@ -434,7 +434,7 @@ def product_key(gtin: str) -> bytes:
 
 
 def product_share_key(gtin: str, organization: bytes) -> bytes:
-    """The key of a product's share; `organization` is the owner id of the organisation that got
+    """The key of a product's share; `organization` is the owner id of the organization that got
     it."""
     return product_shares_prefix(gtin) + organization
 
@@ -568,13 +568,13 @@ def event_key(number: int) -> bytes:
 
 
 def event_number_key(event: bytes, organization: bytes, *, binding: bool) -> bytes:
-    """The key that leads from an event key to the number of the event that the organisation with
+    """The key that leads from an event key to the number of the event that the organization with
     this owner id captured: as `binding`, or as a mere statement."""
     return b"".join((event_numbers_prefix(event), organization, b"b" if binding else b"s"))
 
 
 def event_numbers_prefix(event: bytes) -> bytes:
-    """The prefix of the keys of all events, of whichever organisation, with this event key."""
+    """The prefix of the keys of all events, of whichever organization, with this event key."""
     return EVENT_NUMBER_PREFIX + event
 
 

@@ -1,4 +1,4 @@
-"""Organisations and principals, their keys and suspensions."""
+"""Organizations and principals, their keys and suspensions."""
 
 from typing import Annotated, Final, Literal, TypeAlias
 
@@ -23,13 +23,13 @@ StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"
 """Kinds that an administrator enrols. Patients are registered, and appoint proxies."""
 
 LeasedKind = Literal["administrator", "auditor", "clinician"]
-"""Kinds of staff who are people, and can sign in with their organisation's identity provider."""
+"""Kinds of staff who are people, and can sign in with their organization's identity provider."""
 LeasedKinds = Annotated[tuple[LeasedKind, ...], Meta(max_length=3)]
 """Distinct and sorted."""
 
 
 class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
-    """An administrator enrols a person, a device or a service of its own organisation."""
+    """An administrator enrols a person, a device or a service of its own organization."""
 
     principal: PrincipalId
     kind: StaffKind
@@ -40,7 +40,7 @@ class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
 class KeyRotate(Record, frozen=True, tag="key.rotate"):
     """Replaces a principal's signing key, encryption key or both.
 
-    Signed by the principal with a current key, or by an administrator of its organisation. Who
+    Signed by the principal with a current key, or by an administrator of its organization. Who
     replaces their own signing key co-signs with the new one, so that they cannot lock themselves
     out. The old signing keys stay valid until block time + `overlap_ms`.
     """
@@ -52,7 +52,7 @@ class KeyRotate(Record, frozen=True, tag="key.rotate"):
 
 
 class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
-    """An administrator replaces the encryption key of their organisation. All epochs of category
+    """An administrator replaces the encryption key of their organization. All epochs of category
     keys end, now and again at block time + `overlap_ms`."""
 
     encryption_key: EncryptionKey
@@ -81,7 +81,7 @@ class PatientRegister(Record, frozen=True, tag="patient.register"):
     """A hospital or clinic registers a patient under a random id: with both keys, and then the
     patient co-signs, or with none until `patient.activate`.
 
-    `category` becomes the patient's general category, epoch 0, with the registering organisation
+    `category` becomes the patient's general category, epoch 0, with the registering organization
     as an author; `seals` is the attachment in which its key is sealed.
     """
 
@@ -104,7 +104,7 @@ overlap."""
 
 
 class OrganizationEntry(Record, frozen=True):
-    """A member of the consortium. Keys for the whole organisation are sealed to
+    """A member of the consortium. Keys for the whole organization are sealed to
     `encryption_key`."""
 
     id: MemberId
@@ -115,7 +115,7 @@ class OrganizationEntry(Record, frozen=True):
 
 
 class OwnerEntry(Record, frozen=True):
-    """The organisation whose `organization_owner` the key names."""
+    """The organization whose `organization_owner` the key names."""
 
     organization: MemberId
 
@@ -142,12 +142,12 @@ class PrincipalEntry(Record, frozen=True):
 
     @property
     def leased(self) -> bool:
-        """True for staff who sign in with their organisation's identity provider."""
+        """True for staff who sign in with their organization's identity provider."""
         return any(key.valid_until_ms is not None for key in self.signing_keys[-1:])
 
 
 class StaffEntry(Record, frozen=True):
-    """The principal in the key is one of the staff of the organisation in the key."""
+    """The principal in the key is one of the staff of the organization in the key."""
 
     kind: PrincipalKind
 
@@ -186,7 +186,7 @@ class RekeyingsEntry(Record, frozen=True):
 
 
 class SuspensionEntry(Record, frozen=True):
-    """An organisation or a principal is suspended."""
+    """An organization or a principal is suspended."""
 
     since_ms: Milliseconds
 
@@ -211,12 +211,12 @@ SUSPENSION_PREFIX: Final = b"suspension/"
 
 
 def organization_key(member: str) -> bytes:
-    """The key of an organisation."""
+    """The key of an organization."""
     return ORGANIZATION_PREFIX + member.encode("ascii")
 
 
 def organization_owner_key(owner: bytes) -> bytes:
-    """The key that names the organisation with the owner id `owner`."""
+    """The key that names the organization with the owner id `owner`."""
     return ORGANIZATION_OWNER_PREFIX + owner
 
 
@@ -226,7 +226,7 @@ def principal_key(principal: bytes) -> bytes:
 
 
 def staff_prefix(owner: bytes) -> bytes:
-    """The prefix of the keys of an organisation's staff, by its owner id; their ids follow."""
+    """The prefix of the keys of an organization's staff, by its owner id; their ids follow."""
     return STAFF_PREFIX + owner
 
 
@@ -236,5 +236,5 @@ def delegation_key(service: bytes) -> bytes:
 
 
 def suspension_key(subject: bytes) -> bytes:
-    """The key for the suspension of a principal, or of an organisation by its owner id."""
+    """The key for the suspension of a principal, or of an organization by its owner id."""
     return SUSPENSION_PREFIX + subject

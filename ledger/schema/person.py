@@ -13,7 +13,7 @@ from ledger.schema.fields import Version
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
     """`patient` and `into` are one person; `into` is used from now on.
 
-    `actor` decided it: the sender, or somebody of its organisation for whom a service signs.
+    `actor` decided it: the sender, or somebody of its organization for whom a service signs.
     """
 
     patient: PrincipalId

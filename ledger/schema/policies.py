@@ -29,13 +29,13 @@ EMERGENCIES_MAX: Final = 200
 class Policies(Record, frozen=True):
     """Durations are in block time.
 
-    `treating_roles` are the roles of organisations that treat patients: only these open
-    emergencies. `duty_to_treat`: a denial for such an organisation as a whole does not stop it from
+    `treating_roles` are the roles of organizations that treat patients: only these open
+    emergencies. `duty_to_treat`: a denial for such an organization as a whole does not stop it from
     reading for treatment what it wrote itself. `emergencies_max` is how many emergencies of an
-    organisation may be open or wait for their review; `emergency_surge` within
+    organization may be open or wait for their review; `emergency_surge` within
     `emergency_surge_ms` are unusually many, which the hospitals concerned are told. `retention_ms`
-    is how long records of organisations are protected from erasure; 0 if no law demands it. Of the
-    accesses of an organisation's staff, the last `staff_accesses_max` are listed together.
+    is how long records of organizations are protected from erasure; 0 if no law demands it. Of the
+    accesses of an organization's staff, the last `staff_accesses_max` are listed together.
     """
 
     treating_roles: tuple[Role, ...] = ("clinic", "hospital")
@@ -62,7 +62,7 @@ class VotingRules(Record, frozen=True):
 
 class SupplyPolicies(Record, frozen=True):
     """`transit_ms`: after which time in transit a shipment is overdue. `future_ms`: how far ahead
-    of block time an event may be dated. `undo_ms`: for how long an organisation may take back an
+    of block time an event may be dated. `undo_ms`: for how long an organization may take back an
     event."""
 
     transit_ms: Positive = 7 * DAY_MS

@@ -38,7 +38,7 @@ class RecallOpen(Record, frozen=True, tag="recall.open"):
 
 
 class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
-    """An organisation's answer to a recall, which replaces an earlier one: how much it has in
+    """An organization's answer to a recall, which replaces an earlier one: how much it has in
     custody and has dispensed, patients identified (`resolved`) and patients notified."""
 
     recall: SupplyId
@@ -58,7 +58,7 @@ class RecallClose(Record, frozen=True, tag="recall.close"):
 class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
     """The custodian holds an item; the manufacturer or a regulator an item, a lot or a product.
 
-    Each organisation can place one quarantine on a subject, which is held while there is any.
+    Each organization can place one quarantine on a subject, which is held while there is any.
     """
 
     subject: Item
@@ -165,7 +165,7 @@ class AcknowledgementEntry(Record, frozen=True):
 
 
 class QuarantineEntry(Record, frozen=True):
-    """A quarantine in force, and the role (`right`) in which its organisation placed it."""
+    """A quarantine in force, and the role (`right`) in which its organization placed it."""
 
     organization: MemberId
     right: Right
@@ -257,7 +257,7 @@ def recall_covered_key(recall: bytes, position: int) -> bytes:
 
 
 def recall_acknowledgement_key(recall: bytes, organization: bytes) -> bytes:
-    """The key of an organisation's acknowledgement of a recall."""
+    """The key of an organization's acknowledgement of a recall."""
     return b"".join((RECALL_ACKNOWLEDGEMENT_PREFIX, recall, organization))
 
 
@@ -267,7 +267,7 @@ def quarantines_prefix(subject: str) -> bytes:
 
 
 def quarantine_key(subject: str, organization: bytes) -> bytes:
-    """The key of the quarantine that an organisation (its owner id) placed on a subject."""
+    """The key of the quarantine that an organization (its owner id) placed on a subject."""
     return quarantines_prefix(subject) + organization
 
 

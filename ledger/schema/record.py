@@ -19,7 +19,7 @@ from ledger.schema.fields import (
 class CategoryOpen(Record, frozen=True, tag="category.open"):
     """Opens epoch 0 of the category key K(owner, category, author); the sender is the author.
 
-    `owner` is a patient, or the sender's organisation (`ledger.ids.organization_owner`). The key
+    `owner` is a patient, or the sender's organization (`ledger.ids.organization_owner`). The key
     is sealed in the attachment `seals`.
     """
 

@@ -46,7 +46,7 @@ SuccessionAction: TypeAlias = HandoverOffer | HandoverAccept | KeyInherited
 
 
 class AdmissionEntry(Record, frozen=True):
-    """When a vote admitted an organisation. Members of genesis have no such entry."""
+    """When a vote admitted an organization. Members of genesis have no such entry."""
 
     admitted_ms: Milliseconds
 
@@ -60,7 +60,7 @@ class HandoverEntry(Record, frozen=True):
 
 
 class FormerMemberEntry(Record, frozen=True):
-    """An organisation that a vote has released. It has either a `successor`, to which its keys are
+    """An organization that a vote has released. It has either a `successor`, to which its keys are
     sealed in the attachment `handover`, or a `loss`."""
 
     organization: MemberId
@@ -79,7 +79,7 @@ FORMER_MEMBER_PREFIX: Final = b"former-member/"
 
 
 def admission_key(owner: bytes) -> bytes:
-    """The key for the admission of the organisation with this owner id."""
+    """The key for the admission of the organization with this owner id."""
     return ADMISSION_PREFIX + owner
 
 
@@ -89,5 +89,5 @@ def handover_key(proposal: bytes) -> bytes:
 
 
 def former_member_key(owner: bytes) -> bytes:
-    """The key that says that the organisation with this owner id is no longer a member."""
+    """The key that says that the organization with this owner id is no longer a member."""
     return FORMER_MEMBER_PREFIX + owner

@@ -143,7 +143,7 @@ Hold = Literal["quarantined", "excursion", "suspect", "expired", "recalled"]
 """Why an item is held, from the least to the most serious."""
 
 Right = Literal["custodian", "manufacturer", "regulator"]
-"""The role in which an organisation places a quarantine."""
+"""The role in which an organization places a quarantine."""
 QuarantineReason = Literal["damage", "documents", "quality", "temperature", "other"]
 SuspectReason = Literal["counterfeit", "diverted", "stolen", "tampered", "other"]
 RecallClass = Literal["I", "II", "III"]

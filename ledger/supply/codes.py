@@ -14,7 +14,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "party.not_registrar": Explanation(
             "Locations and products are registered by administrators and services of the "
-            "organisation.",
+            "organization.",
             "Have one of them sign.",
         ),
         "product.exists": Explanation(
@@ -61,14 +61,14 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.device_attached": Explanation(
             "The device is already attached to an item.",
-            "Detach it there first; its own organisation can always do that.",
+            "Detach it there first; its own organization can always do that.",
         ),
         "supply.device_not_attached": Explanation(
             "The device is not attached to the item, nor to a container around it.",
             "Attach it with an association event, or name the item that it is attached to.",
         ),
         "supply.event_exists": Explanation(
-            "Another event of your organisation already has this id.",
+            "Another event of your organization already has this id.",
             "Generate a new event id, or leave it out so that the gateway generates one.",
         ),
         "supply.excursion": Explanation(
@@ -84,12 +84,12 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "supply.final": Explanation(
             "The item has a final status: dispensed, administered, destroyed, exported, "
             "decommissioned or consumed.",
-            "If that was an error, the organisation that captured the event can take it back for "
+            "If that was an error, the organization that captured the event can take it back for "
             "a limited time.",
         ),
         "supply.foreign_device": Explanation(
-            "Readings are signed by the device itself, or by a service of its organisation.",
-            "Have that organisation capture the readings.",
+            "Readings are signed by the device itself, or by a service of its organization.",
+            "Have that organization capture the readings.",
         ),
         "supply.future_event": Explanation(
             "The event, or a reading, is dated further in the future than the policy allows.",
@@ -130,7 +130,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.not_capturer": Explanation(
             "Events are captured by administrators, clinicians, services and devices of an "
-            "organisation.",
+            "organization.",
             "Have one of them sign.",
         ),
         "supply.not_custodian": Explanation(
@@ -147,7 +147,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Unpack it first.",
         ),
         "supply.not_enough": Explanation(
-            "The organisation has less of the lot than the event moves, or it is packed in a "
+            "The organization has less of the lot than the event moves, or it is packed in a "
             "container.",
             "Correct the amount, or unpack the container.",
         ),
@@ -188,7 +188,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.quarantined": Explanation(
             "The item is in quarantine.",
-            "Wait until the organisation that placed it releases it, or return the item with the "
+            "Wait until the organization that placed it releases it, or return the item with the "
             "disposition returned.",
         ),
         "supply.recalled": Explanation(
@@ -228,8 +228,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Enrol the device under the id that is derived from its asset identifier.",
         ),
         "supply.unknown_event": Explanation(
-            "Your organisation has captured no event with this id.",
-            "Name the id of the event that was an error. Only the organisation that captured an "
+            "Your organization has captured no event with this id.",
+            "Name the id of the event that was an error. Only the organization that captured an "
             "event can take it back.",
         ),
         "supply.unknown_item": Explanation(

@@ -102,5 +102,5 @@ def own_lot(number: int) -> str:
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
-    """The lot that stands for a transformation which several events of an organisation describe."""
+    """The lot that stands for a transformation which several events of an organization describe."""
     return f"made/{organization}/{transformation.hex()}"

@@ -11,7 +11,7 @@ REGISTRAR_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "service")
 
 
 def register_party(request: Request, action: PartyRegister) -> None:
-    """Registers a Global Location Number, which cannot move to another organisation."""
+    """Registers a Global Location Number, which cannot move to another organization."""
     organization = registrar(request, "gln")
     key = party_key(action.gln)
     if request.state.read(key, PARTY) is not None:
@@ -20,7 +20,7 @@ def register_party(request: Request, action: PartyRegister) -> None:
 
 
 def registrar(request: Request, field: str) -> str:
-    """The organisation for which the sender may register something."""
+    """The organization for which the sender may register something."""
     if request.organization is None or request.principal.kind not in REGISTRAR_KINDS:
         raise Rejected("party.not_registrar", field)
     return request.organization

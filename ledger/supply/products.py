@@ -42,7 +42,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 
 def share_product(request: Request, action: ProductShare) -> None:
-    """The manufacturer seals the key for hidden serial numbers to another organisation. Replaces an
+    """The manufacturer seals the key for hidden serial numbers to another organization. Replaces an
     earlier share."""
     organization = registrar(request, "gtin")
     product = request.state.read(product_key(action.gtin), PRODUCT)

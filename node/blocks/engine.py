@@ -58,8 +58,8 @@ from consensus.relay import RelayTable
 from consensus.replica import Replica
 from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD
-from limits.occupancy import Filler, Occupancy
 from limits.queue import FairQueue
+from limits.usage import Filler, Usage
 from node.blocks.authentication import Unverified, authenticate, check_body, checks, proof_of
 from node.blocks.execution import Executed, InvalidBlock
 from node.clock import Clock
@@ -263,14 +263,14 @@ class Engine:
         """How many inputs are still to be taken."""
         return len(self._inputs) + len(self._packets)
 
-    def occupancy(self, peers: int) -> tuple[Occupancy, ...]:
+    def usage(self, peers: int) -> tuple[Usage, ...]:
         """How full the tables of the engine and its replica are, with so many `peers`."""
         share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
         return (
-            Occupancy("results", Filler.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
-            Occupancy("packets", Filler.MEMBERS, self._packets.size, share, share * peers),
-            Occupancy("evidence", Filler.MEMBERS, len(self.evidence), pairs, pairs * (peers + 1)),
-            *self.replica.occupancy(),
+            Usage("results", Filler.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
+            Usage("packets", Filler.MEMBERS, self._packets.size, share, share * peers),
+            Usage("evidence", Filler.MEMBERS, len(self.evidence), pairs, pairs * (peers + 1)),
+            *self.replica.usage(),
         )
 
     def offer(self, item: Input) -> None:

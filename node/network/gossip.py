@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
 from chain.transaction import SIGNED
-from limits.occupancy import Filler, Occupancy
 from limits.queue import FairQueue
+from limits.usage import Filler, Usage
 from node.backend import Busy
 from node.blocks.admission import Admission, Admitted, Offered, OnChain
 from node.blocks.mempool import Entry, Mempool
@@ -125,7 +125,7 @@ class Gossip:
             tasks.create_task(self._flush())
             tasks.create_task(self._remind())
 
-    def occupancy(self) -> tuple[Occupancy, ...]:
+    def usage(self) -> tuple[Usage, ...]:
         """The size of what waits here, with its limits."""
         peers = len(self._mesh.peers())
         rows = (
@@ -144,8 +144,7 @@ class Gossip:
             ),
         )
         return tuple(
-            Occupancy(name, filler, held, share, share * peers)
-            for name, filler, held, share in rows
+            Usage(name, filler, held, share, share * peers) for name, filler, held, share in rows
         )
 
     # Sending.

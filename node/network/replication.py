@@ -22,7 +22,7 @@ from hashlib import sha256
 from itertools import islice
 from typing import Final, NamedTuple
 
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.network.requests import Requests
@@ -44,7 +44,7 @@ from storage.errors import AttachmentErased, AttachmentMismatch, AttachmentMissi
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
-"""For the transactions of one organisation, and of what blocks name: the store's list has more."""
+"""For the transactions of one organization, and of what blocks name: the store's list has more."""
 OFFERS_MEMBER_MAX: Final = 1_024
 """Waiting to be tried, of one peer; more are dropped: a transaction will name what matters."""
 GREETING_HASHES_MAX: Final = 1 << 14
@@ -124,7 +124,7 @@ class Replication:
         """How many attachments blocks name that are not here."""
         return self._attachments.missing
 
-    def occupancy(self) -> tuple[Occupancy, ...]:
+    def usage(self) -> tuple[Usage, ...]:
         """What is remembered here beside what no peer makes it exceed."""
         peers = self._peers.values()
         holdings = sum(len(peer.holdings) for peer in peers)
@@ -136,7 +136,7 @@ class Replication:
             ("wanted attachments", wanted, WANTED_OWNER_MAX, self._wanted.owners_count),
         )
         return tuple(
-            Occupancy(name, Filler.MEMBERS, held, share, share * owners)
+            Usage(name, Filler.MEMBERS, held, share, share * owners)
             for name, held, share, owners in rows
         )
 

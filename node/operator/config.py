@@ -341,7 +341,7 @@ class NodeConfig:
     gateway_enabled: Annotated[
         bool,
         Setting(
-            "gateway.enabled", _boolean, "acts with the organisation's keys, where keys/ holds them"
+            "gateway.enabled", _boolean, "acts with the organization's keys, where keys/ holds them"
         ),
     ] = True
     gateway_database: Annotated[

@@ -107,7 +107,7 @@ class Directory:
         return load_node_keys(self.keys_path, self.passphrase(config))
 
     def load_wallet(self, config: NodeConfig) -> Wallet:
-        """The wallet of the organisation's service."""
+        """The wallet of the organization's service."""
         return load_service_wallet(self.keys_path, self.passphrase(config))
 
     def card(self) -> Card:

@@ -79,7 +79,7 @@ ERRORS: Final[dict[str, Explained]] = {
     "E007": _config(
         "genesis and the keys of this directory do not belong together",
         "a node runs for a member of the consortium",
-        "use the genesis.json of the consortium that this organisation is a member of",
+        "use the genesis.json of the consortium that this organization is a member of",
     ),
     "E008": _config(
         "the directory is not empty",
@@ -200,7 +200,7 @@ ERRORS: Final[dict[str, Explained]] = {
         Exit.DENIED,
         "the node refuses this caller",
         "the wallet's principal is unknown, suspended, or not allowed to do this",
-        "use --as with a wallet that may, or ask the organisation's administrator",
+        "use --as with a wallet that may, or ask the organization's administrator",
     ),
     "E031": Explained(
         Exit.DENIED,
@@ -211,7 +211,7 @@ ERRORS: Final[dict[str, Explained]] = {
     "E032": Explained(
         Exit.DENIED,
         "this wallet has no key for the record",
-        "only the patient and the author organisation can decrypt a record",
+        "only the patient and the author organization can decrypt a record",
         "use --as with the patient's or the author's wallet",
     ),
     "E033": Explained(
@@ -235,9 +235,9 @@ ERRORS: Final[dict[str, Explained]] = {
     "E036": Explained(
         Exit.DENIED,
         "this node does not open records for the wallet's owner",
-        "staff read through the gateway of their own organisation, which has the keys and logs who "
+        "staff read through the gateway of their own organization, which has the keys and logs who "
         "reads; nothing was logged now",
-        "use a node of your organisation that runs a gateway: --api URL, or --node NAME",
+        "use a node of your organization that runs a gateway: --api URL, or --node NAME",
     ),
     "E037": _config(
         "this chain needs a later release of Medlock",

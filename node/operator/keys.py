@@ -1,7 +1,7 @@
-"""The keys of an organisation that runs a node: created once by `init`, opened by `run`.
+"""The keys of an organization that runs a node: created once by `init`, opened by `run`.
 
 `keys/node.keys` contains the keys of the process (the consensus key and the transport key); the two
-wallets belong to the organisation's administrator and its service (gateway). All are encrypted with
+wallets belong to the organization's administrator and its service (gateway). All are encrypted with
 one passphrase: the operator's own file, or a random one next to the keys, in which case file modes
 are the only protection. Must not know the network.
 """
@@ -77,7 +77,7 @@ class NodeKeys:
 
 @dataclass(frozen=True, slots=True)
 class Organization:
-    """A new organisation's secrets, before they are written. `node` is None if it runs no node."""
+    """A new organization's secrets, before they are written. `node` is None if it runs no node."""
 
     id: str
     name: str
@@ -192,7 +192,7 @@ def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
         raise OperatorError(
             "E001",
             f"{path} is missing: no node runs from here",
-            why="the organisation was created without a node, or this is not a node directory",
+            why="the organization was created without a node, or this is not a node directory",
         )
     secrets = _decrypt(path, _read_private(path), passphrase)
     consensus = tuple(map(SigningKey, secrets.consensus_seeds))
@@ -218,7 +218,7 @@ def add_consensus_key(
 
 
 def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
-    """The wallet with which the node's own organisation calls its API."""
+    """The wallet with which the node's own organization calls its API."""
     path = keys_path / SERVICE_WALLET
     check_wallet_file(path)
     try:

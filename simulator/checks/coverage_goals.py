@@ -90,7 +90,7 @@ class GoalWatch(Observer):
 
     def _look_at_members(self, machine: Machine, committed: Committed) -> None:
         """Who sealed, who did not, and whether that changes."""
-        seats, certificate = self.world.validators, committed.certificate
+        seats, certificate = self.simulation.validators, committed.certificate
         first, present = seats.at(1), seats.at(certificate.height)
         for seal in certificate.seals:
             if first.key(seal.validator) != present.key(seal.validator):
@@ -100,19 +100,25 @@ class GoalWatch(Observer):
         if committed.validators is not None:
             if certificate.view >= 1:
                 self.reached.add("late change")
-            if self.world.network.is_cut:
+            if self.simulation.network.is_cut:
                 self.reached.add("parted change")
 
     def _look_at_time(self, committed: Committed) -> None:
         """Whether the chain goes on where its time is ahead of everybody's."""
         header = committed.block.header
-        if header.hash not in self._times_ms and self.world.now_ms > header.timestamp_ms + HOUR_MS:
+        if (
+            header.hash not in self._times_ms
+            and self.simulation.now_ms > header.timestamp_ms + HOUR_MS
+        ):
             self.reached.add("hours later")
         self._times_ms[header.hash] = header.timestamp_ms
-        latest_ms = max(each.clock.wall_ms() for each in self.world.machines.values())
+        latest_ms = max(each.clock.wall_ms() for each in self.simulation.machines.values())
         ahead_ms = header.timestamp_ms - latest_ms
         is_least = header.timestamp_ms - 1 == self._times_ms.get(header.parent_hash)
-        if is_least and ahead_ms > self.world.parameters.at(header.height).timestamp_drift_ms_max:
+        if (
+            is_least
+            and ahead_ms > self.simulation.parameters.at(header.height).timestamp_drift_ms_max
+        ):
             self.reached.add("chain ahead")
 
     def punished(self, machine: Machine, member: str, reason: str) -> None:
@@ -122,7 +128,7 @@ class GoalWatch(Observer):
 
     def sampled(self) -> None:
         """Evidence is looked up where it is kept."""
-        for machine in self.world.machines.values():
+        for machine in self.simulation.machines.values():
             if machine.process is None:
                 continue
             engine = machine.process.node.engine

@@ -1,7 +1,7 @@
 """What must never happen, each rule a small class that watches every event: S1 to S9.
 
 They know the protocol's promises and nothing of how the code keeps them: what a quorum is they
-count for themselves. A checker reports; the world stops at the first report.
+count for themselves. A checker reports; the simulation stops at the first report.
 """
 
 from collections.abc import Callable
@@ -44,8 +44,8 @@ class Invariant(Observer):
     name: str
 
     def broken(self, node: str, height: int, sentence: str) -> None:
-        """Reports a violation; the world raises it as soon as the present callback is over."""
-        self.world.report(Violation(self.name, node, height, sentence))
+        """Reports a violation; the simulation raises it as soon as the present callback is over."""
+        self.simulation.report(Violation(self.name, node, height, sentence))
 
 
 class OneBlockAHeight(Invariant):
@@ -114,11 +114,11 @@ class PrefixChains(Invariant):
     def _latest_ms(self, height: int) -> int:
         """The latest that a block may say: a quorum has taken it, of whom f+1 are honest, so it was
         within the limit of the slowest clock of f+1."""
-        world = self.world
-        honest = [each.clock.latest_ms() for each in world.machines.values() if each.honest]
+        simulation = self.simulation
+        honest = [each.clock.latest_ms() for each in simulation.machines.values() if each.honest]
         fastest = sorted(honest, reverse=True)
-        limit_ms = world.parameters.at(height).timestamp_drift_ms_max
-        return fastest[min(world.validators.at(height).f, len(fastest) - 1)] + limit_ms
+        limit_ms = simulation.parameters.at(height).timestamp_drift_ms_max
+        return fastest[min(simulation.validators.at(height).f, len(fastest) - 1)] + limit_ms
 
 
 class EqualEffects(Invariant):
@@ -191,7 +191,7 @@ class Certified(Invariant):
         if (certificate.height, certificate.block_hash) != (header.height, header.hash):
             self.broken(machine.name, header.height, "its certificate is another block's")
             return
-        seats, height = self.world.validators, header.height
+        seats, height = self.simulation.validators, header.height
         named = (header.validators_hash, header.next_validators_hash)
         if named != (seats.at(height).hash, seats.at(height + 1).hash):
             self.broken(machine.name, height, "it names other validators than its height has")
@@ -201,7 +201,7 @@ class Certified(Invariant):
             return
         self._sound.add(print_)
         commit = Commit(certificate.height, certificate.view, certificate.block_hash)
-        signed = payload(self.world.genesis.hash, Domain.COMMIT, COMMIT.encode(commit))
+        signed = payload(self.simulation.genesis.hash, Domain.COMMIT, COMMIT.encode(commit))
         keys = {each.member: each.public_key for each in seats.at(height)}
         valid = {
             seal.validator
@@ -246,12 +246,12 @@ class LockedValue(Invariant):
                 pass
 
     def _commit(self, member: str, height: int, view: int, block_hash: bytes) -> None:
-        voters = self.world.validators.at(height).members
+        voters = self.simulation.validators.at(height).members
         if member not in voters:
             return
         committers = self._committers.setdefault((height, view, block_hash), set())
         committers.add(member)
-        enough = quorum_of(len(voters)) - len(self.world.byzantine.intersection(voters))
+        enough = quorum_of(len(voters)) - len(self.simulation.byzantine.intersection(voters))
         locks = self._locked.setdefault(height, [])
         if len(committers) >= enough and (view, block_hash) not in locks:
             locks.append((view, block_hash))
@@ -330,10 +330,12 @@ class Seated(Invariant):
         message = signed.message
         if not machine.honest:
             return
-        seats = {each.member: each.public_key for each in self.world.validators.at(message.height)}
+        seats = {
+            each.member: each.public_key for each in self.simulation.validators.at(message.height)
+        }
         key = seats.get(signed.sender)
         canonical = MESSAGE.encode(message)
-        said = payload(self.world.genesis.hash, DOMAINS[type(message)], canonical)
+        said = payload(self.simulation.genesis.hash, DOMAINS[type(message)], canonical)
         if key is None:
             self.broken(machine.name, message.height, f"says {_name(message)} without a seat")
         elif not is_signed(key, signed.signature, said):
@@ -423,7 +425,7 @@ class OnlySigned(Invariant):
         if not machine.honest:
             return
         for raw in committed.block.transactions:
-            if raw not in self.world.consortium.signed:
+            if raw not in self.simulation.consortium.signed:
                 height = committed.block.header.height
                 self.broken(machine.name, height, "executed a transaction that nobody signed")
 
@@ -435,11 +437,11 @@ class WithinLimits(Invariant):
 
     def sampled(self) -> None:
         """Asks every node what it holds."""
-        for machine in self.world.machines.values():
+        for machine in self.simulation.machines.values():
             if machine.process is None or not machine.honest:
                 continue
             node = machine.process.node
-            for table in node.occupancy():
+            for table in node.usage():
                 if table.held > table.limit:
                     self.broken(
                         machine.name,
@@ -455,7 +457,7 @@ class Blameless(Invariant):
 
     def punished(self, machine: Machine, member: str, reason: str) -> None:
         """Honest members give no cause."""
-        if machine.honest and member not in self.world.byzantine:
+        if machine.honest and member not in self.simulation.byzantine:
             height = machine.process.node.engine.replica.height if machine.process else -1
             self.broken(machine.name, height, f"punished the honest {member}: {reason}")
 

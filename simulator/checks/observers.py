@@ -1,4 +1,4 @@
-"""The interface for everything that watches a world: invariants, goals, scenarios."""
+"""The interface for everything that watches a simulation: invariants, goals, scenarios."""
 
 from consensus.messages import Message, Signed
 from consensus.votes import VoteRecord
@@ -9,11 +9,11 @@ from simulator.runtime.machine import Committed, Machine
 class Observer:
     """Override the methods that you need. They are called synchronously, in the order of events."""
 
-    world: Cluster
+    simulation: Cluster
 
-    def attach(self, world: Cluster) -> None:
+    def attach(self, simulation: Cluster) -> None:
         """Called once, before anything happens."""
-        self.world = world
+        self.simulation = simulation
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
         """A process is up, on a store with this tip."""

@@ -37,7 +37,7 @@ from simulator.faults.byzantine import Adversary
 from simulator.faults.counterfeits import Counterfeiter
 from simulator.runtime.machine import Machine
 from simulator.runtime.network import Frame, FrameSummary
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 REMEMBERED_MAX: Final = 64
 
@@ -87,11 +87,11 @@ class DoubleVoter(Adversary):
         if packet.signed.sender != self.me or not isinstance(message, Prepare | Commit):
             return (frame,)
         invented = self.frame(
-            frame.target, self.sign(replace(message, block_hash=self.chance.randbytes(32)))
+            frame.target, self.sign(replace(message, block_hash=self.rng.randbytes(32)))
         )
         if frame.target in self.half():
             return (frame,)
-        return (invented, frame) if self.chance.random() < 0.5 else (invented,)
+        return (invented, frame) if self.rng.random() < 0.5 else (invented,)
 
 
 class Withholder(Adversary):
@@ -101,9 +101,9 @@ class Withholder(Adversary):
         """Proposals and Status go out, for a mute member is merely dead."""
         signed = packet.signed
         is_vote = isinstance(signed.message, Prepare | Commit | ViewChange)
-        if signed.sender != self.me or not is_vote or self.chance.random() < 0.3:
+        if signed.sender != self.me or not is_vote or self.rng.random() < 0.3:
             return (frame,)
-        return () if frame.target in self.half() or self.chance.random() < 0.5 else (frame,)
+        return () if frame.target in self.half() or self.rng.random() < 0.5 else (frame,)
 
 
 class Nagger(Adversary):
@@ -116,7 +116,7 @@ class Nagger(Adversary):
             return (frame,)
         if isinstance(signed.message, Commit):
             return ()
-        seats, machines = self.world.validators.present, self.world.machines
+        seats, machines = self.simulation.validators.present, self.simulation.machines
         voters = [each for each in self.others() if machines[each].member in seats]
         shown = voters[: seats.quorum - 1]
         if isinstance(signed.message, PrePrepare) and frame.target not in shown:
@@ -184,12 +184,12 @@ class Forger(Adversary):
                 return (frame,)
 
     def _forged(self, asked: ViewChange) -> ViewChange:
-        seats = self.world.validators.present
+        seats = self.simulation.validators.present
         prepares = tuple(
-            SignedPrepare(member, self.chance.randbytes(64))
+            SignedPrepare(member, self.rng.randbytes(64))
             for member in seats.members[: seats.quorum]
         )
-        certificate = PreparedCertificate(asked.view - 1, self.chance.randbytes(32), prepares)
+        certificate = PreparedCertificate(asked.view - 1, self.rng.randbytes(32), prepares)
         return replace(asked, prepared=certificate)
 
 
@@ -214,11 +214,11 @@ class Replayer(Adversary):
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         """An old frame goes along with a new one."""
         frames = [frame]
-        if self._old and self.chance.random() < 0.3:
-            old = self._old[self.chance.randrange(len(self._old))]
+        if self._old and self.rng.random() < 0.3:
+            old = self._old[self.rng.randrange(len(self._old))]
             frames.append(replace(old, target=frame.target))
-        if self.chance.random() < 0.02:
-            foreign = Signed(self.me, packet.signed.message, self.chance.randbytes(64))
+        if self.rng.random() < 0.02:
+            foreign = Signed(self.me, packet.signed.message, self.rng.randbytes(64))
             frames.append(self.frame(frame.target, foreign))
         self._old.append(frame)
         return frames
@@ -232,10 +232,10 @@ class ViewRacer(Adversary):
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, Status):
             return (frame,)
-        view = self.chance.choice((message.view + 1, 7, 10**6, 2**32, 2**32 + 1, 2**62))
-        height = message.height + self.chance.choice((0, 0, 1, 5, 10**9))
-        absurd = self.chance.choice(
-            (ViewChange(height, view, None), Prepare(height, view, self.chance.randbytes(32)))
+        view = self.rng.choice((message.view + 1, 7, 10**6, 2**32, 2**32 + 1, 2**62))
+        height = message.height + self.rng.choice((0, 0, 1, 5, 10**9))
+        absurd = self.rng.choice(
+            (ViewChange(height, view, None), Prepare(height, view, self.rng.randbytes(32)))
         )
         return (frame, self.frame(frame.target, self.sign(absurd)))
 
@@ -255,7 +255,7 @@ class Censor(Adversary):
                 return
             pool = process.node.parts.mempool
             pool.remove([each.id for each in pool if each.prepared.transaction.sender == victim])
-            self.world.loop.call_later(self.PERIOD_S, forget)
+            self.simulation.loop.call_later(self.PERIOD_S, forget)
 
         forget()
 
@@ -275,7 +275,7 @@ class LyingSource(Adversary):
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
         if each.certificate is None:
             return each
-        match self.chance.randrange(3):
+        match self.rng.randrange(3):
             case 0:
                 damaged = bytearray(each.certificate)
                 damaged[-1] ^= 1
@@ -298,8 +298,8 @@ class Flooder(Adversary):
         if packet.signed.sender != self.me or not isinstance(packet.signed.message, Status):
             return (frame,)
         now_ms = self.machine.clock.wall_ms()
-        good = [self.world.consortium.transaction(self.me, now_ms) for _ in range(self.BATCH)]
-        if self.chance.random() < 0.2:
+        good = [self.simulation.consortium.transaction(self.me, now_ms) for _ in range(self.BATCH)]
+        if self.rng.random() < 0.2:
             good.append(good[0][:-1] + bytes([good[0][-1] ^ 1]))
         items = tuple(TransactionItem(raw, ()) for raw in good)
         kind, payload = encode(TransactionBatch(items))
@@ -311,13 +311,13 @@ class Garbler(Adversary):
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         """One frame in fifty is cut, or has a bit flipped."""
-        if packet.signed.sender != self.me or self.chance.random() > 0.02:
+        if packet.signed.sender != self.me or self.rng.random() > 0.02:
             return (frame,)
         raw = bytearray(frame.payload)
-        if self.chance.random() < 0.5:
-            del raw[self.chance.randrange(len(raw)) :]
+        if self.rng.random() < 0.5:
+            del raw[self.rng.randrange(len(raw)) :]
         else:
-            raw[self.chance.randrange(len(raw))] ^= 1 << self.chance.randrange(8)
+            raw[self.rng.randrange(len(raw))] ^= 1 << self.rng.randrange(8)
         return (replace(frame, payload=bytes(raw)),)
 
 
@@ -325,13 +325,13 @@ class Lingerer(Adversary):
     """Says every vote that it hears of after its author, under every key that it holds: also before
     it has a seat, when it has lost it, and with the key that was replaced."""
 
-    world: World
+    simulation: Simulation
 
-    def attach(self, world: Cluster, machine: Machine, chance: Random) -> None:
+    def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         """Hears all that is said."""
-        super().attach(world, machine, chance)
+        super().attach(simulation, machine, rng)
         self._said: set[Message] = set()
-        self.world.observers.append(_MessageListener(self))
+        self.simulation.observers.append(_MessageListener(self))
 
     def heard(self, message: Message) -> None:
         """Soon, for its author is speaking."""
@@ -339,7 +339,7 @@ class Lingerer(Adversary):
             message = replace(message, prepared=None)
         if isinstance(message, Prepare | Commit | ViewChange) and message not in self._said:
             self._said.add(message)
-            self.world.loop.call_soon(self._repeat, message)
+            self.simulation.loop.call_soon(self._repeat, message)
 
     def _repeat(self, message: Message) -> None:
         for key in self.machine.keyring.held:
@@ -391,23 +391,23 @@ class Chooser(Adversary):
         self._shown: dict[tuple[FrameSummary, int], tuple[bool, bool]] = {}
         """Whether the one that is set apart gets it, and whether the others do."""
 
-    def attach(self, world: Cluster, machine: Machine, chance: Random) -> None:
+    def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         """Draws what it does at every height."""
-        super().attach(world, machine, chance)
-        self._gives_blocks = chance.random() < 0.5
+        super().attach(simulation, machine, rng)
+        self._gives_blocks = rng.random() < 0.5
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """What it passes on for others is chosen as well."""
-        words = self.world.network.describe(frame)
+        words = self.simulation.network.describe(frame)
         if words.what == "block-range" and not self._gives_blocks:
             return ()
         height = words.height if words.height >= 0 else self.machine.height
         if height not in self._apart:
-            self._apart[height] = self.chance.choice(self.others())
+            self._apart[height] = self.rng.choice(self.others())
         kind = FrameSummary(words.what, words.author)
         if (kind, height) not in self._shown:
-            alone = self.chance.random() < 0.5
-            rest = alone if self.chance.random() < 0.2 else not alone
+            alone = self.rng.random() < 0.5
+            rest = alone if self.rng.random() < 0.2 else not alone
             self._shown[kind, height] = alone, rest
         alone, rest = self._shown[kind, height]
         return (frame,) if (alone if frame.target == self._apart[height] else rest) else ()

@@ -1,7 +1,7 @@
 """Members that lie. Each is the shipped node, whose outgoing frames an adversary rewrites.
 
 To write one: subclass `Adversary`, override `outgoing` (what becomes of each frame that the node
-sends) and, where it acts by itself, `begin`. It has the member's key (`sign`), sees the world, and
+sends) and, where it acts by itself, `begin`. It has the member's key (`sign`), sees the simulation, and
 draws from its own random stream.
 """
 
@@ -25,20 +25,20 @@ class Adversary:
     """It goes on while the network heals; others stop with all that is not needed."""
 
     def __init__(self) -> None:
-        self.world: Cluster
+        self.simulation: Cluster
         self.machine: Machine
-        self.chance: Random
+        self.rng: Random
 
-    def attach(self, world: Cluster, machine: Machine, chance: Random) -> None:
+    def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         """Called once, before the machine starts."""
-        self.world, self.machine, self.chance = world, machine, chance
+        self.simulation, self.machine, self.rng = simulation, machine, rng
 
     def begin(self) -> None:
         """A life of the node has begun."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """What is sent in place of `frame`; nothing to withhold it."""
-        packet = self.world.network.packet(frame)
+        packet = self.simulation.network.packet(frame)
         return (frame,) if packet is None else self.consensus(frame, packet)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
@@ -55,7 +55,7 @@ class Adversary:
 
     def others(self) -> list[str]:
         """Names of all other machines, in order."""
-        return [each for each in self.world.names if each != self.machine.name]
+        return [each for each in self.simulation.names if each != self.machine.name]
 
     def half(self) -> set[str]:
         """The same half of the others at each call."""
@@ -64,9 +64,9 @@ class Adversary:
 
     def sign(self, message: Message, key: SigningKey | None = None) -> Signed:
         """`message`, signed by the member's key of that height, or by `key`."""
-        seat = self.world.validators.at(message.height).key(self.me)
+        seat = self.simulation.validators.at(message.height).key(self.me)
         signature = (key or self.machine.keyring.of(seat)).sign(
-            self.world.genesis.hash, DOMAINS[type(message)], MESSAGE.encode(message)
+            self.simulation.genesis.hash, DOMAINS[type(message)], MESSAGE.encode(message)
         )
         return Signed(self.me, message, signature)
 
@@ -88,4 +88,4 @@ class Adversary:
             return
         signed = self.sign(message, key)
         for target in to or self.others():
-            self.world.network.inject(process.endpoint, self.frame(target, signed, block))
+            self.simulation.network.inject(process.endpoint, self.frame(target, signed, block))

@@ -65,7 +65,7 @@ class Counterfeiter(Adversary):
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
         """Valid seals, of something else."""
-        if each.certificate is None or self.chance.random() > LIES_SHARE:
+        if each.certificate is None or self.rng.random() > LIES_SHARE:
             return each
         block = another(BLOCK.decode(each.block), self.me)
         certificate = CERTIFICATE.decode(each.certificate)
@@ -101,11 +101,11 @@ class Counterfeiter(Adversary):
             self._blocks[vote.height] = another(block, self.me)
 
     def _lies_about(self, height: int, kind: type[Message]) -> bool:
-        return self._lies.setdefault((height, kind), self.chance.random() < LIES_SHARE)
+        return self._lies.setdefault((height, kind), self.rng.random() < LIES_SHARE)
 
     def _quorum(self) -> tuple[str, ...]:
         """Itself and enough others."""
-        seats = self.world.validators.present
+        seats = self.simulation.validators.present
         others = [each for each in seats.members if each != self.me]
         return tuple(sorted((self.me, *others[: seats.quorum - 1])))
 
@@ -114,7 +114,7 @@ class Counterfeiter(Adversary):
         view, block_hash = asked.view - 1, block.header.hash
         own = self.sign(Prepare(asked.height, view, block_hash)).signature
         prepares = tuple(
-            SignedPrepare(member, own if member == self.me else self.chance.randbytes(64))
+            SignedPrepare(member, own if member == self.me else self.rng.randbytes(64))
             for member in self._quorum()
         )
         return replace(asked, prepared=PreparedCertificate(view, block_hash, prepares))
@@ -137,7 +137,7 @@ class Counterfeiter(Adversary):
         vote = Commit(block.header.height, 0, block.header.hash)
         own = self.sign(vote).signature
         seals = tuple(
-            Seal(member, own if member == self.me else self.chance.randbytes(64))
+            Seal(member, own if member == self.me else self.rng.randbytes(64))
             for member in self._quorum()
         )
         return Certificate(vote.height, vote.view, vote.block_hash, seals)

@@ -8,7 +8,7 @@ from simulator.runtime.network import Frame, summary_of
 
 
 class Filter:
-    """For `World.drop`. All of `arguments` have to fit: "message" (its kind), "source" and "target"
+    """For `Simulation.drop`. All of `arguments` have to fit: "message" (its kind), "source" and "target"
     (a node or several), "height" and "view"."""
 
     def __init__(self, arguments: Mapping[str, Any]) -> None:

@@ -102,81 +102,81 @@ def draw(seed: int) -> Knobs:
     return knobs
 
 
-def _rate(chance: Random, most: float) -> float:
+def _rate(rng: Random, most: float) -> float:
     """Off for half of the seeds."""
-    return 0.0 if chance.random() < 0.5 else chance.uniform(0.5, most)
+    return 0.0 if rng.random() < 0.5 else rng.uniform(0.5, most)
 
 
-def _weather(chance: Random) -> Weather:
-    if chance.random() < 0.25:
+def _weather(rng: Random) -> Weather:
+    if rng.random() < 0.25:
         return Weather()
     return Weather(
-        loss=chance.choice((0.0, 0.01, 0.05, 0.3)) * chance.random(),
-        duplicates=chance.choice((0.0, 0.02, 0.5)) * chance.random(),
-        reordering=chance.choice((0.0, 0.1, 0.5)),
-        resets=chance.choice((0.0, 0.0, 0.005)),
-        clogging=chance.choice((0.0, 0.0, 0.01)),
+        loss=rng.choice((0.0, 0.01, 0.05, 0.3)) * rng.random(),
+        duplicates=rng.choice((0.0, 0.02, 0.5)) * rng.random(),
+        reordering=rng.choice((0.0, 0.1, 0.5)),
+        resets=rng.choice((0.0, 0.0, 0.005)),
+        clogging=rng.choice((0.0, 0.0, 0.01)),
         delay_ms_min=0.2,
-        delay_ms_max=chance.choice((1.0, 5.0, 30.0, 200.0)),
-        clog_ms=chance.choice((200.0, 3_000.0)),
+        delay_ms_max=rng.choice((1.0, 5.0, 30.0, 200.0)),
+        clog_ms=rng.choice((200.0, 3_000.0)),
     )
 
 
-def _draw_traitors(knobs: Knobs, chance: Random) -> None:
+def _draw_traitors(knobs: Knobs, rng: Random) -> None:
     """At most f members lie or lose their disk."""
     names = list(NAMES[: knobs.n])
-    chance.shuffle(names)
-    faulty = chance.randint(0, faults_max(knobs.n))
+    rng.shuffle(names)
+    faulty = rng.randint(0, faults_max(knobs.n))
     kinds = (*(each for each in ADVERSARIES if each not in {*OF_MEMBERSHIP, *LATER}), TWINS)
     for name in names[:faulty]:
-        kind = chance.choice((*kinds, *LOSSES))
+        kind = rng.choice((*kinds, *LOSSES))
         if kind in LOSSES:
             knobs.disk_losers[name] = kind
         else:
             knobs.byzantine[name] = kind
 
 
-def _draw_choosers(knobs: Knobs, chance: Random) -> None:
+def _draw_choosers(knobs: Knobs, rng: Random) -> None:
     """Some of the liars lie in a later way."""
     for member, kind in knobs.byzantine.items():
-        if kind != TWINS and chance.random() < LATER_SHARE:
-            knobs.byzantine[member] = chance.choice(LATER)
+        if kind != TWINS and rng.random() < LATER_SHARE:
+            knobs.byzantine[member] = rng.choice(LATER)
 
 
-def _draw_outages(knobs: Knobs, chance: Random) -> None:
+def _draw_outages(knobs: Knobs, rng: Random) -> None:
     """Where there is a quorum to lose."""
-    if chance.random() < OUTAGES_SHARE and knobs.n > 1:
-        knobs.outages = chance.uniform(3, 12)
+    if rng.random() < OUTAGES_SHARE and knobs.n > 1:
+        knobs.outages = rng.uniform(3, 12)
 
 
-def _draw_load(knobs: Knobs, chance: Random) -> None:
+def _draw_load(knobs: Knobs, rng: Random) -> None:
     """Bytes take time, and mostly somebody has too much to do; in large networks more often, for
     there transactions are announced and asked for."""
     is_large = knobs.n >= 10
-    if chance.random() >= (LARGE_LOAD_SHARE if is_large else LOAD_SHARE):
+    if rng.random() >= (LARGE_LOAD_SHARE if is_large else LOAD_SHARE):
         return
-    knobs.weather.link_ms_per_mb = chance.choice((8.0, 80.0, 800.0))
-    knobs.weather.work_ms_per_mb = chance.choice((20.0, 200.0))
-    knobs.bursts = chance.choice((0.0, 5.0, 15.0)) if not is_large else chance.uniform(5, 15)
+    knobs.weather.link_ms_per_mb = rng.choice((8.0, 80.0, 800.0))
+    knobs.weather.work_ms_per_mb = rng.choice((20.0, 200.0))
+    knobs.bursts = rng.choice((0.0, 5.0, 15.0)) if not is_large else rng.uniform(5, 15)
 
 
-def _draw_membership(knobs: Knobs, chance: Random) -> None:
+def _draw_membership(knobs: Knobs, rng: Random) -> None:
     """Who votes changes in a third of the seeds, in less time and under less load, for the votes
     that it takes are load as well. They are those of three members at least. A spare may fail like
     the others, and is then admitted where that leaves at most f who do."""
-    if chance.random() >= MEMBERSHIP_SHARE:
+    if rng.random() >= MEMBERSHIP_SHARE:
         return
-    spares = chance.choice((1, 1, 2, 2, 3))
+    spares = rng.choice((1, 1, 2, 2, 3))
     knobs.spares = min(max(spares, 3 - knobs.n), MEMBERS_MAX - knobs.n)
-    knobs.membership = chance.choice((40.0, 80.0, 160.0))
+    knobs.membership = rng.choice((40.0, 80.0, 160.0))
     knobs.chaos_s *= (knobs.n / (knobs.n + knobs.spares)) ** 2
     knobs.transactions = round(knobs.transactions * 0.5) + 1
     for member in knobs.byzantine:
-        if chance.random() < OF_MEMBERSHIP_SHARE and knobs.byzantine[member] != TWINS:
-            knobs.byzantine[member] = chance.choice(OF_MEMBERSHIP)
-    if not knobs.spares or chance.random() >= FAULTY_SPARES_SHARE:
+        if rng.random() < OF_MEMBERSHIP_SHARE and knobs.byzantine[member] != TWINS:
+            knobs.byzantine[member] = rng.choice(OF_MEMBERSHIP)
+    if not knobs.spares or rng.random() >= FAULTY_SPARES_SHARE:
         return
-    name, kind = NAMES[knobs.n], chance.choice((*ADVERSARIES, *LOSSES))
+    name, kind = NAMES[knobs.n], rng.choice((*ADVERSARIES, *LOSSES))
     if kind in LOSSES:
         knobs.disk_losers[name] = kind
     else:

@@ -24,7 +24,7 @@ from simulator.checks.observers import Observer
 from simulator.checks.violation import Violation
 from simulator.runtime.machine import Committed
 from simulator.runtime.network import Frame, Weather
-from simulator.simulation import NotReached, World
+from simulator.simulation import NotReached, Simulation
 
 ROUNDS: Final = 7
 MEMBERS: Final = 4
@@ -127,34 +127,34 @@ def run_twins(first: int, last: int) -> TwinsReport:
 
 def _run(number: int, report: TwinsReport) -> None:
     decisions = _Decisions(report)
-    with World(
+    with Simulation(
         MEMBERS,
         f"twins/{number}",
         parameters=_PARAMETERS,
         weather=_WEATHER,
         observers=(decisions,),
-    ) as world:
-        world.twin(TWIN)
-        world.start()
+    ) as simulation:
+        simulation.twin(TWIN)
+        simulation.start()
         for each in scenario(number):
             before = decisions.count
-            _arrange(world, each)
+            _arrange(simulation, each)
             for name in _machines(each.leader):
-                world.submit(name)
-            world.advance(world.streams["pace"].choice(PACES_S))
+                simulation.submit(name)
+            simulation.advance(simulation.streams["pace"].choice(PACES_S))
             report.rounds += 1
             report.rounds_decided += decisions.count > before
-        _demand_progress(world)
-        report.heights += max(world.heights().values())
+        _demand_progress(simulation)
+        report.heights += max(simulation.heights().values())
 
 
 def _machines(member: str) -> tuple[str, ...]:
     return (TWIN, f"{TWIN}2") if member == TWIN else (member,)
 
 
-def _arrange(world: World, each: Round) -> None:
+def _arrange(simulation: Simulation, each: Round) -> None:
     """The network of one round."""
-    world.heal()
+    simulation.heal()
     away = set(each.apart)
     hidden = {frozenset((TWIN, f"{TWIN}2"))}
     for one in PROCESSES:
@@ -165,7 +165,7 @@ def _arrange(world: World, each: Round) -> None:
         group = [name for name in PROCESSES[2:] if name not in away]
         for index, name in enumerate(group):
             hidden.add(frozenset((name, f"{TWIN}2" if index % 2 else TWIN)))
-    world.network.set_apart(hidden)
+    simulation.network.set_apart(hidden)
 
     def is_lost(frame: Frame, packet: Packet | None) -> bool:
         del frame
@@ -173,18 +173,18 @@ def _arrange(world: World, each: Round) -> None:
             return False
         return packet.signed.sender != each.leader
 
-    world.drop(is_lost)
+    simulation.drop(is_lost)
 
 
-def _demand_progress(world: World) -> None:
-    world.heal()
-    world.show(TWIN, LEADERS)
+def _demand_progress(simulation: Simulation) -> None:
+    simulation.heal()
+    simulation.show(TWIN, LEADERS)
     honest = LEADERS[1:]
-    submission = world.submit(honest[0])
-    world.until(
+    submission = simulation.submit(honest[0])
+    simulation.until(
         lambda: (
             submission.state == "acknowledged"
-            and all(world.has_transaction(name, submission.id) for name in honest)
+            and all(simulation.has_transaction(name, submission.id) for name in honest)
         ),
         HEALED_S,
     )

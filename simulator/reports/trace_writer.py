@@ -8,22 +8,22 @@ from simulator.reports.report import found_in, reproducing
 from simulator.reports.trace import Event, write_lines
 from simulator.run import Outcome
 from simulator.scenarios.scenario import InvalidInput
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 PAGES: Final = (".html", ".htm")
 
 
 class TraceWriter:
-    """Called with a world before it is closed."""
+    """Called with a simulation before it is closed."""
 
     def __init__(self) -> None:
         self._events: list[Event] = []
         self._lanes: dict[str, bool] = {}
 
-    def __call__(self, world: World) -> None:
+    def __call__(self, simulation: Simulation) -> None:
         """Keeps its events."""
-        self._events = list(world.trace)
-        self._lanes = {name: machine.honest for name, machine in world.machines.items()}
+        self._events = list(simulation.trace)
+        self._lanes = {name: machine.honest for name, machine in simulation.machines.items()}
 
     def write(self, path: Path, outcome: Outcome, commit: str) -> None:
         """A page where the name ends like one, else one JSON object a line."""

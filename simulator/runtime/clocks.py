@@ -57,11 +57,11 @@ class InlineWorkers:
     so that a crash, or anything else, can fall on either side."""
 
     def __init__(
-        self, power: Power, chance: Random, slowness: Callable[[], float], processor: Processor
+        self, power: Power, rng: Random, slowness: Callable[[], float], processor: Processor
     ) -> None:
         """`slowness` is 1.0 for a machine in order, and a factor for a slow one."""
         self._power = power
-        self._chance = chance
+        self._rng = rng
         self._slowness = slowness
         self._processor = processor
 
@@ -69,7 +69,7 @@ class InlineWorkers:
         """The result of `work()`."""
         if not self._processor.is_free:
             return await self._in_turn(work)
-        draw = self._chance.random()
+        draw = self._rng.random()
         slowness = self._slowness()
         wait_s = draw * 0.002 * slowness
         if draw < 0.5 and slowness <= 1.0:

@@ -76,7 +76,7 @@ class SimulatedFile:
             self.synced = bytes(self.content)
             self.pending.clear()
 
-    def lose_power(self, loss: Loss, chance: Random) -> bool:
+    def lose_power(self, loss: Loss, rng: Random) -> bool:
         """Becomes what a restart finds. True where part of a write was kept."""
         if not self.pending or loss == "kept":
             return False
@@ -86,7 +86,7 @@ class SimulatedFile:
         if loss == "torn":
             pieces = [piece for write in self.pending for piece in _sectors(write)]
             for piece in pieces:
-                if chance.random() < 0.5:
+                if rng.random() < 0.5:
                     kept += 1
                     if piece.raw is None:
                         _resize(found, piece.offset)
@@ -175,25 +175,25 @@ class Platter:
         named = self._durable.get(directory, {}).get(name)
         return file is not None and named is file and not file.pending
 
-    def lose_power(self, loss: Loss, chance: Random) -> int:
+    def lose_power(self, loss: Loss, rng: Random) -> int:
         """Becomes what a restart finds; returns how many files were torn."""
         if loss == "kept":
             return 0
         for directory in sorted({*self._names, *self._durable}):
-            self._lose_names(directory, loss, chance)
+            self._lose_names(directory, loss, rng)
         torn = 0
         for directory in sorted(self._names):
             for _, file in sorted(self._names[directory].items()):
-                torn += file.lose_power(loss, chance)
+                torn += file.lose_power(loss, rng)
         return torn
 
-    def _lose_names(self, directory: str, loss: Loss, chance: Random) -> None:
+    def _lose_names(self, directory: str, loss: Loss, rng: Random) -> None:
         now = self._names.get(directory, {})
         durable = self._durable.get(directory, {})
         for name in sorted({*now, *durable}):
             if now.get(name) is durable.get(name):
                 continue
-            if loss == "torn" and chance.random() < 0.5:
+            if loss == "torn" and rng.random() < 0.5:
                 continue
             if name in durable:
                 now[name] = durable[name]

@@ -43,11 +43,11 @@ class Tables:
         """Everything is durable."""
         self._undo.clear()
 
-    def lose_power(self, loss: Loss, chance: Random) -> None:
+    def lose_power(self, loss: Loss, rng: Random) -> None:
         """Becomes what a restart finds."""
         if loss == "kept":
             return
-        kept = chance.randint(0, len(self._undo)) if loss == "torn" else 0
+        kept = rng.randint(0, len(self._undo)) if loss == "torn" else 0
         while len(self._undo) > kept:
             self.pairs.write_batch(reversed(self._undo.pop()))
         self._undo.clear()

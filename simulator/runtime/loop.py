@@ -76,7 +76,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         super().__init__()
         self.now_us = 0
         self.skipped_us = 0
-        """What clocks show beyond `now_us`: see `World.skip`."""
+        """What clocks show beyond `now_us`: see `Simulation.skip`."""
         self.failures: list[dict[str, Any]] = []
         """What asyncio could only report: exceptions of callbacks, tasks destroyed unfinished."""
         self._waiting: deque[Call] = deque()

@@ -84,7 +84,7 @@ class Committed(NamedTuple):
 
 
 class MachineListener:
-    """Receives the events of machines; the world implements it."""
+    """Receives the events of machines; the simulation implements it."""
 
     def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None:
         """A vote record was saved."""
@@ -204,7 +204,7 @@ class Machine:
         genesis: Genesis,
         keyring: Keyring,
         loop: VirtualLoop,
-        chance: Random,
+        rng: Random,
         listener: MachineListener,
     ) -> None:
         self.name = name
@@ -239,7 +239,7 @@ class Machine:
         """What the last start found of its votes."""
         self._backup: tuple[Files, Tables, Tables] | None = None
         self.loop = loop
-        self._chance = chance
+        self._rng = rng
         self._listener = listener
         self._initialise()
 
@@ -273,7 +273,7 @@ class Machine:
         process.store = self._open_store(process.power, disk)
         attachments = self._open_attachments(process.power, disk)
         workers, api_workers = (
-            InlineWorkers(process.power, self._chance, lambda: self.slowness, process.processor)
+            InlineWorkers(process.power, self._rng, lambda: self.slowness, process.processor)
             for _ in range(2)
         )
         parts = Parts(
@@ -348,9 +348,9 @@ class Machine:
 
     def lose_power(self, loss: Loss) -> int:
         """The disk becomes what a restart finds; returns how many files were torn."""
-        self.ledger.lose_power(loss, self._chance)
-        self.index.lose_power(loss, self._chance)
-        return self.platter.lose_power(loss, self._chance)
+        self.ledger.lose_power(loss, self._rng)
+        self.index.lose_power(loss, self._rng)
+        return self.platter.lose_power(loss, self._rng)
 
     def wipe_data(self) -> None:
         """The chain, its state and all attachments are deleted; the votes stay."""
@@ -398,13 +398,13 @@ class Machine:
         """Flips a bit somewhere; returns where."""
         self.data_lost = self.votes_lost = self.damaged = True
         files = self.platter.files_below(VOTES)
-        draw = self._chance.random()
+        draw = self._rng.random()
         if files and draw < 0.5:
-            self._chance.choice(files).flip(self._chance.randrange(1 << 20))
+            self._rng.choice(files).flip(self._rng.randrange(1 << 20))
             return "in the vote record"
         keys = [key for key, _ in self.ledger.pairs.scan(b"", None)]
         if keys:
-            self.ledger.rotten.add(self._chance.choice(keys))
+            self.ledger.rotten.add(self._rng.choice(keys))
         return "in the ledger's database"
 
     @property

@@ -156,9 +156,9 @@ class _Lane:
 
 
 class Network:
-    """All connections of one world."""
+    """All connections of one simulation."""
 
-    def __init__(self, loop: VirtualLoop, chance: Random, trace: Trace) -> None:
+    def __init__(self, loop: VirtualLoop, rng: Random, trace: Trace) -> None:
         self.weather = Weather()
         self.filters: list[Callable[[Frame, FrameSummary], bool]] = []
         """A frame for which any of them is true is lost."""
@@ -166,7 +166,7 @@ class Network:
         """Told of every consensus frame as it leaves."""
         self.on_punish: Callable[[str, str, str], None] = lambda _by, _whom, _reason: None
         self._loop = loop
-        self._chance = chance
+        self._rng = rng
         self._trace = trace
         self._endpoints: dict[str, Endpoint] = {}
         self._blocked: set[tuple[str, str]] = set()
@@ -285,7 +285,7 @@ class Network:
 
     def _dial(self, one: Endpoint, other: Endpoint) -> None:
         if one.member != other.member and _know_each_other(one, other):
-            delay_s = self._chance.random() * DIAL_S_MAX
+            delay_s = self._rng.random() * DIAL_S_MAX
             self._loop.call_later(delay_s, self._connect, one, other)
 
     def _connect(self, one: Endpoint, other: Endpoint) -> None:
@@ -391,8 +391,8 @@ class Network:
         if self._is_lost(frame, words):
             self._note("drop", frame.source, frame.target, words)
             return True
-        weather, chance = self.weather, self._chance
-        draw = chance.random()
+        weather, rng = self.weather, self._rng
+        draw = rng.random()
         if draw < weather.loss:
             self._trace.faults["loss"] += 1
             self._note("drop", frame.source, frame.target, words)
@@ -409,10 +409,10 @@ class Network:
         payload = outgoing(connection.versions[frame.source], frame.kind, frame.payload)
         if payload is not frame.payload:
             frame = replace(frame, payload=payload)
-        self._deliver_later(frame, words, connection, chance.random())
-        if weather.duplicates and chance.random() < weather.duplicates:
+        self._deliver_later(frame, words, connection, rng.random())
+        if weather.duplicates and rng.random() < weather.duplicates:
             self._trace.faults["duplicate"] += 1
-            self._deliver_later(frame, words, connection, chance.random() * 20, in_order=False)
+            self._deliver_later(frame, words, connection, rng.random() * 20, in_order=False)
         return True
 
     def _is_full(self, frame: Frame, connection: _Connection) -> bool:
@@ -445,7 +445,7 @@ class Network:
         if weather.link_ms_per_mb or weather.work_ms_per_mb:
             left_us = self._leave(frame, connection)
         at_us = max(left_us + int(delay_ms * slowness * 1_000), connection.clogged_until_us)
-        if weather.reordering and self._chance.random() < weather.reordering:
+        if weather.reordering and self._rng.random() < weather.reordering:
             self._trace.faults["reordering"] += 1
             in_order = False
         if in_order:

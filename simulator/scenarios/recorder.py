@@ -1,6 +1,6 @@
-"""Records what chaos does to a world, as events of a scenario.
+"""Records what chaos does to a simulation, as events of a scenario.
 
-With the same seed, the scenario does the same to the same world at the same moments.
+With the same seed, the scenario does the same to the same simulation at the same moments.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from typing import Any, Final
 from simulator.checks.observers import Observer
 from simulator.cluster import Cluster
 from simulator.scenarios.scenario import ScenarioEvent
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 _VERBS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "crash": ("crash", ("node", "loss")),
@@ -35,16 +35,16 @@ _VERBS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "admit": ("admit", ("node",)),
     "remove": ("remove", ("node", "forced")),
 }
-"""Methods of a world: the name of the event, and of its arguments in order."""
+"""Methods of a simulation: the name of the event, and of its arguments in order."""
 _OF_MEMBERSHIP: Final = ("announce", "rotate", "admit", "remove")
 _OF_SUBMISSIONS: Final = ("attachment_bytes", "by_node_clock")
 _OTHERS: Final = ("start", "submit", "partition", "show", "drop")
 
 
 class ScenarioRecorder(Observer):
-    """Records one world from its start until it heals."""
+    """Records one simulation from its start until it heals."""
 
-    world: World
+    simulation: Simulation
 
     def __init__(self) -> None:
         self.scenario_events: list[ScenarioEvent] = []
@@ -55,21 +55,21 @@ class ScenarioRecorder(Observer):
         self._depth = 0
         self._submitted: dict[bytes, str] = {}
 
-    def attach(self, world: Cluster) -> None:
-        """Wraps the methods of `world` that inject faults."""
-        super().attach(world)
+    def attach(self, simulation: Cluster) -> None:
+        """Wraps the methods of `simulation` that inject faults."""
+        super().attach(simulation)
         for name in (*_VERBS, *_OTHERS):
-            owner = self.world.membership if name in _OF_MEMBERSHIP else self.world
+            owner = self.simulation.membership if name in _OF_MEMBERSHIP else self.simulation
             setattr(owner, name, self._watched(name, getattr(owner, name)))
 
     def healing_started(self) -> None:
         """Stops recording."""
-        self.end_s = self.world.now_s
+        self.end_s = self.simulation.now_s
 
     def _watched(self, name: str, verb: Callable[..., Any]) -> Callable[..., Any]:
         def watched(*arguments: Any, **named: Any) -> Any:
             if name == "start" and not self._begun:
-                machines = self.world.machines.values()
+                machines = self.simulation.machines.values()
                 self.drift_ppm = {each.name: each.clock.drift_ppm for each in machines}
             is_ours = self._begun and self.end_s is None and not self._depth and not self._inside()
             self._begun = self._begun or name == "start"
@@ -85,9 +85,9 @@ class ScenarioRecorder(Observer):
         return watched
 
     def _inside(self) -> bool:
-        """True while a callback of the world runs: then an adversary does it, not chaos."""
+        """True while a callback of the simulation runs: then an adversary does it, not chaos."""
         try:
-            return asyncio.get_running_loop() is self.world.loop
+            return asyncio.get_running_loop() is self.simulation.loop
         except RuntimeError:
             return False
 
@@ -120,5 +120,5 @@ class ScenarioRecorder(Observer):
 
     def _add(self, action: str, arguments: dict[str, Any], mark: str = "") -> None:
         line = len(self.scenario_events) + 1
-        at_s = self.world.loop.now_us / 1e6
+        at_s = self.simulation.loop.now_us / 1e6
         self.scenario_events.append(ScenarioEvent(line, action, arguments, at_s, id=mark))

@@ -31,7 +31,7 @@ from simulator.run import (
 )
 from simulator.runtime.machine import Committed, Machine
 from simulator.scenarios.scenario import ROLES, SAME, Scenario, ScenarioEvent, When
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 _STEPS: Final = {
     PrePrepare: "proposed",
@@ -53,7 +53,7 @@ def play(
     actions: "ScenarioActions | None" = None,
     observers: Iterable[Observer] = (),
     keep_trace: bool = False,
-    finished: Callable[[World], None] = lambda _: None,
+    finished: Callable[[Simulation], None] = lambda _: None,
 ) -> Outcome:
     """Runs `scenario` with `seed`. An event whose state never came, or that was impossible at its
     time, is an error of the scenario. A caller that passes `actions` finds those events there
@@ -65,7 +65,7 @@ def play(
         timeout_base_ms=scenario.timeout_base_ms,
         timeout_ms_max=max(scenario.timeout_ms_max, scenario.timeout_base_ms),
     )
-    world = World(
+    simulation = Simulation(
         scenario.nodes,
         seed,
         parameters=parameters,
@@ -77,18 +77,18 @@ def play(
     outcome = Outcome(seed, scenario.nodes, scenario=str(scenario.path))
     expected = str(scenario.expectations.get("violation", ""))
     try:
-        _play(world, scenario, actions, views)
+        _play(simulation, scenario, actions, views)
         if expected:
             outcome.invariant = "expectation"
             outcome.violation = f"{scenario.path}: no violation of {expected} came"
     except Violation as violation:
         if violation.invariant != expected:
             outcome.invariant, outcome.violation = violation.invariant, str(violation)
-            outcome.last = list(map(str, world.trace.last()))
+            outcome.last = list(map(str, simulation.trace.last()))
     finally:
-        conclude(world, outcome)
-        finished(world)
-        world.close()
+        conclude(simulation, outcome)
+        finished(simulation)
+        simulation.close()
     if judged and outcome.passed and not expected:
         for scenario_event, cause in actions.undone:
             outcome.harness = (
@@ -99,71 +99,71 @@ def play(
 
 
 def _play(
-    world: World, scenario: Scenario, actions: "ScenarioActions", views: DecisionViews
+    simulation: Simulation, scenario: Scenario, actions: "ScenarioActions", views: DecisionViews
 ) -> None:
     if scenario.swarm is not None:
         weather, chaos_s = copy(scenario.weather), scenario.seconds
         knobs = with_fields(scenario.swarm, weather=weather, chaos_s=chaos_s)
-        chaos = Chaos(world, knobs)
+        chaos = Chaos(simulation, knobs)
         chaos.prepare()
-        world.start()
+        simulation.start()
         chaos.run()
     else:
-        _perform_events(world, scenario, actions)
-    for observer in world.observers:
+        _perform_events(simulation, scenario, actions)
+    for observer in simulation.observers:
         observer.healing_started()
-    _judge(world, scenario, views)
+    _judge(simulation, scenario, views)
 
 
-def _perform_events(world: World, scenario: Scenario, actions: "ScenarioActions") -> None:
+def _perform_events(simulation: Simulation, scenario: Scenario, actions: "ScenarioActions") -> None:
     for name, kind in scenario.byzantine.items():
         if kind == TWINS:
-            world.twin(name)
+            simulation.twin(name)
         else:
-            world.corrupt(name, ADVERSARIES[kind]())
+            simulation.corrupt(name, ADVERSARIES[kind]())
     for name, drift_ppm in scenario.drift_ppm.items():
-        world.machines[name].clock.drift_ppm = drift_ppm
-    world.start()
+        simulation.machines[name].clock.drift_ppm = drift_ppm
+    simulation.start()
     for scenario_event in sorted(
         (each for each in scenario.scenario_events if each.at_s is not None),
         key=lambda each: each.at_s or 0.0,
     ):
         assert scenario_event.at_s is not None, "so they were chosen"
-        _advance_to(world, scenario_event.at_s)
+        _advance_to(simulation, scenario_event.at_s)
         actions.do(scenario_event)
-    _advance_to(world, scenario.seconds)
+    _advance_to(simulation, scenario.seconds)
 
 
-def _advance_to(world: World, at_s: float) -> None:
+def _advance_to(simulation: Simulation, at_s: float) -> None:
     """Events of one moment are performed before anything else happens at that moment."""
-    if at_s > world.now_s:
-        world.advance(at_s - world.now_s)
+    if at_s > simulation.now_s:
+        simulation.advance(at_s - simulation.now_s)
 
 
-def _judge(world: World, scenario: Scenario, views: DecisionViews) -> None:
+def _judge(simulation: Simulation, scenario: Scenario, views: DecisionViews) -> None:
     expected = scenario.expectations
-    honest = known_and_honest(world)
-    lowest = min((world.height(each) for each in honest), default=0)
+    honest = known_and_honest(simulation)
+    lowest = min((simulation.height(each) for each in honest), default=0)
     decided = max(views.highest.values(), default=0)
-    unanswered = sum(each.state != "acknowledged" for each in world.submissions)
-    receipts = len(world.submissions) - unanswered
-    undecided = [f"{each.kind} {each.member}" for each in world.membership.pending]
+    unanswered = sum(each.state != "acknowledged" for each in simulation.submissions)
+    receipts = len(simulation.submissions) - unanswered
+    undecided = [f"{each.kind} {each.member}" for each in simulation.membership.pending]
     facts: dict[str, tuple[Callable[[Any], bool], str]] = {
         "height_at_least": (lambda most: lowest >= most, f"a running node is at height {lowest}"),
         "acknowledged_at_least": (lambda least: receipts >= least, f"{receipts} receipts"),
         "all_acknowledged": (lambda _: unanswered == 0, f"{unanswered} without a receipt"),
         "view_at_least": (
-            lambda least: max(world.views_seen, default=0) >= least,
-            f"views {sorted(world.views_seen)} were seen",
+            lambda least: max(simulation.views_seen, default=0) >= least,
+            f"views {sorted(simulation.views_seen)} were seen",
         ),
         "decided_view_at_most": (lambda most: decided <= most, f"decided in view {decided}"),
         "converged": (
-            lambda _: len({world.exported(each) for each in honest}) <= 1,
-            f"running nodes differ: {world.heights()}",
+            lambda _: len({simulation.exported(each) for each in honest}) <= 1,
+            f"running nodes differ: {simulation.heights()}",
         ),
         "validators": (
-            lambda names: sorted(names) == list(world.validators.present.members),
-            f"{', '.join(world.validators.present.members)} vote",
+            lambda names: sorted(names) == list(simulation.validators.present.members),
+            f"{', '.join(simulation.validators.present.members)} vote",
         ),
         "changes_decided": (lambda _: not undecided, f"not decided: {', '.join(undecided)}"),
     }
@@ -171,16 +171,16 @@ def _judge(world: World, scenario: Scenario, views: DecisionViews) -> None:
         if name in facts and not facts[name][0](value):
             raise Violation("expectation", "", lowest, f"{name} = {value}: {facts[name][1]}")
     if expected.get("live"):
-        core = heal_core(world)
-        demand_liveness(world, core, views)
-        demand_convergence(world)
-        demand_clean_end(world)
+        core = heal_core(simulation)
+        demand_liveness(simulation, core, views)
+        demand_convergence(simulation)
+        demand_clean_end(simulation)
 
 
 class ScenarioActions(Observer):
     """Performs the events of a scenario, also those that wait for a state of the protocol."""
 
-    world: World
+    simulation: Simulation
 
     def __init__(self, scenario: Scenario) -> None:
         self.waiting = [each for each in scenario.scenario_events if each.when is not None]
@@ -226,14 +226,14 @@ class ScenarioActions(Observer):
     def do(self, scenario_event: ScenarioEvent, here: str | None = None) -> None:
         """Performs the event now. `here` is the node whose state was awaited, or the node of the
         preceding event."""
-        world, arguments = self.world, dict(scenario_event.arguments)
+        simulation, arguments = self.simulation, dict(scenario_event.arguments)
         self._left.remove(scenario_event)
         wanted = arguments.pop("node", None)
         node = self._named(wanted, here) if wanted else ""
         for each in self._followers:
             if each.after == scenario_event.id:
-                # Ends with the world where it is later than the scenario.
-                world.loop.call_later(each.delay_s, partial(self._do_later, each, node))
+                # Ends with the simulation where it is later than the scenario.
+                simulation.loop.call_later(each.delay_s, partial(self._do_later, each, node))
         action = getattr(self, f"_{scenario_event.action}", None)
         if wanted and not node:
             self._impossible.append((scenario_event, f"no node is {wanted} at that moment"))
@@ -244,9 +244,9 @@ class ScenarioActions(Observer):
         elif action is not None:
             action(node, arguments)
         elif node:
-            getattr(world, scenario_event.action)(node, **arguments)
+            getattr(simulation, scenario_event.action)(node, **arguments)
         else:
-            getattr(world, scenario_event.action)(**arguments)
+            getattr(simulation, scenario_event.action)(**arguments)
 
     def _do_later(self, scenario_event: ScenarioEvent, here: str) -> None:
         if not self.is_over:
@@ -254,10 +254,13 @@ class ScenarioActions(Observer):
 
     def _hindrance(self, action: str, node: str) -> str:
         """Why it is impossible now; empty if it is possible."""
-        machine = self.world.machines.get(node)
+        machine = self.simulation.machines.get(node)
         if machine is None:
             return ""
-        is_up, votes = machine.process is not None, machine.member in self.world.validators.present
+        is_up, votes = (
+            machine.process is not None,
+            machine.member in self.simulation.validators.present,
+        )
         causes = (
             (action in _OF_THE_RUNNING and not is_up, "is down at that moment"),
             (action in _OF_THE_DEAD and is_up, "is up at that moment, and uses its directories"),
@@ -271,16 +274,16 @@ class ScenarioActions(Observer):
 
     def _is_too_bold(self, action: str, member: str) -> bool:
         kind = _OF_VOTERS.get(action)
-        membership, liars = self.world.membership, self.world.byzantine
+        membership, liars = self.simulation.membership, self.simulation.byzantine
         return kind is not None and not membership.allows(kind, member, liars)
 
     def _submit(self, node: str, arguments: dict[str, Any], mark: str) -> None:
         old = self._submitted.get(arguments.get("again", ""))
         for _ in range(arguments.get("count", 1)):
             if old is not None:
-                self.world.submit(node, raw=old.raw, attachments=old.attachments)
+                self.simulation.submit(node, raw=old.raw, attachments=old.attachments)
                 continue
-            submission = self.world.submit(
+            submission = self.simulation.submit(
                 node,
                 attachment_bytes=arguments.get("attachment_bytes", 0),
                 by_node_clock=arguments.get("by_node_clock", False),
@@ -289,54 +292,56 @@ class ScenarioActions(Observer):
                 self._submitted.setdefault(mark, submission)
 
     def _announce(self, node: str, _: dict[str, Any]) -> None:
-        self.world.membership.announce(self.world.machines[node].member)
+        self.simulation.membership.announce(self.simulation.machines[node].member)
 
     def _rotate(self, node: str, _: dict[str, Any]) -> None:
-        self.world.membership.rotate(self.world.machines[node].member)
+        self.simulation.membership.rotate(self.simulation.machines[node].member)
 
     def _admit(self, node: str, _: dict[str, Any]) -> None:
-        self.world.membership.admit(self.world.machines[node].member)
+        self.simulation.membership.admit(self.simulation.machines[node].member)
 
     def _remove(self, node: str, arguments: dict[str, Any]) -> None:
-        self.world.membership.remove(self.world.machines[node].member, **arguments)
+        self.simulation.membership.remove(self.simulation.machines[node].member, **arguments)
 
     def _restart(self, node: str, _: dict[str, Any]) -> None:
-        self.world.start(node)
+        self.simulation.start(node)
 
     def _mend(self, node: str, _: dict[str, Any]) -> None:
-        mend(self.world, node)
+        mend(self.simulation, node)
 
     def _partition(self, _: str, arguments: dict[str, Any]) -> None:
-        self.world.partition(*arguments["groups"], abrupt=arguments.get("abrupt", False))
+        self.simulation.partition(*arguments["groups"], abrupt=arguments.get("abrupt", False))
 
     def _drop(self, _: str, arguments: dict[str, Any]) -> None:
-        self.world.drop(Filter(arguments))
+        self.simulation.drop(Filter(arguments))
 
     def _show_twin(self, node: str, arguments: dict[str, Any]) -> None:
-        self.world.show(node, arguments["to"])
+        self.simulation.show(node, arguments["to"])
 
     def _crash(self, node: str, arguments: dict[str, Any]) -> None:
         loss = arguments.get("loss", "lost")
         if "after_effects" in arguments:
-            self.world.crash_after(node, arguments["after_effects"], arguments.get("kind"), loss)
+            self.simulation.crash_after(
+                node, arguments["after_effects"], arguments.get("kind"), loss
+            )
         else:
-            self.world.crash(node, loss)
+            self.simulation.crash(node, loss)
 
     def _named(self, name: str, here: str | None) -> str:
         """The node with that name or role; empty if there is none now."""
-        world = self.world
+        simulation = self.simulation
         if name == SAME:
             return here or ""
         if name not in ROLES:
             return name
-        if not world.running:
+        if not simulation.running:
             return ""
         if name == "any":
-            return here or world.streams["story"].choice(world.running)
-        primary = world.primary(here if here in world.running else None)
+            return here or simulation.streams["story"].choice(simulation.running)
+        primary = simulation.primary(here if here in simulation.running else None)
         if name == "primary":
             return primary
-        return next((each for each in world.running if each != primary), "")
+        return next((each for each in simulation.running if each != primary), "")
 
 
 def _fits(when: When, machine: Machine, step: str, height: int, view: int) -> bool:

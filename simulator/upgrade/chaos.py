@@ -12,7 +12,7 @@ from chain.genesis import PARAMETER_RANGES, Parameters, check_parameters
 from ledger.schema.consortium import ParametersChange
 from simulator.faults.chaos import Chaos, mend
 from simulator.faults.swarm import Knobs
-from simulator.simulation import NotReached, World
+from simulator.simulation import NotReached, Simulation
 from simulator.upgrade.releases import Samples
 
 AFTER_BLOCKS: Final = (1, 1, 2, 3, 5, 8)
@@ -42,17 +42,15 @@ ATTACHMENT_BYTES: Final = (1_000, PARAMETER_RANGES["attachment_bytes_max"].lowes
 class UpgradeChaos(Chaos):
     """Every machine begins with the old release."""
 
-    def __init__(self, world: World, knobs: Knobs, samples: Samples) -> None:
-        super().__init__(world, knobs)
+    def __init__(self, simulation: Simulation, knobs: Knobs, samples: Samples) -> None:
+        super().__init__(simulation, knobs)
         self._samples = samples
         self._releases = samples.releases
-        self._upgrades = chance = world.streams["upgrades"]
-        members = world.consortium.names
-        late = (
-            0 if chance.random() < ALL_IN_TIME_SHARE else chance.randint(1, len(members) // 2 + 1)
-        )
-        self._late = set(chance.sample(members, late))
-        self._forced = [False, True] if chance.random() < 0.7 else [True]
+        self._upgrades = rng = simulation.streams["upgrades"]
+        members = simulation.consortium.names
+        late = 0 if rng.random() < ALL_IN_TIME_SHARE else rng.randint(1, len(members) // 2 + 1)
+        self._late = set(rng.sample(members, late))
+        self._forced = [False, True] if rng.random() < 0.7 else [True]
         """The activations that are still to be proposed: a plain one may never be decided."""
         self.is_proposed = False
         """An activation was proposed, and so may come to be."""
@@ -60,79 +58,83 @@ class UpgradeChaos(Chaos):
         self._faults += [
             (5 * len(members) * once, self._visit),
             (5 * once, self._propose),
-            (chance.choice((0, 4, 12)) * once, self._change_parameters),
+            (rng.choice((0, 4, 12)) * once, self._change_parameters),
             (12 * once, self._submit_sample),
             (20 * once, self._submit_near_limits),
-            (20.0, world.heal),
+            (20.0, simulation.heal),
         ]
 
     def prepare(self) -> None:
         """See `Chaos.prepare`."""
         super().prepare()
-        for machine in self._world.machines.values():
+        for machine in self._simulation.machines.values():
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
         """Ends early, with trouble, when a block around the activation is decided."""
-        world, chance = self._world, self._upgrades
-        before = world.validators.decided
+        simulation, rng = self._simulation, self._upgrades
+        before = simulation.validators.decided
         with suppress(NotReached):
-            world.until(lambda: world.validators.decided > before and self._is_near(), seconds)
-            for _ in range(chance.randint(1, 4)):
-                chance.choice((self._submit_sample, self._submit_sample, self._submit_plain))()
-                world.advance(chance.random() * 0.004)
+            simulation.until(
+                lambda: simulation.validators.decided > before and self._is_near(), seconds
+            )
+            for _ in range(rng.randint(1, 4)):
+                rng.choice((self._submit_sample, self._submit_sample, self._submit_plain))()
+                simulation.advance(rng.random() * 0.004)
             trouble = (self._crash, self._arm, self._partition, self._filter, self._pause)
-            if chance.random() < 0.6:
-                chance.choice((*trouble, self._visit, self._visit, self._cut_power))()
+            if rng.random() < 0.6:
+                rng.choice((*trouble, self._visit, self._visit, self._cut_power))()
 
     def _is_near(self) -> bool:
         """From the deciding block to the first one of the new rules."""
-        activation = self._world.parameters.activation
-        return activation is not None and self._world.validators.decided <= activation.height
+        activation = self._simulation.parameters.activation
+        return activation is not None and self._simulation.validators.decided <= activation.height
 
     # Operators.
 
     def _visit(self) -> None:
         """An operator changes the release of one machine: first of one that has stopped for it."""
-        world, chance = self._world, self._upgrades
+        simulation, rng = self._simulation, self._upgrades
         old, new = self._releases.old, self._releases.new
-        machines = list(world.machines.values())
+        machines = list(simulation.machines.values())
         stopped = [each for each in machines if each.outdated]
         due = [each for each in machines if each.release == old and each.member not in self._late]
         may_go_back = [
             each
             for each in machines
             if each.release == new
-            and world.parameters.version_at(each.height + 1) == old.rules_version
-            and world.validators.decided >= each.height
+            and simulation.parameters.version_at(each.height + 1) == old.rules_version
+            and simulation.validators.decided >= each.height
         ]
-        if may_go_back and chance.random() < DOWNGRADE_SHARE:
-            world.install(chance.choice(may_go_back).name, old)
+        if may_go_back and rng.random() < DOWNGRADE_SHARE:
+            simulation.install(rng.choice(may_go_back).name, old)
         elif stopped or due:
-            machine = chance.choice(stopped or due)
-            world.install(machine.name, new)
+            machine = rng.choice(stopped or due)
+            simulation.install(machine.name, new)
             if machine.outdated:
-                mend(world, machine.name)
+                mend(simulation, machine.name)
 
     # Administrators.
 
     def _propose(self) -> None:
         """Whether or not anybody has the new release yet."""
-        if self._forced and self._world.parameters.activation is None:
+        if self._forced and self._simulation.parameters.activation is None:
             after_blocks = self._upgrades.choice(AFTER_BLOCKS)
             if self._knobs.membership:
                 after_blocks *= CHANGE_BLOCKS
             subject = self._releases.activation(after_blocks, forced=self._forced.pop(0))
-            self._world.amendments.activate(subject)
+            self._simulation.amendments.activate(subject)
             self.is_proposed = True
 
     def _change_parameters(self) -> None:
         """One change at a time, so that each is valid when it is decided."""
-        world = self._world
-        if any(isinstance(each.subject, ParametersChange) for each in world.amendments.pending):
+        simulation = self._simulation
+        if any(
+            isinstance(each.subject, ParametersChange) for each in simulation.amendments.pending
+        ):
             return
-        if values := draw_parameters(world.parameters.present, self._upgrades):
-            world.amendments.change(**values)
+        if values := draw_parameters(simulation.parameters.present, self._upgrades):
+            simulation.amendments.change(**values)
 
     # Clients.
 
@@ -142,40 +144,42 @@ class UpgradeChaos(Chaos):
 
     def _submit_plain(self) -> None:
         if (node := self._client_node()) is not None:
-            self._world.submit(node)
+            self._simulation.submit(node)
 
     def _submit_sample(self) -> None:
         if (node := self._client_node()) is not None:
             release = self._upgrades.choice((self._releases.old, self._releases.new))
-            self._samples.submit(self._world, node, release)
+            self._samples.submit(self._simulation, node, release)
 
     def _submit_near_limits(self) -> None:
         """A transaction that fits under some values of the parameters, and not under others."""
-        world, chance, node = self._world, self._upgrades, self._client_node()
+        simulation, rng, node = self._simulation, self._upgrades, self._client_node()
         if node is None:
             return
-        sender, now_ms = world.machines[node].member, world.signing_ms(node)
-        match chance.randrange(3):
+        sender, now_ms = simulation.machines[node].member, simulation.signing_ms(node)
+        match rng.randrange(3):
             case 0:
-                world.submit(node, raw=world.consortium.bundle(sender, now_ms, BUNDLE_ACTIONS))
+                simulation.submit(
+                    node, raw=simulation.consortium.bundle(sender, now_ms, BUNDLE_ACTIONS)
+                )
             case 1:
-                world.submit(node, attachment_bytes=chance.choice(ATTACHMENT_BYTES))
+                simulation.submit(node, attachment_bytes=rng.choice(ATTACHMENT_BYTES))
             case _:
-                valid_ms = world.parameters.present.validity_ms_max * 9 // 10
-                raw = world.consortium.transaction(sender, now_ms, valid_ms=valid_ms)
-                world.submit(node, raw=raw)
+                valid_ms = simulation.parameters.present.validity_ms_max * 9 // 10
+                raw = simulation.consortium.transaction(sender, now_ms, valid_ms=valid_ms)
+                simulation.submit(node, raw=raw)
 
 
-def draw_parameters(present: Parameters, chance: Random) -> dict[str, int]:
+def draw_parameters(present: Parameters, rng: Random) -> dict[str, int]:
     """New values for a few parameters, often at an end of their range; none if they do not go
     together."""
     values: dict[str, int] = {}
-    for name in (*chance.sample(_FELT, 3), chance.choice(list(PARAMETER_RANGES))):
+    for name in (*rng.sample(_FELT, 3), rng.choice(list(PARAMETER_RANGES))):
         lowest, highest, _ = PARAMETER_RANGES[name]
         if name in _WAITS:
             highest = WAIT_MS_MAX
-        between = chance.randint(lowest, min(highest, 4 * lowest + 1))
-        values[name] = chance.choice((lowest, between, highest))
+        between = rng.randint(lowest, min(highest, 4 * lowest + 1))
+        values[name] = rng.choice((lowest, between, highest))
     try:
         check_parameters(replace(present, **values))
     except InvalidMessage:

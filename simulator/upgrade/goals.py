@@ -4,7 +4,7 @@ from typing import Final
 
 from simulator.checks.observers import Observer
 from simulator.runtime.machine import Committed, Machine
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from simulator.upgrade.invariants import is_converted
 from simulator.upgrade.releases import Samples
 
@@ -37,7 +37,7 @@ _OVER_A_LIMIT: Final = {
 class UpgradeGoalWatch(Observer):
     """Which of these goals one run reached."""
 
-    world: World
+    simulation: Simulation
 
     def __init__(self, samples: Samples) -> None:
         self._samples = samples
@@ -66,7 +66,7 @@ class UpgradeGoalWatch(Observer):
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         """What was decided, and by whom."""
-        history, height = self.world.parameters, committed.block.header.height
+        history, height = self.simulation.parameters, committed.block.header.height
         sealers = {self._versions.get(seal.validator) for seal in committed.certificate.seals}
         now, before = history.at(height), history.at(height - 1)
         self._note(
@@ -77,16 +77,16 @@ class UpgradeGoalWatch(Observer):
                 "validity lowered": now.validity_ms_max < before.validity_ms_max,
             }
         )
-        if height == self.world.validators.decided:
+        if height == self.simulation.validators.decided:
             self._look_at_activation(committed)
 
     def _look_at_activation(self, committed: Committed) -> None:
-        world, releases = self.world, self._samples.releases
-        activation, height = world.parameters.activation, committed.block.header.height
+        simulation, releases = self.simulation, self._samples.releases
+        activation, height = simulation.parameters.activation, committed.block.header.height
         if activation is None:
             return
-        seats = world.validators.at(height).members
-        has_old = any(world.machines[each].release == releases.old for each in seats)
+        seats = simulation.validators.at(height).members
+        has_old = any(simulation.machines[each].release == releases.old for each in seats)
         carried = {self._samples.versions.get(raw) for raw in committed.block.transactions}
         is_deciding, is_first = height == activation.decided, height == activation.height
         is_between = activation.decided < height < activation.height
@@ -95,7 +95,7 @@ class UpgradeGoalWatch(Observer):
                 "plain": is_deciding and not activation.subject.forced,
                 "forced": is_deciding and activation.subject.forced and has_old,
                 "late activation": is_first and committed.certificate.view > 0,
-                "parted activation": is_first and world.network.is_cut,
+                "parted activation": is_first and simulation.network.is_cut,
                 "new seats": is_between and committed.validators is not None,
                 "old rules": is_between and releases.old.rules_version in carried,
                 "new rules": is_first and releases.new.rules_version in carried,
@@ -104,9 +104,9 @@ class UpgradeGoalWatch(Observer):
 
     def reached(self) -> set[str]:
         """Those that were seen on the way, and those that the answers to clients show."""
-        world = self.world
-        votes = world.administrators.submissions
-        dropped = [each for each in world.submissions if each.id and each.state == "refused"]
+        simulation = self.simulation
+        votes = simulation.administrators.submissions
+        dropped = [each for each in simulation.submissions if each.id and each.state == "refused"]
         self._note(
             {
                 "too early": any(each.refusal == "rules.not_ready" for each in votes),

@@ -33,7 +33,7 @@ class ActivatedWhenReady(Invariant):
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         """Looks at the deciding block."""
-        activation, height = self.world.parameters.activation, committed.block.header.height
+        activation, height = self.simulation.parameters.activation, committed.block.header.height
         if activation is None or activation.decided != height:
             return
         subject = activation.subject
@@ -49,7 +49,9 @@ class ActivatedWhenReady(Invariant):
 
     def _validators_within(self, height: int) -> list[set[str]]:
         """The block may change the validators as well, before the deciding vote or after it."""
-        before, after = (set(self.world.validators.at(height + each).members) for each in (0, 1))
+        before, after = (
+            set(self.simulation.validators.at(height + each).members) for each in (0, 1)
+        )
         changed = sorted(before ^ after)
         return [
             before.symmetric_difference(some)
@@ -70,7 +72,7 @@ class RulesOfTheirHeight(Invariant):
         """Looks for the samples of the other version."""
         if not machine.honest:
             return
-        history, height = self.world.parameters, committed.block.header.height
+        history, height = self.simulation.parameters, committed.block.header.height
         version = history.version_at(height)
         for raw in committed.block.transactions:
             if (needed := self._samples.versions.get(raw, version)) != version:
@@ -99,13 +101,13 @@ class WithinItsRelease(Invariant):
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
         """Stores are converted at the start."""
         del block_hash
-        history = self.world.parameters
+        history = self.simulation.parameters
         is_early = history.version_at(height + 1) == history.version_at(1)
         if machine.honest and is_early and is_converted(machine):
             self.broken(machine.name, height, "converted its store before the activation")
 
     def _check(self, machine: Machine, height: int, deed: str) -> None:
-        version = self.world.parameters.version_at(height)
+        version = self.simulation.parameters.version_at(height)
         if machine.honest and version > machine.release.rules_version:
             self.broken(machine.name, height, f"{deed} of version {version}, which it lacks")
 
@@ -133,7 +135,7 @@ class ParametersOfTheirHeight(Invariant):
                 ("validity_ms_max", transaction.valid_until_ms - header.timestamp_ms),
                 *(("attachment_bytes_max", ref.size) for ref in transaction.attachments),
             ]
-        limits = self.world.parameters.at(header.height)
+        limits = self.simulation.parameters.at(header.height)
         for name, value in measured:
             if value > getattr(limits, name):
                 sentence = f"{value} is above {name}, which is {getattr(limits, name)}"
@@ -145,8 +147,8 @@ class ParametersOfTheirHeight(Invariant):
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:
             return
-        term = self.world.parameters.at(height).term_blocks
-        seats = sorted(self.world.validators.at(height).members)
+        term = self.simulation.parameters.at(height).term_blocks
+        seats = sorted(self.simulation.validators.at(height).members)
         following = next((each for each in seats if each > last), seats[0])
         due = last if height % term and last in seats else following
         if machine.member != due:

@@ -7,7 +7,7 @@ from ledger.actions import Action
 from ledger.schema.consortium import RulesActivate
 from p2p.versions import Release
 from simulator.clients import Submission
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 
 class Releases(NamedTuple):
@@ -35,10 +35,10 @@ class Samples:
         self.versions: dict[bytes, int] = {}
         """By transaction: that version."""
 
-    def submit(self, world: World, node: str, release: Release) -> Submission:
+    def submit(self, simulation: Simulation, node: str, release: Release) -> Submission:
         """A client hands `node` a transaction that only the rules of `release` take."""
         make = self.releases.added if release == self.releases.new else self.releases.withdrawn
-        sender = world.machines[node].member
-        raw = world.consortium.bundle(sender, world.signing_ms(node), 1, make)
+        sender = simulation.machines[node].member
+        raw = simulation.consortium.bundle(sender, simulation.signing_ms(node), 1, make)
         self.versions[raw] = release.rules_version
-        return world.submit(node, raw=raw)
+        return simulation.submit(node, raw=raw)

@@ -26,7 +26,7 @@ from simulator.run import (
     known_and_honest,
     run_seed,
 )
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from simulator.upgrade.chaos import UpgradeChaos
 from simulator.upgrade.goals import UpgradeGoalWatch
 from simulator.upgrade.invariants import upgrade_invariants
@@ -59,80 +59,89 @@ def run_upgrade(
     return outcome
 
 
-def _run(samples: Samples, world: World, knobs: Knobs, views: DecisionViews) -> None:
-    chaos = UpgradeChaos(world, knobs, samples)
+def _run(samples: Samples, simulation: Simulation, knobs: Knobs, views: DecisionViews) -> None:
+    chaos = UpgradeChaos(simulation, knobs, samples)
     chaos.prepare()
-    world.start()
+    simulation.start()
     chaos.run()
-    upgrade = partial(_upgrade, world, samples.releases)
+    upgrade = partial(_upgrade, simulation, samples.releases)
     # A quorum that lacks rules which may be decided owes nothing; any other stays mixed.
-    core = heal_core(world, lambda names: upgrade(names if chaos.is_proposed else []))
-    demand_liveness(world, core, views)
+    core = heal_core(simulation, lambda names: upgrade(names if chaos.is_proposed else []))
+    demand_liveness(simulation, core, views)
     upgrade(core)
-    _demand_activation(world, core, samples)
-    _demand_stops(world, samples.releases)
-    demand_convergence(world)
-    demand_answers(world)
-    demand_clean_end(world)
+    _demand_activation(simulation, core, samples)
+    _demand_stops(simulation, samples.releases)
+    demand_convergence(simulation)
+    demand_answers(simulation)
+    demand_clean_end(simulation)
 
 
-def _upgrade(world: World, releases: Releases, names: list[str]) -> None:
+def _upgrade(simulation: Simulation, releases: Releases, names: list[str]) -> None:
     for name in names:
-        if world.machines[name].release != releases.new:
-            world.install(name, releases.new)
+        if simulation.machines[name].release != releases.new:
+            simulation.install(name, releases.new)
 
 
-def _demand_activation(world: World, core: list[str], samples: Samples) -> None:
+def _demand_activation(simulation: Simulation, core: list[str], samples: Samples) -> None:
     """The core activates the new rules if nobody has, comes to their height, and applies them."""
-    releases, history, node = samples.releases, world.parameters, core[0]
+    releases, history, node = samples.releases, simulation.parameters, core[0]
     if history.activation is None:
-        world.amendments.activate(releases.activation(2, forced=True))
-        demand(world, lambda: not world.amendments.pending, node, "the core does not activate")
-    while history.version_at(world.height(node) + 1) != releases.new.rules_version:
-        _demand_answer(world, world.submit(node), "acknowledged")
-    _demand_answer(world, samples.submit(world, node, releases.new), "acknowledged")
-    _demand_answer(world, samples.submit(world, node, releases.old), "refused")
+        simulation.amendments.activate(releases.activation(2, forced=True))
+        demand(
+            simulation,
+            lambda: not simulation.amendments.pending,
+            node,
+            "the core does not activate",
+        )
+    while history.version_at(simulation.height(node) + 1) != releases.new.rules_version:
+        _demand_answer(simulation, simulation.submit(node), "acknowledged")
+    _demand_answer(simulation, samples.submit(simulation, node, releases.new), "acknowledged")
+    _demand_answer(simulation, samples.submit(simulation, node, releases.old), "refused")
 
 
-def _demand_answer(world: World, submission: Submission, due: SubmissionState) -> None:
+def _demand_answer(simulation: Simulation, submission: Submission, due: SubmissionState) -> None:
     node = submission.node
-    demand(world, lambda: submission.state != "pending", node, "the upgraded core does not answer")
+    demand(
+        simulation, lambda: submission.state != "pending", node, "the upgraded core does not answer"
+    )
     if submission.state != due:
         sentence = f"a transaction is {submission.state} and not {due}: {submission.refusal}"
-        raise Violation("live", node, world.height(node), sentence)
+        raise Violation("live", node, simulation.height(node), sentence)
 
 
-def _demand_stops(world: World, releases: Releases) -> None:
+def _demand_stops(simulation: Simulation, releases: Releases) -> None:
     """The other honest machines come back. Those of the old release follow the chain as far as
     they can, and stop; only then they are upgraded."""
-    machines = world.machines
+    machines = simulation.machines
     old = [name for name, each in machines.items() if each.honest and each.release == releases.old]
     following = [
         name
         for name in old
-        if world.administrators.is_known(name) and not machines[name].ledger.rotten
+        if simulation.administrators.is_known(name) and not machines[name].ledger.rotten
     ]
     for name in following:
-        mend(world, name)
+        mend(simulation, name)
     for name in following:
         stopped = partial(attrgetter("outdated"), machines[name])
-        demand(world, stopped, name, "a node of the old release does not stop at the activation")
-    _upgrade(world, releases, old)
+        demand(
+            simulation, stopped, name, "a node of the old release does not stop at the activation"
+        )
+    _upgrade(simulation, releases, old)
 
 
-def demand_answers(world: World) -> None:
+def demand_answers(simulation: Simulation) -> None:
     """What a node that still runs has accepted is committed, or refused with a code. That excludes
     what has expired, of which a client knows by itself, and what no block may carry yet."""
-    names = known_and_honest(world)
+    names = known_and_honest(simulation)
 
     def is_owed(submission: Submission) -> bool:
         if submission.state != "pending" or submission.node not in names:
             return False
         valid_until_ms = BODY.decode(SIGNED.decode(submission.raw).body).valid_until_ms
-        left_ms = valid_until_ms - world.signing_ms(submission.node)
-        return 0 < left_ms <= world.parameters.present.validity_ms_max
+        left_ms = valid_until_ms - simulation.signing_ms(submission.node)
+        return 0 < left_ms <= simulation.parameters.present.validity_ms_max
 
-    for each in (*world.submissions, *world.administrators.submissions):
+    for each in (*simulation.submissions, *simulation.administrators.submissions):
         if is_owed(each):
             sentence = f"{each.name} was accepted, and is neither committed nor refused"
-            demand(world, lambda: not is_owed(each), each.node, sentence)  # noqa: B023 - called at once
+            demand(simulation, lambda: not is_owed(each), each.node, sentence)  # noqa: B023 - called at once

@@ -28,7 +28,7 @@ MANY_ACTIONS: Final = 50
 IDLE_S: Final = 0.5
 IDLE_SHARE: Final = 0.4
 """Of one core. Above the twentieth that each of four gateways takes while it indexes a backlog:
-with a threshold near that, chance would decide how much of the backlog is counted."""
+with a threshold near that, rng would decide how much of the backlog is counted."""
 _COMMITTED: Final = b'medlock_transactions_committed_total{result="ok"} '
 
 

@@ -66,22 +66,22 @@ def rounds(
 ) -> Iterator[Round]:
     """All rounds, lot after lot. `product` is a GTIN of the maker's; the same seed gives the same
     names."""
-    chance = random.Random(seed)  # noqa: S311 - a demonstration's
+    rng = random.Random(seed)  # noqa: S311 - a demonstration's
     for number in range(volumes.lots):
         yield from _lot(
-            volumes, product, chance, f"{seed % 10_000}-{number}", now_ms, route or Route()
+            volumes, product, rng, f"{seed % 10_000}-{number}", now_ms, route or Route()
         )
 
 
 def _lot(
     volumes: Volumes,
     product: str,
-    chance: random.Random,
+    rng: random.Random,
     number: str,
     now_ms: Callable[[], int],
     route: Route,
 ) -> Iterator[Round]:
-    pallets = [_pallet(volumes, product, chance) for _ in range(volumes.pallets)]
+    pallets = [_pallet(volumes, product, rng) for _ in range(volumes.pallets)]
     packs = [pack for pallet in pallets for case in pallet.cases for pack in case.packs]
     maker = route.maker
 
@@ -170,15 +170,15 @@ class _Pallet:
     cases: tuple[_Case, ...]
 
 
-def _pallet(volumes: Volumes, product: str, chance: random.Random) -> _Pallet:
+def _pallet(volumes: Volumes, product: str, rng: random.Random) -> _Pallet:
     def unit() -> str:
-        return names.sscc(chance.randrange(10**9))
+        return names.sscc(rng.randrange(10**9))
 
     cases = [
         _Case(
             unit(),
             tuple(
-                names.pack(product, f"{chance.getrandbits(SERIAL_BITS):015x}")
+                names.pack(product, f"{rng.getrandbits(SERIAL_BITS):015x}")
                 for _ in range(volumes.packs)
             ),
         )

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.chain.harness import World
+from tests.chain.harness import Harness
 
 
 @pytest.fixture(scope="session")
-def world() -> World:
-    return World()
+def harness() -> Harness:
+    return Harness()

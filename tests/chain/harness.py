@@ -14,7 +14,7 @@ NAMES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 ENCRYPTION = EncryptionKey(1, b"e" * 32)
 
 
-class World:
+class Harness:
     """`block(...)` certifies a header; `receipt(...)` proves a transaction in it."""
 
     def __init__(self) -> None:

@@ -9,14 +9,14 @@ from chain.document import from_document, schema, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS, Genesis, Member, check_genesis
 from chain.keys import EncryptionKey
-from tests.chain.harness import World
+from tests.chain.harness import Harness
 
 
-def test_document_and_bytes_are_the_same_genesis(world: World) -> None:
-    document = json.loads(json.dumps(to_document(world.genesis)))
+def test_document_and_bytes_are_the_same_genesis(harness: Harness) -> None:
+    document = json.loads(json.dumps(to_document(harness.genesis)))
     again = from_document(Genesis, document)
-    assert again == world.genesis
-    assert again.hash == world.genesis.hash
+    assert again == harness.genesis
+    assert again.hash == harness.genesis.hash
     assert GENESIS.decode(GENESIS.encode(again)) == again
     check_genesis(again)
 
@@ -34,9 +34,9 @@ def test_document_and_bytes_are_the_same_genesis(world: World) -> None:
     ],
 )  # fmt: skip
 def test_a_bad_document_is_refused_at_the_field(
-    world: World, path: tuple[str | int, ...], value: object, code: str, field: str
+    harness: Harness, path: tuple[str | int, ...], value: object, code: str, field: str
 ) -> None:
-    document = json.loads(json.dumps(to_document(world.genesis)))
+    document = json.loads(json.dumps(to_document(harness.genesis)))
     place = document
     for step in path[:-1]:
         place = place[step]
@@ -46,8 +46,8 @@ def test_a_bad_document_is_refused_at_the_field(
     assert (caught.value.code, caught.value.field) == (code, field)
 
 
-def test_a_document_is_refused_without_repeating_it(world: World) -> None:
-    honest = json.dumps(to_document(world.genesis))
+def test_a_document_is_refused_without_repeating_it(harness: Harness) -> None:
+    honest = json.dumps(to_document(harness.genesis))
     for old, new in (
         ('"hospital"', '"MARISOL"'),
         ('"role"', '"MARISOL"'),
@@ -59,8 +59,8 @@ def test_a_document_is_refused_without_repeating_it(world: World) -> None:
         assert caught.value.cause
 
 
-def test_an_unknown_field_is_counted_and_the_known_ones_named(world: World) -> None:
-    document = to_document(world.genesis.members[0]) | {"colour": 1}
+def test_an_unknown_field_is_counted_and_the_known_ones_named(harness: Harness) -> None:
+    document = to_document(harness.genesis.members[0]) | {"colour": 1}
     with pytest.raises(InvalidMessage) as caught:
         from_document(Member, document)
     assert caught.value.field == "*"
@@ -73,8 +73,8 @@ def replace_member(genesis: Genesis, **changes: object) -> Genesis:
     return msgspec.structs.replace(genesis, members=(first, *genesis.members[1:]))
 
 
-def test_no_network_starts_from_these(world: World) -> None:
-    genesis = world.genesis
+def test_no_network_starts_from_these(harness: Harness) -> None:
+    genesis = harness.genesis
     replace = msgspec.structs.replace
     node = genesis.members[0].node
     assert node is not None
@@ -110,7 +110,7 @@ def test_no_network_starts_from_these(world: World) -> None:
         assert caught.value.code == code
 
 
-def test_the_schema_describes_the_document(world: World) -> None:
+def test_the_schema_describes_the_document(harness: Harness) -> None:
     described = schema(Genesis)
-    assert set(described["properties"]) == set(to_document(world.genesis))
+    assert set(described["properties"]) == set(to_document(harness.genesis))
     assert described["additionalProperties"] is False

@@ -284,7 +284,7 @@ def test_what_is_mistyped_is_a_usage_error(cli: GovernanceCommands) -> None:
     assert by_doctor["cause"].startswith("rejected: proposal.not_administrator")
 
 
-def test_members_admit_the_organisation_of_a_card(cli: GovernanceCommands) -> None:
+def test_members_admit_the_organization_of_a_card(cli: GovernanceCommands) -> None:
     card, path = card_of("clinic"), cli.file("card.json", "")
     save_card(path, card)
     admitting = ("organization", "admit", path, "--as", "regulator-administrator", "--fingerprint")

@@ -117,7 +117,7 @@ def test_asked_denied_permitted_read_seen_and_revoked(cli: PatientCommands) -> N
     assert ended["status"] == "ended"
 
 
-def test_a_reader_of_another_organisation_is_refused_by_the_ledger(cli: PatientCommands) -> None:
+def test_a_reader_of_another_organization_is_refused_by_the_ledger(cli: PatientCommands) -> None:
     """Hospital A's clinician may read; hospital B may not read in his name."""
     foreign = cli.id_of("hospital-a-doctor")
     refused = cli.refused("record", "get", cli.record, "--actor", foreign, "--as", "hospital-b")
@@ -125,7 +125,7 @@ def test_a_reader_of_another_organisation_is_refused_by_the_ledger(cli: PatientC
 
 
 def test_a_clinician_is_told_where_to_read_before_anything_is_logged(cli: PatientCommands) -> None:
-    """This node has no gateway, and their wallet has no key of their organisation."""
+    """This node has no gateway, and their wallet has no key of their organization."""
     cli.permit()
     read = ("record", "get", cli.record, "--as", "hospital-b-doctor")
     refused = cli.refused(*read)
@@ -617,7 +617,7 @@ def test_after_a_revocation_records_go_under_a_new_epoch(cli: PatientCommands) -
     assert again["records"][0]["id"] != put["records"][0]["id"]
 
 
-def test_an_organisations_wallet_forgets_a_patient(cli: PatientCommands) -> None:
+def test_an_organizations_wallet_forgets_a_patient(cli: PatientCommands) -> None:
     assert cli.ok("wallet", "show", "hospital-a")["patients"] == 1
     cli.ok("wallet", "forget", cli.pseudonym, "--as", "hospital-a")
     shown = cli.ok("wallet", "show", "hospital-a")

@@ -219,7 +219,7 @@ def test_what_the_help_leaves_to_administrators_is_signed_by_one() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(BY_PERSONS))
-def test_the_organisation_never_stands_in_for_a_person(operator: Operator, name: str) -> None:
+def test_the_organization_never_stands_in_for_a_person(operator: Operator, name: str) -> None:
     refused = operator.run(name, "--dir", operator.path)
     assert (refused.code, operator.doorman.callers) == (2, [])
     assert "--as" in refused.error["fix"] + refused.error["cause"]

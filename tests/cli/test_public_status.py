@@ -29,7 +29,7 @@ class Watched:
         return self.terminal.run("status", *options)
 
     def stranger(self) -> Path:
-        """The directory of an organisation that is no member, as if this were its node."""
+        """The directory of an organization that is no member, as if this were its node."""
         listen = ("--api-listen", self.url.removeprefix("http://"))
         self.terminal.run("init", "--org", "new", "--role", "clinic", "--dir", "new", *listen)
         return Path("new")

@@ -223,7 +223,7 @@ def test_a_later_capture_uses_the_key_that_the_first_one_made(cli: SupplyCommand
     assert load_wallet(cli.path / "wallets" / "manufacturer.wallet", b"secret") == before
 
 
-def test_a_colleague_without_the_organisations_key_captures_too(cli: SupplyCommands) -> None:
+def test_a_colleague_without_the_organizations_key_captures_too(cli: SupplyCommands) -> None:
     cli.commission()
     packs = cli.fresh(1)
     made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)

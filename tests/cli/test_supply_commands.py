@@ -532,7 +532,7 @@ def test_goods_without_serial_numbers_are_doubted_and_released_by_lot(cli: Suppl
     assert held() == [None]
 
 
-def test_alerts_name_who_tried_what_and_what_an_organisation_should_see_to(
+def test_alerts_name_who_tried_what_and_what_an_organization_should_see_to(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.delivered()
@@ -582,7 +582,7 @@ def test_alerts_name_who_tried_what_and_what_an_organisation_should_see_to(
             ("verification", "ask", f"01/{PRODUCT}/21/1", "--lot", "L", "--expiry", "x"),
             "2027-06-30",
         ),
-        (("quarantine", "release", f"01/{PRODUCT}/21/1", "--of", "nobody"), "no organisation"),
+        (("quarantine", "release", f"01/{PRODUCT}/21/1", "--of", "nobody"), "no organization"),
     ],
 )
 def test_what_names_nothing_is_a_usage_error_with_a_fix(

@@ -193,7 +193,7 @@ def test_what_is_wrong_with_a_hidden_pack_is_said_of_its_tag(cli: SupplyCommands
     [
         (HIDDEN, "wholesaler", "wholesaler", "only its manufacturer can share its key"),
         (PRODUCT, "wholesaler", ADMINISTRATOR, "not hidden"),
-        (HIDDEN, "nobody", ADMINISTRATOR, "there is no organisation"),
+        (HIDDEN, "nobody", ADMINISTRATOR, "there is no organization"),
         (names.gtin(10_199), "wholesaler", ADMINISTRATOR, "product.unknown"),
     ],
 )

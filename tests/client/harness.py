@@ -43,7 +43,7 @@ ROLES = (("hospital-a", "hospital"), ("hospital-b", "hospital"), ("wholesaler", 
 
 @dataclass(frozen=True)
 class Consortium:
-    """Every member has a service wallet, which can decrypt what is sealed to the organisation."""
+    """Every member has a service wallet, which can decrypt what is sealed to the organization."""
 
     wallets: dict[str, Wallet]
     genesis: Genesis

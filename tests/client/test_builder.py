@@ -75,7 +75,7 @@ def test_a_patient_who_is_neither_known_nor_there_is_refused(
     assert caught.value.code == "bundle.unknown_patient"
 
 
-def test_a_patients_wallet_cannot_act_for_an_organisation(
+def test_a_patients_wallet_cannot_act_for_an_organization(
     consortium: Consortium, rng: Random
 ) -> None:
     with pytest.raises(InvalidMessage) as caught:
@@ -83,7 +83,7 @@ def test_a_patients_wallet_cannot_act_for_an_organisation(
     assert caught.value.code == "wallet.no_organization"
 
 
-def test_an_organisations_own_records_are_sealed_to_all_members(
+def test_an_organizations_own_records_are_sealed_to_all_members(
     consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     document = {"resourceType": "Organization", "id": "o-1"}

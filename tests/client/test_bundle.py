@@ -92,13 +92,13 @@ def test_a_file_with_a_list_of_several_patients_is_refused() -> None:
     assert refused({"resourceType": "List", "entry": items}) == ("bundle.several_patients", "entry")
 
 
-def test_organisations_and_practitioners_belong_to_no_patient() -> None:
+def test_organizations_and_practitioners_belong_to_no_patient() -> None:
     found = read(bundle({"resourceType": "Organization"}, {"resourceType": "Practitioner"}))
     assert (found.patient, found.subject, found.who()) == (None, None, None)
 
 
-def test_what_may_be_about_a_patient_never_becomes_an_organisations() -> None:
-    """Every member can decrypt an organisation's own records."""
+def test_what_may_be_about_a_patient_never_becomes_an_organizations() -> None:
+    """Every member can decrypt an organization's own records."""
     assert refused(observation(None)) == ("bundle.no_patient", "")
     assert refused(bundle({"resourceType": "Organization"}, observation(None))) == (
         "bundle.no_patient",

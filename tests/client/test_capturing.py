@@ -61,7 +61,7 @@ def observed(**changed: Any) -> Event:
 
 
 @dataclass
-class World:
+class Harness:
     """Hospital A captures events, one block each."""
 
     consortium: Consortium
@@ -119,32 +119,32 @@ class World:
 
 
 @pytest.fixture
-async def world(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncIterator[World]:
+async def harness(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncIterator[Harness]:
     node, service = Node(ledger), consortium.wallets["hospital-a"]
     async with (
         node.serving(),
         connect(node.base, (service.principal, service.signing_key), QUICK) as api,
     ):
-        yield World(consortium, ledger, rng, api)
+        yield Harness(consortium, ledger, rng, api)
 
 
 ALL = ("hospital-a", "hospital-b", "wholesaler")
 
 
-async def test_all_members_open_what_is_for_the_consortium(world: World) -> None:
+async def test_all_members_open_what_is_for_the_consortium(harness: Harness) -> None:
     event = observed()
-    done, _ = await world.captured(event, "consortium", *ALL)
+    done, _ = await harness.captured(event, "consortium", *ALL)
     assert done.key == sha256(done.id.encode()).digest(), "whoever knows the id recognises it"
     for member in ALL:
-        document, differs = await world.opened(1, member)
+        document, differs = await harness.opened(1, member)
         assert (document, differs) == (standalone(event)[1], ())
 
 
-async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(world: World) -> None:
-    done, key = await world.captured(observed(), "parties", "hospital-a", "wholesaler")
-    assert (await world.opened(1, "wholesaler"))[1] == ()
+async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(harness: Harness) -> None:
+    done, key = await harness.captured(observed(), "parties", "hospital-a", "wholesaler")
+    assert (await harness.opened(1, "wholesaler"))[1] == ()
     with pytest.raises(NotForUs):
-        await world.opened(1, "hospital-b")
+        await harness.opened(1, "hospital-b")
     assert done.key == event_key(done.id, key)
     assert done.key != sha256(done.id.encode()).digest()
     other = replace(key, secret=bytes(32))
@@ -158,13 +158,13 @@ def test_the_manufacturer_is_a_party_to_events_about_its_products() -> None:
 
 
 async def test_the_facts_and_the_readers_of_an_event_are_open_whoever_it_is_for(
-    world: World,
+    harness: Harness,
 ) -> None:
-    await world.captured(observed(), "parties", "hospital-a", "wholesaler")
-    entry = world.entry(1)
+    await harness.captured(observed(), "parties", "hospital-a", "wholesaler")
+    entry = harness.entry(1)
     assert (entry.organization, entry.kind, entry.step) == ("hospital-a", "object", "commissioning")
     assert entry.event_time_ms == observed().event_time_ms
-    stored = b"".join(world.ledger.attachments.values())
+    stored = b"".join(harness.ledger.attachments.values())
     assert {each for each in ALL if organization_owner(each) in stored} == {
         "hospital-a",
         "wholesaler",
@@ -173,28 +173,28 @@ async def test_the_facts_and_the_readers_of_an_event_are_open_whoever_it_is_for(
 
 
 async def test_a_category_is_opened_once_and_its_next_epoch_where_somebody_joins(
-    world: World,
+    harness: Harness,
 ) -> None:
-    _, first = await world.captured(observed(), "consortium", "hospital-a", "hospital-b")
-    place = await world.place("consortium", "hospital-a", "hospital-b")
+    _, first = await harness.captured(observed(), "consortium", "hospital-a", "hospital-b")
+    place = await harness.place("consortium", "hospital-a", "hospital-b")
     assert (place.key, place.category) == (first, event_category())
     again = observed(eventTime="2026-11-16T08:00:00.000Z", epcList=[CRATE + "2"])
-    _, second = await world.captured(again, "consortium", *ALL)
+    _, second = await harness.captured(again, "consortium", *ALL)
     assert (second.name.category, second.name.epoch) == (first.name.category, 1)
-    assert (await world.opened(2, "wholesaler"))[1] == ()
+    assert (await harness.opened(2, "wholesaler"))[1] == ()
     with pytest.raises(NotForUs):
-        await world.opened(1, "wholesaler")
+        await harness.opened(1, "wholesaler")
 
 
-async def test_a_colleague_without_the_organisations_key_opens_an_epoch_for_himself_too(
-    world: World, rng: Random
+async def test_a_colleague_without_the_organizations_key_opens_an_epoch_for_himself_too(
+    harness: Harness, rng: Random
 ) -> None:
-    await world.captured(observed(), "consortium", *ALL)
+    await harness.captured(observed(), "consortium", *ALL)
     colleague = new_wallet("clinician", "hospital-a", rng)
-    place = await world.place("consortium", *ALL, wallet=colleague)
+    place = await harness.place("consortium", *ALL, wallet=colleague)
     assert place.current is not None
     assert place.key is None
-    builder = TransactionBuilder(world.consortium.network, colleague, rng)
+    builder = TransactionBuilder(harness.consortium.network, colleague, rng)
     assert place.key_in(builder).name.epoch == 1
     built = builder.sign(VALID_UNTIL_MS)
     (raw,) = built.attachments
@@ -213,16 +213,16 @@ async def test_a_colleague_without_the_organisations_key_opens_an_epoch_for_hims
     ],
 )
 async def test_a_document_that_says_otherwise_than_the_chain_is_found_out(
-    world: World, lie: dict[str, Any], differs: tuple[str, ...]
+    harness: Harness, lie: dict[str, Any], differs: tuple[str, ...]
 ) -> None:
-    await world.captured(observed(), "consortium", *ALL, lie=lie)
-    assert (await world.opened(1, "hospital-b"))[1] == differs
+    await harness.captured(observed(), "consortium", *ALL, lie=lie)
+    assert (await harness.opened(1, "hospital-b"))[1] == differs
 
 
-async def test_other_bytes_than_the_chains_do_not_open(world: World) -> None:
-    _, key = await world.captured(observed(), "consortium", *ALL)
-    entry = world.entry(1)
-    raw = world.ledger.attachments[entry.content.ciphertext]
+async def test_other_bytes_than_the_chains_do_not_open(harness: Harness) -> None:
+    _, key = await harness.captured(observed(), "consortium", *ALL)
+    entry = harness.entry(1)
+    raw = harness.ledger.attachments[entry.content.ciphertext]
     with pytest.raises(Tampered):
         open_document(raw[:-1] + bytes([raw[-1] ^ 1]), entry, key, "net")
     with pytest.raises(Tampered):

@@ -28,7 +28,7 @@ TEXT = b"CANARY allergic to penicillin"
 
 
 @dataclass
-class World:
+class Harness:
     """Hospital A has registered a patient and written one record about her."""
 
     consortium: Consortium
@@ -64,179 +64,185 @@ class World:
 
 
 @pytest.fixture
-def world(consortium: Consortium, ledger: Ledger, rng: Random) -> World:
+def harness(consortium: Consortium, ledger: Ledger, rng: Random) -> Harness:
     patient = new_wallet("patient", None, rng)
     hospital = consortium.wallets["hospital-a"]
     builder = TransactionBuilder(consortium.network, hospital, rng)
     author = Recipient(organization_owner("hospital-a"), hospital.organization_keys[0].public)
     key = builder.register_patient(card(patient), patient.signing_key, author)
     record = builder.put(TEXT, key)
-    world = World(consortium, ledger, rng, patient, key, record)
-    world.commit(builder)
-    return world
+    harness = Harness(consortium, ledger, rng, patient, key, record)
+    harness.commit(builder)
+    return harness
 
 
-def claim(world: World, consent: bytes) -> AccessClaim:
+def claim(harness: Harness, consent: bytes) -> AccessClaim:
     return AccessClaim(
-        world.patient.principal,
-        world.consortium.wallets["hospital-b"].principal,
+        harness.patient.principal,
+        harness.consortium.wallets["hospital-b"].principal,
         "TREAT",
         "consent",
         consent,
-        (world.record,),
+        (harness.record,),
     )
 
 
 def test_a_key_reaches_its_reader_after_the_log_and_not_after_the_revocation(
-    world: World,
+    harness: Harness,
 ) -> None:
-    b = world.consortium.wallets["hospital-b"]
+    b = harness.consortium.wallets["hospital-b"]
     with pytest.raises(NotForUs):
-        world.opened_by(b, seals_of(world), world.key)
+        harness.opened_by(b, seals_of(harness), harness.key)
 
-    patient = world.builder(world.patient)
-    treatment = Provision(purposes=("TREAT",), categories=(world.key.name.category,))
-    consent = patient.grant_consent(world.patient.principal, HOSPITAL_B, treatment)
-    world.commit(patient)
+    patient = harness.builder(harness.patient)
+    treatment = Provision(purposes=("TREAT",), categories=(harness.key.name.category,))
+    consent = patient.grant_consent(harness.patient.principal, HOSPITAL_B, treatment)
+    harness.commit(patient)
 
-    asking = world.builder(b)
-    access = asking.log_access(claim(world, consent))
-    at_ms = world.ledger.now_ms
-    world.commit(asking)
-    answering = world.builder(world.consortium.wallets["hospital-a"])
-    answering.release_key(access_id(access, at_ms), world.key, world.reader("hospital-b"))
-    world.commit(answering)
-    (found,) = patient_queries.releases_of(world.ledger, world.patient.principal, 9)
-    opened = world.opened_by(b, found.entry.sealed, world.key)
-    assert world.read(world.record, opened) == TEXT
+    asking = harness.builder(b)
+    access = asking.log_access(claim(harness, consent))
+    at_ms = harness.ledger.now_ms
+    harness.commit(asking)
+    answering = harness.builder(harness.consortium.wallets["hospital-a"])
+    answering.release_key(access_id(access, at_ms), harness.key, harness.reader("hospital-b"))
+    harness.commit(answering)
+    (found,) = patient_queries.releases_of(harness.ledger, harness.patient.principal, 9)
+    opened = harness.opened_by(b, found.entry.sealed, harness.key)
+    assert harness.read(harness.record, opened) == TEXT
 
-    ending = world.builder(world.patient)
+    ending = harness.builder(harness.patient)
     ending.add(ConsentRevoke(consent))
-    world.commit(ending)
-    rotating = world.builder(world.consortium.wallets["hospital-a"])
+    harness.commit(ending)
+    rotating = harness.builder(harness.consortium.wallets["hospital-a"])
     fresh = rotating.rotate_category(
-        world.key, (recipient(world.patient), world.reader("hospital-a"))
+        harness.key, (recipient(harness.patient), harness.reader("hospital-a"))
     )
     later = rotating.put(b"written after", fresh)
-    world.commit(rotating)
+    harness.commit(rotating)
     name = fresh.name
     assert name == CategoryName(name.owner, name.category, name.author, 1)
-    epoch = patient_queries.epoch(world.ledger, name.owner, name.category, name.author, 1)
+    epoch = patient_queries.epoch(harness.ledger, name.owner, name.category, name.author, 1)
     assert epoch is not None
     with pytest.raises(NotForUs):
-        world.opened_by(b, epoch.seals, fresh)
+        harness.opened_by(b, epoch.seals, fresh)
     with pytest.raises(Tampered):
-        world.read(later, opened)
-    theirs = world.opened_by(world.patient, epoch.seals, fresh)
-    assert world.read(later, theirs) == b"written after"
+        harness.read(later, opened)
+    theirs = harness.opened_by(harness.patient, epoch.seals, fresh)
+    assert harness.read(later, theirs) == b"written after"
 
 
-def test_a_standing_key_opens_without_the_authors_node(world: World) -> None:
-    patient = world.builder(world.patient)
-    standing = world.opened_by(world.patient, seals_of(world), world.key)
+def test_a_standing_key_opens_without_the_authors_node(harness: Harness) -> None:
+    patient = harness.builder(harness.patient)
+    standing = harness.opened_by(harness.patient, seals_of(harness), harness.key)
     patient.grant_consent(
-        world.patient.principal, HOSPITAL_B, Provision(), (standing,), world.reader("hospital-b")
+        harness.patient.principal,
+        HOSPITAL_B,
+        Provision(),
+        (standing,),
+        harness.reader("hospital-b"),
     )
-    world.commit(patient)
-    (found,) = patient_queries.releases_of(world.ledger, world.patient.principal, 9)
-    b = world.consortium.wallets["hospital-b"]
-    assert world.read(world.record, world.opened_by(b, found.entry.sealed, world.key)) == TEXT
+    harness.commit(patient)
+    (found,) = patient_queries.releases_of(harness.ledger, harness.patient.principal, 9)
+    b = harness.consortium.wallets["hospital-b"]
+    assert (
+        harness.read(harness.record, harness.opened_by(b, found.entry.sealed, harness.key)) == TEXT
+    )
 
 
-def seals_of(world: World) -> bytes:
-    name = world.key.name
-    entry = queries.category(world.ledger, name.owner, name.category, name.author)
+def seals_of(harness: Harness) -> bytes:
+    name = harness.key.name
+    entry = queries.category(harness.ledger, name.owner, name.category, name.author)
     assert entry is not None
     return entry.seals
 
 
-def test_lists_that_mean_sets_are_put_in_order(world: World) -> None:
-    patient = world.builder(world.patient)
+def test_lists_that_mean_sets_are_put_in_order(harness: Harness) -> None:
+    patient = harness.builder(harness.patient)
     categories = (b"b" * 16, b"a" * 16, b"b" * 16)
     consent = patient.grant_consent(
-        world.patient.principal, HOSPITAL_B, Provision("deny", ("TREAT", "HRESCH"), categories)
+        harness.patient.principal, HOSPITAL_B, Provision("deny", ("TREAT", "HRESCH"), categories)
     )
-    world.commit(patient)
-    entry = patient_queries.consent(world.ledger, consent)
+    harness.commit(patient)
+    entry = patient_queries.consent(harness.ledger, consent)
     assert entry is not None
     assert (entry.effect, entry.purposes) == ("deny", ("HRESCH", "TREAT"))
     assert entry.categories == (b"a" * 16, b"b" * 16)
 
 
-def test_a_new_proxy_cosigns_and_grants(world: World) -> None:
-    proxy = new_wallet("proxy", None, world.rng)
-    patient = world.builder(world.patient)
+def test_a_new_proxy_cosigns_and_grants(harness: Harness) -> None:
+    proxy = new_wallet("proxy", None, harness.rng)
+    patient = harness.builder(harness.patient)
     patient.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("read", "consent")), new=True)
-    world.commit(patient)
-    acting = world.builder(proxy)
-    acting.grant_consent(world.patient.principal, HOSPITAL_B, Provision())
-    world.commit(acting)
-    ((found, entry),) = patient_queries.proxies_of(world.ledger, world.patient.principal, 9)
+    harness.commit(patient)
+    acting = harness.builder(proxy)
+    acting.grant_consent(harness.patient.principal, HOSPITAL_B, Provision())
+    harness.commit(acting)
+    ((found, entry),) = patient_queries.proxies_of(harness.ledger, harness.patient.principal, 9)
     assert (found, entry.powers) == (proxy.principal, ("consent", "read"))
 
 
-def test_a_care_plan_names_its_record_for_readers_only(world: World) -> None:
-    doctor = new_wallet("clinician", "hospital-a", world.rng)
-    enrol(world, doctor)
-    writing = world.builder(world.consortium.wallets["hospital-a"])
-    record = writing.put(b"a care plan", world.key)
-    world.commit(writing)
+def test_a_care_plan_names_its_record_for_readers_only(harness: Harness) -> None:
+    doctor = new_wallet("clinician", "hospital-a", harness.rng)
+    enrol(harness, doctor)
+    writing = harness.builder(harness.consortium.wallets["hospital-a"])
+    record = writing.put(b"a care plan", harness.key)
+    harness.commit(writing)
     reference = writing.reference(record)
-    proposing = world.builder(doctor)
-    plan = proposing.new_case(world.patient.principal)
+    proposing = harness.builder(doctor)
+    plan = proposing.new_case(harness.patient.principal)
     proposing.add(CarePlanPropose(plan, reference))
-    world.commit(proposing)
-    entry = patient_queries.care_plan(world.ledger, plan)
-    found = queries.record(world.ledger, record)
+    harness.commit(proposing)
+    entry = patient_queries.care_plan(harness.ledger, plan)
+    found = queries.record(harness.ledger, record)
     assert entry is not None
     assert found is not None
     assert found.content is not None
-    attachment = world.ledger.attachments[found.content.ciphertext]
-    assert reference_of(attachment, content_id_of(world.key, "net", record, 1), world.key) == (
+    attachment = harness.ledger.attachments[found.content.ciphertext]
+    assert reference_of(attachment, content_id_of(harness.key, "net", record, 1), harness.key) == (
         entry.document
     )
     assert entry.document != found.content.key_commitment
     with pytest.raises(Tampered):
-        reference_of(attachment, content_id_of(world.key, "net", world.record, 1), world.key)
+        reference_of(attachment, content_id_of(harness.key, "net", harness.record, 1), harness.key)
     with pytest.raises(Tampered):
-        reference_of(attachment[:10], content_id_of(world.key, "net", record, 1), world.key)
+        reference_of(attachment[:10], content_id_of(harness.key, "net", record, 1), harness.key)
 
 
-def enrol(world: World, wallet: Wallet) -> None:
+def enrol(harness: Harness, wallet: Wallet) -> None:
     """Signed by hospital A's administrator, whose wallet this consortium does not keep."""
     entry = card(wallet)
-    world.ledger.entries[principal_key(entry.id)] = PRINCIPAL.encode(
+    harness.ledger.entries[principal_key(entry.id)] = PRINCIPAL.encode(
         PrincipalEntry(
             "hospital-a", entry.kind, (ValidKey(entry.signing_key, None),), entry.encryption_key
         )
     )
 
 
-def test_the_reason_of_an_emergency_is_for_those_whom_it_concerns(world: World) -> None:
-    doctor = new_wallet("clinician", "hospital-a", world.rng)
-    enrol(world, doctor)
-    opening = world.builder(doctor)
-    case = opening.new_case(world.patient.principal)
+def test_the_reason_of_an_emergency_is_for_those_whom_it_concerns(harness: Harness) -> None:
+    doctor = new_wallet("clinician", "hospital-a", harness.rng)
+    enrol(harness, doctor)
+    opening = harness.builder(doctor)
+    case = opening.new_case(harness.patient.principal)
     words = "CANARY found unconscious"
-    readers = (recipient(world.patient), world.reader("hospital-a"))
-    opening.add(EmergencyOpen(case, (), opening.note(words, world.patient.principal, readers)))
-    built = world.commit(opening)
-    entry = patient_queries.emergency(world.ledger, case)
+    readers = (recipient(harness.patient), harness.reader("hospital-a"))
+    opening.add(EmergencyOpen(case, (), opening.note(words, harness.patient.principal, readers)))
+    built = harness.commit(opening)
+    entry = patient_queries.emergency(harness.ledger, case)
     assert entry is not None
-    note = world.ledger.attachments[entry.note]
-    for wallet in (world.patient, world.consortium.wallets["hospital-a"]):
-        assert open_note(note, "net", world.patient.principal, wallet.keyring()) == words
-    b = world.consortium.wallets["hospital-b"]
+    note = harness.ledger.attachments[entry.note]
+    for wallet in (harness.patient, harness.consortium.wallets["hospital-a"]):
+        assert open_note(note, "net", harness.patient.principal, wallet.keyring()) == words
+    b = harness.consortium.wallets["hospital-b"]
     with pytest.raises(NotForUs):
-        open_note(note, "net", world.patient.principal, b.keyring())
+        open_note(note, "net", harness.patient.principal, b.keyring())
     assert b"CANARY" not in built.raw + b"".join(built.attachments)
 
 
-def test_an_erasure_is_asked_for(world: World) -> None:
-    asking = world.builder(world.patient)
-    asking.add(ErasureRequest(asking.new_case(world.patient.principal), None, None))
-    world.commit(asking)
-    ((_, entry),) = patient_queries.erasures_of(world.ledger, world.patient.principal, 9)
+def test_an_erasure_is_asked_for(harness: Harness) -> None:
+    asking = harness.builder(harness.patient)
+    asking.add(ErasureRequest(asking.new_case(harness.patient.principal), None, None))
+    harness.commit(asking)
+    ((_, entry),) = patient_queries.erasures_of(harness.ledger, harness.patient.principal, 9)
     assert entry.status == "requested"
 
 

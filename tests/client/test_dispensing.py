@@ -40,5 +40,5 @@ def test_a_name_and_an_event_cannot_pass_for_another_pair() -> None:
     assert tag_of(key, "a", "bc") != tag_of(key, "ab", "c")
 
 
-def test_who_does_not_speak_for_an_organisation_has_no_key() -> None:
+def test_who_does_not_speak_for_an_organization_has_no_key() -> None:
     assert tag_keys(new_wallet("clinician", "pharmacy", os.urandom)) == ()

@@ -11,7 +11,7 @@ from client.event_capture import event_key, standalone
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, EventEntry
 from ledger.supply.events.facts import facts_of
-from tests.client.epcis.event_world import AGGREGATION, OBJECT, OTHER_PACK, PACK, bent, read
+from tests.client.epcis.event_harness import AGGREGATION, OBJECT, OTHER_PACK, PACK, bent, read
 
 GTIN = "09521141012345"
 SECRET = b"k" * 32

@@ -84,7 +84,7 @@ async def test_real_bundles_open_byte_for_byte_for_their_patient_only(
                 )
 
 
-async def test_all_members_open_what_belongs_to_an_organisation(
+async def test_all_members_open_what_belongs_to_an_organization(
     fhir: Path, api: Api, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     raw = (fhir / "practitionerInformation.json").read_bytes()
@@ -95,7 +95,7 @@ async def test_all_members_open_what_belongs_to_an_organisation(
         assert opened.content == read_bundle(raw).resources[-1].content
 
 
-async def test_the_author_organisation_opens_it_from_its_organisation_key(
+async def test_the_author_organization_opens_it_from_its_organization_key(
     api: Api, consortium: Consortium, submission: BundleSubmission
 ) -> None:
     reader = RecordReader(api, consortium.wallets["hospital-a"], "net")

@@ -17,7 +17,7 @@ from client.errors import ApiError
 from client.verifier import NotVerified
 from client.wire import to_base64url
 from storage.state import StateTree
-from tests.chain.harness import NAMES, World
+from tests.chain.harness import NAMES, Harness
 from tests.client.harness import Node
 from tests.storage.held_buckets import HeldBuckets
 
@@ -28,8 +28,8 @@ class StateProofs:
     """A node's proofs about `KEY` at height 7, where the fourth member left after block 3."""
 
     def __init__(self) -> None:
-        self.world = World()
-        self.three = ValidatorSet(self.world.genesis.validators.validators[:3])
+        self.harness = Harness()
+        self.three = ValidatorSet(self.harness.genesis.validators.validators[:3])
         self.stored, self.tree = HeldBuckets(), StateTree(16)
         staged = self.tree.stage(
             self.stored, {KEY: VALUE} | {b"key %d" % i: b"%d" % i for i in range(40)}
@@ -38,8 +38,8 @@ class StateProofs:
         self.tree.apply(staged)
 
     def lineage(self) -> tuple[LineageStep, ...]:
-        change = self.world.header(3, self.world.genesis.validators, self.three)
-        return (LineageStep(change, self.world.certify(change), self.three.encode()),)
+        change = self.harness.header(3, self.harness.genesis.validators, self.three)
+        return (LineageStep(change, self.harness.certify(change), self.three.encode()),)
 
     def proof(self, key: bytes) -> Any:
         digest = sha256(key).digest()
@@ -55,8 +55,8 @@ class StateProofs:
         lineage: tuple[LineageStep, ...] | None = None,
     ) -> dict[str, Any]:
         root = self.tree.root if root is None else root
-        header = self.world.header(7, self.three, self.three, state_root=root)
-        certificate: Certificate = self.world.certify(header, signers)
+        header = self.harness.header(7, self.three, self.three, state_root=root)
+        certificate: Certificate = self.harness.certify(header, signers)
         return {
             "key": key.hex(),
             "value": None if value is None else to_base64url(value),
@@ -94,17 +94,17 @@ def saying(node: Node, document: Any) -> None:
 async def refusal(node: Node, api: Api, proofs: StateProofs, document: Any) -> str:
     saying(node, document)
     with pytest.raises(NotVerified) as caught:
-        await api.state(KEY, proofs.world.genesis)
+        await api.state(KEY, proofs.harness.genesis)
     assert caught.value.fix
     return caught.value.code
 
 
 async def test_presence_and_absence_are_proven(node: Node, api: Api, proofs: StateProofs) -> None:
     saying(node, proofs.document())
-    found = await api.state(KEY, proofs.world.genesis)
+    found = await api.state(KEY, proofs.harness.genesis)
     assert (found.value, found.header.height) == (VALUE, 7)
     saying(node, proofs.document(b"nothing", None))
-    assert (await api.state(b"nothing", proofs.world.genesis)).value is None
+    assert (await api.state(b"nothing", proofs.harness.genesis)).value is None
     assert node.requests[-1] == f"GET /v1/state/{b'nothing'.hex()}?proof=1"
 
 
@@ -143,10 +143,12 @@ async def test_validators_out_of_nowhere_are_refused(
     code = await refusal(node, api, proofs, proofs.document(lineage=()))
     assert code == "lineage.other_validators"
     (step,) = proofs.lineage()
-    forged = LineageStep(step.header, proofs.world.certify(step.header, NAMES[:2]), step.validators)
+    forged = LineageStep(
+        step.header, proofs.harness.certify(step.header, NAMES[:2]), step.validators
+    )
     code = await refusal(node, api, proofs, proofs.document(lineage=(forged,)))
     assert code == "certificate.no_quorum"
-    other = proofs.world.genesis.validators.encode()
+    other = proofs.harness.genesis.validators.encode()
     swapped = LineageStep(step.header, step.certificate, other)
     code = await refusal(node, api, proofs, proofs.document(lineage=(swapped,)))
     assert code == "lineage.validators"
@@ -155,12 +157,12 @@ async def test_validators_out_of_nowhere_are_refused(
 async def test_another_networks_word_is_refused(node: Node, api: Api) -> None:
     elsewhere = StateProofs()
     saying(node, elsewhere.document())
-    world = World()
-    world.genesis = type(world.genesis)(
-        "net", 1_001, world.genesis.parameters, world.members(), NAMES[0]
+    harness = Harness()
+    harness.genesis = type(harness.genesis)(
+        "net", 1_001, harness.genesis.parameters, harness.members(), NAMES[0]
     )
     with pytest.raises(NotVerified) as caught:
-        await api.state(KEY, world.genesis)
+        await api.state(KEY, harness.genesis)
     assert caught.value.code == "certificate.wrong_signature"
 
 
@@ -199,4 +201,4 @@ async def test_no_part_of_the_answer_can_be_another(
             holder[path[-1]] = ("B" if old[:1] != "B" else "C") + old[1:] if old else "AAAA"
         saying(node, document)
         with pytest.raises((NotVerified, ApiError)):
-            await api.state(KEY, proofs.world.genesis)
+            await api.state(KEY, proofs.harness.genesis)

@@ -1,4 +1,4 @@
-"""A note about goods: encrypted like the author organisation's own records, for those concerned."""
+"""A note about goods: encrypted like the author organization's own records, for those concerned."""
 
 import os
 

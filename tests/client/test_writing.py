@@ -30,7 +30,7 @@ HOSPITAL_B = organization_owner("hospital-b")
 
 
 @dataclass
-class World:
+class Harness:
     """Hospital A has registered a patient; one block per second."""
 
     consortium: Consortium
@@ -90,14 +90,14 @@ class World:
 
 
 @pytest.fixture
-async def world(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncIterator[World]:
+async def harness(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncIterator[Harness]:
     node, service = Node(ledger), consortium.wallets["hospital-a"]
     patient = new_wallet("patient", None, rng)
     async with (
         node.serving(),
         connect(node.base, (service.principal, service.signing_key), QUICK) as api,
     ):
-        made = World(consortium, ledger, rng, api, service, patient)
+        made = Harness(consortium, ledger, rng, api, service, patient)
         builder = made.builder(service)
         author = organization_recipient(consortium.members[0])
         key = builder.register_patient(card(patient), patient.signing_key, author)
@@ -106,134 +106,141 @@ async def world(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncIte
         yield made
 
 
-async def test_the_current_epoch_is_written_under_while_nothing_was_revoked(world: World) -> None:
-    place = await world.place()
+async def test_the_current_epoch_is_written_under_while_nothing_was_revoked(
+    harness: Harness,
+) -> None:
+    place = await harness.place()
     assert place.current is not None
-    assert place.key == world.patient.category_keys[0]
-    record = await world.put()
-    assert (await world.reader(world.patient).open(record)).content == b"content"
+    assert place.key == harness.patient.category_keys[0]
+    record = await harness.put()
+    assert (await harness.reader(harness.patient).open(record)).content == b"content"
 
 
 async def test_after_a_revocation_the_next_epoch_is_opened_with_the_next_record(
-    world: World,
+    harness: Harness,
 ) -> None:
-    world.revoke(world.granted(standing=True))
-    place = await world.place()
+    harness.revoke(harness.granted(standing=True))
+    place = await harness.place()
     assert place.key is None
-    assert {each.id for each in place.recipients} == {world.patient.principal, world.wallet.author}
-    record = await world.put()
-    opened = await world.reader(without_keys(world.patient)).open(record)
+    assert {each.id for each in place.recipients} == {
+        harness.patient.principal,
+        harness.wallet.author,
+    }
+    record = await harness.put()
+    opened = await harness.reader(without_keys(harness.patient)).open(record)
     assert opened.key.name.epoch == 1
-    again = await world.place()
+    again = await harness.place()
     assert again.key == opened.key, "fresh: nothing was revoked since"
     with pytest.raises(NotForUs):
-        await world.reader(world.consortium.wallets["hospital-b"]).open(record)
+        await harness.reader(harness.consortium.wallets["hospital-b"]).open(record)
 
 
-async def test_whose_standing_consent_remains_is_given_the_next_epoch(world: World) -> None:
-    world.granted(standing=True)
-    builder = world.builder(world.patient)
+async def test_whose_standing_consent_remains_is_given_the_next_epoch(harness: Harness) -> None:
+    harness.granted(standing=True)
+    builder = harness.builder(harness.patient)
     other = builder.grant_consent(
-        world.patient.principal, organization_owner("wholesaler"), Provision()
+        harness.patient.principal, organization_owner("wholesaler"), Provision()
     )
-    world.commit(builder)
-    world.revoke(other)
-    record = await world.put()
-    reader = world.reader(world.consortium.wallets["hospital-b"])
+    harness.commit(builder)
+    harness.revoke(other)
+    record = await harness.put()
+    reader = harness.reader(harness.consortium.wallets["hospital-b"])
     assert (await reader.open(record)).key.name.epoch == 1
 
 
-async def test_a_category_that_the_author_has_not_is_opened_under_its_id(world: World) -> None:
-    summary = emergency_summary(world.patient.principal)
-    place = await world.place(category=summary)
+async def test_a_category_that_the_author_has_not_is_opened_under_its_id(harness: Harness) -> None:
+    summary = emergency_summary(harness.patient.principal)
+    place = await harness.place(category=summary)
     assert (place.current, place.key) == (None, None)
-    builder = world.builder(world.wallet)
+    builder = harness.builder(harness.wallet)
     key = place.key_in(builder)
     assert key.name.category == summary
     record = builder.put(b"summary", key)
-    world.commit(builder)
-    assert (await world.reader(world.patient).open(record)).content == b"summary"
+    harness.commit(builder)
+    assert (await harness.reader(harness.patient).open(record)).content == b"summary"
     # Another hospital writes in the same category, under a key of its own.
-    theirs = await world.place(world.consortium.wallets["hospital-b"], summary)
+    theirs = await harness.place(harness.consortium.wallets["hospital-b"], summary)
     assert theirs.current is None
 
 
 async def test_a_clinician_writes_under_a_key_that_was_sealed_to_him_or_opens_the_next(
-    world: World,
+    harness: Harness,
 ) -> None:
-    doctor = enrolled(world)
-    place = await world.place(doctor)
+    doctor = enrolled(harness)
+    place = await harness.place(doctor)
     assert place.current is not None
-    assert place.key is None, "the first epoch is sealed to the organisation, not to the clinician"
-    record = await world.put(doctor)
-    for wallet in (doctor, world.wallet, world.patient):
-        assert (await world.reader(wallet).open(record)).content == b"content"
-    assert (await world.place(doctor)).key is not None
+    assert place.key is None, "the first epoch is sealed to the organization, not to the clinician"
+    record = await harness.put(doctor)
+    for wallet in (doctor, harness.wallet, harness.patient):
+        assert (await harness.reader(wallet).open(record)).content == b"content"
+    assert (await harness.place(doctor)).key is not None
 
 
-async def test_about_nobody_nothing_is_written(world: World) -> None:
+async def test_about_nobody_nothing_is_written(harness: Harness) -> None:
     with pytest.raises(ApiError) as caught:
-        await category_target(world.api, world.reader(), b"x" * 16, None)
+        await category_target(harness.api, harness.reader(), b"x" * 16, None)
     assert caught.value.status == 404
 
 
-async def test_a_patient_opens_what_was_written_under_an_earlier_epoch(world: World) -> None:
-    record = await world.put()
-    world.revoke(world.granted())
-    await world.put()
-    opened = await world.reader(without_keys(world.patient)).open(record)
+async def test_a_patient_opens_what_was_written_under_an_earlier_epoch(harness: Harness) -> None:
+    record = await harness.put()
+    harness.revoke(harness.granted())
+    await harness.put()
+    opened = await harness.reader(without_keys(harness.patient)).open(record)
     assert (opened.content, opened.key.name.epoch) == (b"content", 0)
 
 
-async def test_a_released_key_opens_and_only_for_whom_it_was_released(world: World) -> None:
-    record = await world.put()
-    consent = world.granted()
-    reader = world.consortium.wallets["hospital-b"]
+async def test_a_released_key_opens_and_only_for_whom_it_was_released(harness: Harness) -> None:
+    record = await harness.put()
+    consent = harness.granted()
+    reader = harness.consortium.wallets["hospital-b"]
     with pytest.raises(NotForUs) as caught:
-        await world.reader(reader).open(record)
+        await harness.reader(reader).open(record)
     assert caught.value.code == "key.not_sealed_to_us"
-    builder = world.builder(reader)
+    builder = harness.builder(reader)
     claim = AccessClaim(
-        world.patient.principal, reader.principal, "TREAT", "consent", consent, (record,)
+        harness.patient.principal, reader.principal, "TREAT", "consent", consent, (record,)
     )
-    access = access_id(builder.log_access(claim), world.ledger.now_ms)
-    world.commit(builder)
-    builder = world.builder(world.wallet)
+    access = access_id(builder.log_access(claim), harness.ledger.now_ms)
+    harness.commit(builder)
+    builder = harness.builder(harness.wallet)
     builder.release_key(
-        access, world.patient.category_keys[0], organization_recipient(world.consortium.members[1])
+        access,
+        harness.patient.category_keys[0],
+        organization_recipient(harness.consortium.members[1]),
     )
-    world.commit(builder)
-    assert (await world.reader(reader).open(record)).content == b"content"
+    harness.commit(builder)
+    assert (await harness.reader(reader).open(record)).content == b"content"
     with pytest.raises(NotForUs):
-        await world.reader(world.consortium.wallets["wholesaler"]).open(record)
+        await harness.reader(harness.consortium.wallets["wholesaler"]).open(record)
 
 
-async def test_a_bundle_is_put_where_it_is_told(world: World) -> None:
-    place = await world.place()
+async def test_a_bundle_is_put_where_it_is_told(harness: Harness) -> None:
+    place = await harness.place()
     numbered = NOTE | {"subject": {"reference": "Patient?identifier=urn:hospital|4711"}}
     bundle = read_bundle(json.dumps(numbered).encode())
     made = prepare_at(
-        place, bundle, world.wallet, world.consortium.network, VALID_UNTIL_MS, world.rng
+        place, bundle, harness.wallet, harness.consortium.network, VALID_UNTIL_MS, harness.rng
     )
     built = made.transaction
-    assert world.ledger.commit(built.raw, built.attachments).ok
+    assert harness.ledger.commit(built.raw, built.attachments).ok
     assert made.patient_wallet is None
     (record,) = made.records
-    assert (record.patient, record.type) == (world.patient.principal, "Observation")
-    opened = json.loads((await world.reader(world.patient).open(record.id)).content)
-    assert opened["subject"]["reference"] == f"Patient/{world.patient.principal.hex()}"
+    assert (record.patient, record.type) == (harness.patient.principal, "Observation")
+    opened = json.loads((await harness.reader(harness.patient).open(record.id)).content)
+    assert opened["subject"]["reference"] == f"Patient/{harness.patient.principal.hex()}"
 
 
-def enrolled(world: World) -> Wallet:
+def enrolled(harness: Harness) -> Wallet:
     """A clinician of hospital A, enrolled on the ledger."""
-    doctor = new_wallet("clinician", "hospital-a", world.rng)
+    doctor = new_wallet("clinician", "hospital-a", harness.rng)
     entry = PrincipalEntry(
         "hospital-a",
         "clinician",
         (ValidKey(doctor.signing_key.public, None),),
         doctor.encryption_keys[0].public,
     )
-    world.ledger.entries[principal_key(doctor.principal)] = PRINCIPAL.encode(entry)
+    harness.ledger.entries[principal_key(doctor.principal)] = PRINCIPAL.encode(entry)
     return doctor
 
 

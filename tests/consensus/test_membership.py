@@ -388,23 +388,23 @@ def test_a_removed_primary_and_a_rotated_key_cost_no_view() -> None:
 def stormed(seed: int, victim: str = "") -> Cluster:
     """A dozen random events and as many changes of who votes. Where a `victim` is named, it alone
     loses its chain, and its vote record with it."""
-    chance = Random(f"membership {seed}")
-    n = chance.randint(1, 5)
+    rng = Random(f"membership {seed}")
+    n = rng.randint(1, 5)
     cluster = Cluster(n, seed=seed, observers=len(NAMES) - n)
     cluster.faults = Faults(
-        loss=chance.choice([0.0, 0.1, 0.3]),
-        duplicate=chance.choice([0.0, 0.3]),
-        crash=chance.choice([0.0, 0.003, 0.01]),
-        delay_s=chance.choice([0.01, 0.1, 1.5]),
+        loss=rng.choice([0.0, 0.1, 0.3]),
+        duplicate=rng.choice([0.0, 0.3]),
+        crash=rng.choice([0.0, 0.003, 0.01]),
+        delay_s=rng.choice([0.01, 0.1, 1.5]),
     )
     for _ in range(12):
-        name = chance.choice(cluster.names)
-        cluster.submit(chance.choice([b"+", b"-", b"~"]) + name.encode())
-        event = chance.random()
+        name = rng.choice(cluster.names)
+        cluster.submit(rng.choice([b"+", b"-", b"~"]) + name.encode())
+        event = rng.random()
         if event < 0.2:
             cluster.isolate(name)
         elif event < 0.35:
-            cluster.partition(cluster.names[: chance.randint(0, len(NAMES))])
+            cluster.partition(cluster.names[: rng.randint(0, len(NAMES))])
         elif event < 0.6:
             cluster.heal()
         elif event < 0.75 and name in cluster.up():
@@ -415,7 +415,7 @@ def stormed(seed: int, victim: str = "") -> Cluster:
             cluster.wipe_chain(name)
         elif name not in cluster.up():
             cluster.start(name)
-        cluster.run(chance.choice([0.05, 0.5, 3.0, 8.0]))
+        cluster.run(rng.choice([0.05, 0.5, 3.0, 8.0]))
     return cluster
 
 
@@ -429,7 +429,7 @@ def lose_everything(cluster: Cluster, victim: str) -> None:
 
 def recover(cluster: Cluster, seed: int) -> None:
     """Heals, leaves up to f of those who vote now dead, and waits for every commit."""
-    chance = Random(seed)
+    rng = Random(seed)
     cluster.faults = Faults()
     cluster.heal()
     for name in cluster.names:
@@ -438,7 +438,7 @@ def recover(cluster: Cluster, seed: int) -> None:
     cluster.submit(b"healed")
     cluster.run_until_committed(*cluster.pending, within=90)
     voting = cluster.validators("a").members
-    for name in chance.sample(voting, chance.randint(0, faults_max(len(voting)))):
+    for name in rng.sample(voting, rng.randint(0, faults_max(len(voting)))):
         cluster.crash(name)
     cluster.submit(b"last")
     cluster.run_until_committed(b"last", within=60)

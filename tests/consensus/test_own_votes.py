@@ -153,16 +153,16 @@ class Echoing(Cluster):
 @pytest.mark.parametrize("seed", range(40))
 def test_no_history_of_an_honest_member_is_taken_for_anothers(seed: int) -> None:
     """The cluster fails where one distrusts its record."""
-    chance = Random(seed)
+    rng = Random(seed)
     cluster = Echoing(4, seed=seed)
     cluster.faults = Faults(loss=0.1, duplicate=0.2, crash=0.005, delay_s=0.5)
     for step in range(12):
         cluster.submit(b"%d" % step)
-        if chance.random() < 0.5:
-            cluster.isolate(chance.choice(cluster.names))
+        if rng.random() < 0.5:
+            cluster.isolate(rng.choice(cluster.names))
         else:
             cluster.heal()
-        cluster.run(chance.choice([0.5, 3.0, 8.0]))
+        cluster.run(rng.choice([0.5, 3.0, 8.0]))
     cluster.faults = Faults()
     cluster.heal()
     cluster.run_until_committed(*cluster.pending, within=60)

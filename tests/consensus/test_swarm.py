@@ -19,40 +19,40 @@ SEEDS_A_BATCH = 24
 
 def stormed(seed: int, *, twins: bool) -> Cluster:
     """A cluster after a dozen random events."""
-    chance = Random(seed)
-    n = chance.randint(4 if twins else 1, 7)
-    byzantine = tuple(chance.sample(NAMES[:n], faults_max(n))) if twins else ()
+    rng = Random(seed)
+    n = rng.randint(4 if twins else 1, 7)
+    byzantine = tuple(rng.sample(NAMES[:n], faults_max(n))) if twins else ()
     cluster = Cluster(n, seed=seed, twins=byzantine)
     cluster.faults = Faults(
-        loss=chance.choice([0.0, 0.1, 0.3]),
-        duplicate=chance.choice([0.0, 0.3]),
-        crash=chance.choice([0.0, 0.003, 0.01]),
-        delay_s=chance.choice([0.01, 0.1, 1.5]),
+        loss=rng.choice([0.0, 0.1, 0.3]),
+        duplicate=rng.choice([0.0, 0.3]),
+        crash=rng.choice([0.0, 0.003, 0.01]),
+        delay_s=rng.choice([0.01, 0.1, 1.5]),
     )
     for step in range(12):
         cluster.submit(b"%d" % step)
-        name = chance.choice(cluster.names)
-        event = chance.random()
+        name = rng.choice(cluster.names)
+        event = rng.random()
         if event < 0.25:
             cluster.isolate(name)
         elif event < 0.4:
-            cluster.partition(cluster.names[: chance.randint(0, n)])
+            cluster.partition(cluster.names[: rng.randint(0, n)])
         elif event < 0.6:
             cluster.heal()
         elif event < 0.9 and name in cluster.up():
             cluster.crash(name)
         elif name not in cluster.up():
             cluster.start(name)
-        cluster.run(chance.choice([0.05, 0.5, 3.0, 8.0]))
+        cluster.run(rng.choice([0.05, 0.5, 3.0, 8.0]))
     return cluster
 
 
 def recover(cluster: Cluster, seed: int, *, twins: bool) -> float:
     """Heals, keeps a random quorum (all, where f are Byzantine) and waits for every commit."""
-    chance = Random(seed)
+    rng = Random(seed)
     cluster.faults = Faults()
     cluster.heal()
-    dead = () if twins else chance.sample(cluster.names, chance.randint(0, faults_max(cluster.n)))
+    dead = () if twins else rng.sample(cluster.names, rng.randint(0, faults_max(cluster.n)))
     for name in cluster.names:
         if name in dead and name in cluster.up():
             cluster.crash(name)

@@ -242,7 +242,7 @@ def test_every_answer_is_one_that_the_description_knows(visit: Visit, role: str)
 
 
 def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
-    """With requests that mean something, where chance would need too long."""
+    """With requests that mean something, where rng would need too long."""
     service = visit.wallets["service"]
     assert service is not None
     work = SUBMISSION.encode(Submission(visit.network.work().raw, ()))
@@ -264,7 +264,7 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
         **person_bodies(visit),
     }
     known = visit.known | {"hash": [sha256(upload).hexdigest(), *visit.known["hash"]]}
-    # Of their own: chance may have deleted the others.
+    # Of their own: rng may have deleted the others.
     known |= with_events(visit.base, visit.headers("service"), 3, "kept")
     queries = {"getVerdict": f"?code={quote(names.sscc(1))}"}
     for verb in ("update", "patch", "delete"):

@@ -12,7 +12,7 @@ from ledger.schema.identity import KeyRotate, PrincipalEnrol, StaffKind
 from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
-    World,
+    Harness,
     key,
     members,
     person,
@@ -51,7 +51,7 @@ class Principals(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World()
+        self.harness = Harness()
         people = {person(name): name for name in FOUNDERS}
         self.model = {
             people[each.id]: Model(organization.id, each.kind, [(people[each.id], None)])
@@ -67,7 +67,7 @@ class Principals(RuleBasedStateMachine):
             return
         action = PrincipalEnrol(person(name), kind, key(name).public, ENCRYPTION)
         allowed = who.kind == "administrator" and name not in self.model
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             self.model[name] = Model(who.organization, kind, [(name, None)])
 
@@ -82,7 +82,7 @@ class Principals(RuleBasedStateMachine):
             and proven
         )
         approvals = [(name, key(name))] if proven else []
-        result = self.world.submit(sender, registration(name), approvals=approvals)
+        result = self.harness.submit(sender, registration(name), approvals=approvals)
         assert result.ok == allowed
         if allowed:
             self.model[name] = Model(who.organization, "patient", [(name, None)])
@@ -95,7 +95,7 @@ class Principals(RuleBasedStateMachine):
         proven = prover in {new, "k1", "k2"}
         proof = key(new) if proven else key(prover)
         whose = self.model.get(name)
-        now_ms = self.world.timestamp_ms + BLOCK_MS
+        now_ms = self.harness.timestamp_ms + BLOCK_MS
         keys = whose.after(new, now_ms, overlap_ms) if whose else None
         in_charge = whose is not None and (
             who is whose
@@ -105,10 +105,10 @@ class Principals(RuleBasedStateMachine):
                 and whose.kind in STAFF
             )
         )
-        short = overlap_ms <= self.world.parameters.key_overlap_ms_max
+        short = overlap_ms <= self.harness.parameters.key_overlap_ms_max
         allowed = in_charge and short and proven and keys is not None
         action = KeyRotate(person(name), key(new).public, None, overlap_ms)
-        assert self.world.submit(sender, action, approvals=[(name, proof)]).ok == allowed
+        assert self.harness.submit(sender, action, approvals=[(name, proof)]).ok == allowed
         if allowed:
             assert whose is not None
             assert keys is not None
@@ -116,17 +116,17 @@ class Principals(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from(FOUNDERS), new=KEYS, overlap_ms=OVERLAPS_MS)
     def rotate_ones_own(self, name: str, new: str, overlap_ms: int) -> None:
-        """The same by its owner, which chance alone finds too rarely."""
+        """The same by its owner, which rng alone finds too rarely."""
         self.rotate(name, name, new, overlap_ms, new)
 
     @rule(ms=st.sampled_from((1, 4_000, 60_000)))
     def pass_time(self, ms: int) -> None:
-        self.world.pass_time(ms)
+        self.harness.pass_time(ms)
 
     @invariant()
     def the_state_says_what_the_model_says(self) -> None:
         for name in (*FOUNDERS, *NEWCOMERS):
-            entry = queries.principal(self.world.state, person(name))
+            entry = queries.principal(self.harness.state, person(name))
             known = self.model.get(name)
             assert (entry is None) == (known is None)
             if entry is None or known is None:

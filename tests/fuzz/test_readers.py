@@ -35,8 +35,8 @@ from node.operator.errors import OperatorError
 from node.operator.tomlfile import node_toml
 from p2p import frames, wire
 from p2p.hello import GREETING, Refused, check_hello
-from tests.chain.harness import World
-from tests.client.epcis.event_world import EVENTS, document, written
+from tests.chain.harness import Harness
+from tests.client.epcis.event_harness import EVENTS, document, written
 from tests.fuzz.shapes import GARBAGE, damaged, garbage, values
 from tests.support import campaign
 
@@ -55,8 +55,8 @@ def attempt(read: Callable[[], Any], refusal: type[Exception]) -> tuple[Any, Any
 
 
 @pytest.fixture(scope="module")
-def world() -> World:
-    return World()
+def harness() -> Harness:
+    return Harness()
 
 
 @BUDGET
@@ -95,7 +95,7 @@ def test_greetings(raw: bytes) -> None:
 @BUDGET
 @given(st.data())
 def test_validator_sets(data: st.DataObject) -> None:
-    whole = World().genesis.validators.encode()
+    whole = Harness().genesis.validators.encode()
     raw = data.draw(damaged(st.just(whole)) | garbage())
     try:
         found = ValidatorSet.decode(raw)
@@ -106,23 +106,23 @@ def test_validator_sets(data: st.DataObject) -> None:
 
 @BUDGET
 @given(st.data())
-def test_receipts(world: World, data: st.DataObject) -> None:
-    raw = RECEIPT.encode(world.receipt())
+def test_receipts(harness: Harness, data: st.DataObject) -> None:
+    raw = RECEIPT.encode(harness.receipt())
     bent = data.draw(damaged(st.just(raw)) | garbage())
     if bent == raw:
-        verify(bent, world.genesis)
+        verify(bent, harness.genesis)
         return
     with pytest.raises(NotVerified):
-        verify(bent, world.genesis)
+        verify(bent, harness.genesis)
 
 
 @BUDGET
 @given(st.data())
 def test_genesis_files(
-    world: World, tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
+    harness: Harness, tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "fuzzed-genesis.json"
-    whole = json.dumps(to_document(world.genesis)).encode()
+    whole = json.dumps(to_document(harness.genesis)).encode()
     path.write_bytes(data.draw(damaged(st.just(whole)) | JSON_TEXT | st.binary(max_size=80)))
     try:
         genesis = load_genesis(path)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.harness import Hospitals, World
+from tests.gateway.harness import Harness, Hospitals
 
 
 @pytest.fixture(scope="session")
@@ -14,7 +14,7 @@ def hospitals() -> Hospitals:
 
 
 @pytest.fixture
-def world(hospitals: Hospitals, tmp_path: Path) -> Iterator[World]:
-    world = World(hospitals, tmp_path)
-    yield world
-    world.close()
+def harness(hospitals: Hospitals, tmp_path: Path) -> Iterator[Harness]:
+    harness = Harness(hospitals, tmp_path)
+    yield harness
+    harness.close()

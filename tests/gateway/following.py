@@ -1,4 +1,4 @@
-"""Hospital A's block consumers, with the two hospitals of `gateway_world`."""
+"""Hospital A's block consumers, with the two hospitals of `gateway_harness`."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -17,7 +17,7 @@ from gateway.records.erasure import Eraser
 from gateway.records.writing import RecordWriter
 from ledger.access import patient_queries
 from ledger.ids import access_id
-from tests.gateway.harness import SOON_S, Hospital, World
+from tests.gateway.harness import SOON_S, Harness, Hospital
 
 HELD_S = 0.2
 """How long to check that something does not happen."""
@@ -27,7 +27,7 @@ HELD_S = 0.2
 class Consumers:
     """The block consumers of one hospital, and its record writer."""
 
-    world: World
+    harness: Harness
     hospital: Hospital
     failures: Failures = field(init=False)
     key_releaser: KeyReleaser = field(init=False)
@@ -45,7 +45,7 @@ class Consumers:
         self.failures = failures_of(self.hospital)
         self.key_releaser = KeyReleaser(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
-        self.eraser = Eraser(self.world.solo, submitter, [vault.forget], vault.database)
+        self.eraser = Eraser(self.harness.solo, submitter, [vault.forget], vault.database)
         wallets = DemoWallets(
             self.hospital.directory.parent / "patients", b"secret", submitter.random
         )
@@ -60,7 +60,7 @@ class Consumers:
             self.key_rotator.expiry,
             self.eraser,
         )
-        self.follower = Follower(self.world.solo, self.hospital.vault, chosen, self.failures)
+        self.follower = Follower(self.harness.solo, self.hospital.vault, chosen, self.failures)
         task = asyncio.create_task(self.follower.run())
         try:
             yield self.follower
@@ -71,7 +71,7 @@ class Consumers:
 
     async def settled(self) -> None:
         """Waits until every consumer has processed the tip."""
-        await soon(lambda: set(self.follower.heights().values()) == {self.world.height()})
+        await soon(lambda: set(self.follower.heights().values()) == {self.harness.height()})
 
 
 def failures_of(hospital: Hospital) -> Failures:
@@ -88,7 +88,7 @@ async def soon(condition: Callable[[], bool], within_s: float = SOON_S) -> None:
 
 
 async def log(
-    world: World,
+    harness: Harness,
     hospital: Hospital,
     consent: bytes | None,
     *,
@@ -100,10 +100,10 @@ async def log(
 ) -> bytes:
     """An access that `hospital` commits, to records or to the category of `key`; returns its id, or
     b"" if the ledger rejected it."""
-    builder = world.builder(signer or hospital.submitter.wallet)
+    builder = harness.builder(signer or hospital.submitter.wallet)
     access = builder.log_access(
         AccessClaim(
-            world.anna.principal,
+            harness.anna.principal,
             hospital.clinician.principal if signer is None else signer.principal,
             purpose,  # type: ignore[arg-type]
             basis,  # type: ignore[arg-type]
@@ -113,23 +113,25 @@ async def log(
             None if key is None else key.name.author,
         )
     )
-    built = world.sign(builder)
-    await world.solo.submit(built.raw, built.attachments)
-    committed = await world.solo.committed(built.id, 0)
+    built = harness.sign(builder)
+    await harness.solo.submit(built.raw, built.attachments)
+    committed = await harness.solo.committed(built.id, 0)
     assert committed is not None
     assert committed.result.ok, committed.result
-    header = world.solo.store.header(committed.height)
+    header = harness.solo.store.header(committed.height)
     assert header is not None
     return access_id(access, header.timestamp_ms)
 
 
-def released(world: World, reader: bytes | None = None) -> list[tuple[CategoryName, bytes | None]]:
+def released(
+    harness: Harness, reader: bytes | None = None
+) -> list[tuple[CategoryName, bytes | None]]:
     """The keys of Anna's data that were released to hospital B (or `reader`), with the access."""
-    to = world.b.submitter.owner if reader is None else reader
-    found = patient_queries.releases_of(world.solo.store.state, world.anna.principal, 1_000)
+    to = harness.b.submitter.owner if reader is None else reader
+    found = patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 1_000)
     return [
         (
-            CategoryName(world.anna.principal, each.category, each.author, each.epoch),
+            CategoryName(harness.anna.principal, each.category, each.author, each.epoch),
             each.entry.access,
         )
         for each in found
@@ -137,16 +139,16 @@ def released(world: World, reader: bytes | None = None) -> list[tuple[CategoryNa
     ]
 
 
-def epochs(world: World, reader: bytes | None = None) -> list[int]:
-    return [name.epoch for name, _ in released(world, reader)]
+def epochs(harness: Harness, reader: bytes | None = None) -> list[int]:
+    return [name.epoch for name, _ in released(harness, reader)]
 
 
-def opens(world: World, wallet: Wallet, name: CategoryName) -> CategoryKey:
+def opens(harness: Harness, wallet: Wallet, name: CategoryName) -> CategoryKey:
     """The key of an epoch, decrypted from its seals by a recipient; raises `NotForUs` for anyone
     else."""
     entry = patient_queries.epoch(
-        world.solo.store.state, name.owner, name.category, name.author, name.epoch
+        harness.solo.store.state, name.owner, name.category, name.author, name.epoch
     )
     assert entry is not None
-    seals = world.solo.attachments.read(entry.seals)
-    return open_category_key(seals, name, world.hospitals.genesis.chain_id, wallet.keyring())
+    seals = harness.solo.attachments.read(entry.seals)
+    return open_category_key(seals, name, harness.hospitals.genesis.chain_id, wallet.keyring())

@@ -117,7 +117,7 @@ class Hospital:
 
 
 @dataclass
-class World:
+class Harness:
     """One patient, Anna, registered by hospital A."""
 
     hospitals: Hospitals

@@ -18,7 +18,7 @@ from ledger.rules import Lane
 from ledger.schema.identity import PRINCIPAL, principal_key
 from storage import keyspace
 from tests.fuzz.shapes import values
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 from tests.node.api.solo import Solo
 
 T = TypeVar("T")
@@ -45,15 +45,15 @@ def odd_values(shape: type[T], count: int) -> list[T]:
 
 
 @contextmanager
-def slipped_in(world: World, *actions: Action) -> Iterator[None]:
+def slipped_in(harness: Harness, *actions: Action) -> Iterator[None]:
     """Blocks begin with a transaction for each of `actions`, as if it had taken effect. The state
     knows nothing of them."""
-    executor = world.solo._executor
+    executor = harness.solo._executor
     build = executor.build
 
     def built(*args: Any) -> Any:
         executed, stale = build(*args)
-        odd = [_prepared(world, each) for each in actions]
+        odd = [_prepared(harness, each) for each in actions]
         block = changed(
             executed.block,
             transactions=(*(each.raw for each in odd), *executed.block.transactions),
@@ -75,10 +75,10 @@ def slipped_in(world: World, *actions: Action) -> Iterator[None]:
         executor.build = build  # type: ignore[method-assign]
 
 
-def _prepared(world: World, action: Action) -> Prepared:
-    builder = world.builder(world.b.submitter.wallet)
+def _prepared(harness: Harness, action: Action) -> Prepared:
+    builder = harness.builder(harness.b.submitter.wallet)
     builder.add(action)
-    built = world.sign(builder)
+    built = harness.sign(builder)
     body = BODY.decode(built.signed.body)
     return Prepared(built.raw, built.signed, body, built.id, (action,), Lane.NORMAL, 1, 1)
 

@@ -1,4 +1,4 @@
-"""The index covers the records that the organisation may read, and skips all others."""
+"""The index covers the records that the organization may read, and skips all others."""
 
 from collections.abc import Sequence
 from typing import cast
@@ -8,7 +8,7 @@ from gateway.records.record_index import Catalogue
 from gateway.records.record_index_follower import CatalogueUpdater
 from ledger.ids import new_record_id, organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
-from tests.gateway.harness import Hospital, World
+from tests.gateway.harness import Harness, Hospital
 
 
 class RecordingCatalogue:
@@ -31,18 +31,18 @@ def sent(hospital: Hospital, *actions: RecordPut | RecordRetract) -> list[Follow
 
 
 async def test_what_others_write_of_patients_is_left_alone_until_they_change_it(
-    world: World,
+    harness: Harness,
 ) -> None:
     patient = b"a patient's id.."
     ours, theirs = put(patient, 1), put(patient, 2)
-    directory = put(organization_owner(world.b.submitter.member), 3)
+    directory = put(organization_owner(harness.b.submitter.member), 3)
     retracted = RecordRetract(theirs.record, 2)
     block = FollowedBlock(
-        7, 7_000, (*sent(world.a, ours), *sent(world.b, theirs, directory, retracted))
+        7, 7_000, (*sent(harness.a, ours), *sent(harness.b, theirs, directory, retracted))
     )
     catalogue = RecordingCatalogue()
     consumer = CatalogueUpdater(
-        cast("Catalogue", catalogue), world.solo, world.a.submitter.member, lambda: 0
+        cast("Catalogue", catalogue), harness.solo, harness.a.submitter.member, lambda: 0
     )
     assert consumer.wants(block)
     await consumer.consume(block)

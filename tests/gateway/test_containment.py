@@ -20,7 +20,7 @@ from ledger.schema.consent import ConsentRevoke
 from node import containment
 from node.api.routes.events import _events_of, _Heard
 from tests.gateway.following import epochs, log, soon
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 from tests.gateway.odd_blocks import odd_values, set_encryption_key, slipped_in
 from tests.node.test_containment import Damaged
 
@@ -29,10 +29,10 @@ UNUSABLE = EncryptionKey(1, bytes(32))
 
 
 @asynccontextmanager
-async def running(world: World) -> AsyncIterator[Gateway]:
+async def running(harness: Harness) -> AsyncIterator[Gateway]:
     """Hospital A's whole gateway; fails if it ends by itself."""
-    hospital = world.a
-    wallets = DemoWallets(world.path / "patients", b"secret", hospital.submitter.random)
+    hospital = harness.a
+    wallets = DemoWallets(harness.path / "patients", b"secret", hospital.submitter.random)
     gateway = Gateway(
         hospital.submitter,
         hospital.vault,
@@ -56,16 +56,16 @@ def consumers_of(gateway: Gateway) -> list[BlockConsumer]:
     return [state.consumer for each in gateway._followers for state in each._states]
 
 
-async def settled(world: World, gateway: Gateway) -> None:
-    await soon(lambda: set(gateway.document()["attendants"].values()) == {world.height()}, 60)
+async def settled(harness: Harness, gateway: Gateway) -> None:
+    await soon(lambda: set(gateway.document()["attendants"].values()) == {harness.height()}, 60)
 
 
 async def test_each_consumer_sets_aside_what_fails_and_retries_it(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
     monkeypatch.setattr(failures, "SHOWN_MAX", failures.FAILURES_MAX)
-    await world.register()
+    await harness.register()
     broken = True
     processed: dict[str, set[tuple[int, int]]] = {}
 
@@ -78,8 +78,8 @@ async def test_each_consumer_sets_aside_what_fails_and_retries_it(
 
         return consume
 
-    async with running(world) as gateway:
-        await settled(world, gateway)
+    async with running(harness) as gateway:
+        await settled(harness, gateway)
         consumers = consumers_of(gateway)
         assert {"release", "rotation", "expiry", "erasure", "catalogue", "events"} <= {
             each.name for each in consumers
@@ -91,9 +91,9 @@ async def test_each_consumer_sets_aside_what_fails_and_retries_it(
             monkeypatch.setattr(consumer, "wants", lambda _: True)
         for consumer in consumers:
             kind = min(consumer.kinds, key=lambda each: each.__name__, default=ConsentRevoke)
-            with slipped_in(world, *odd_values(kind, 3)):  # type: ignore[arg-type]
-                heights[consumer.name] = world.solo.commit()
-        await settled(world, gateway)
+            with slipped_in(harness, *odd_values(kind, 3)):  # type: ignore[arg-type]
+                heights[consumer.name] = harness.solo.commit()
+        await settled(harness, gateway)
         waiting = {
             (each["consumer"], each["height"], each["transaction"], each["action"], each["error"])
             for each in gateway.failures.document()["first"]
@@ -112,57 +112,57 @@ async def test_each_consumer_sets_aside_what_fails_and_retries_it(
                 assert (heights[consumer.name], 0) in processed[consumer.name]
 
 
-async def test_no_value_that_can_be_decoded_ends_or_stalls_a_gateway(world: World) -> None:
-    (record,) = await world.register(TEXT)
-    consent = await world.grant()
-    async with running(world) as gateway:
+async def test_no_value_that_can_be_decoded_ends_or_stalls_a_gateway(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    consent = await harness.grant()
+    async with running(harness) as gateway:
         for kind in get_args(Action):
-            with slipped_in(world, *odd_values(kind, 6)):
-                await log(world, world.b, consent, records=[record])
-        await settled(world, gateway)
-        assert epochs(world) == [0], "what was in the same blocks is processed"
+            with slipped_in(harness, *odd_values(kind, 6)):
+                await log(harness, harness.b, consent, records=[record])
+        await settled(harness, gateway)
+        assert epochs(harness) == [0], "what was in the same blocks is processed"
         assert len(gateway.failures)
-    async with running(world) as gateway:
-        await settled(world, gateway)
+    async with running(harness) as gateway:
+        await settled(harness, gateway)
 
 
-async def test_no_value_that_can_be_decoded_ends_a_stream_of_events(world: World) -> None:
-    (record,) = await world.register(TEXT)
-    consent = await world.grant()
+async def test_no_value_that_can_be_decoded_ends_a_stream_of_events(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    consent = await harness.grant()
     everything = _Heard(b"", patients=True, goods=True, now_ms=lambda tip: tip.timestamp_ms)
     for kind in get_args(Action):
-        with slipped_in(world, *odd_values(kind, 6)):
-            access = await log(world, world.b, consent, records=[record])
-        events = b"".join(_events_of(world.solo.store, world.height(), 0, everything))
+        with slipped_in(harness, *odd_values(kind, 6)):
+            access = await log(harness, harness.b, consent, records=[record])
+        events = b"".join(_events_of(harness.solo.store, harness.height(), 0, everything))
         assert events.count(b"event: transaction\n") == 7
         assert access.hex().encode() in events, "the alert of an action in the same block"
 
 
 async def test_an_unusable_key_harms_its_owner_only(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
-    await world.register(TEXT)
-    anna = world.anna
-    builder = world.a.submitter.builder()
-    bert = new_wallet("patient", None, world.hospitals.random)
-    key = builder.register_patient(card(bert), bert.signing_key, world.a.submitter.recipient)
-    assert (await world.finish(builder)).ok
-    assert world.general is not None
-    names = {anna.principal: world.general.name, bert.principal: key.name}
+    await harness.register(TEXT)
+    anna = harness.anna
+    builder = harness.a.submitter.builder()
+    bert = new_wallet("patient", None, harness.hospitals.random)
+    key = builder.register_patient(card(bert), bert.signing_key, harness.a.submitter.recipient)
+    assert (await harness.finish(builder)).ok
+    assert harness.general is not None
+    names = {anna.principal: harness.general.name, bert.principal: key.name}
 
     def epoch(patient: bytes) -> int:
         name = names[patient]
-        entry = queries.category(world.solo.store.state, name.owner, name.category, name.author)
+        entry = queries.category(harness.solo.store.state, name.owner, name.category, name.author)
         assert entry is not None
         return entry.epoch
 
     usable = anna.encryption_keys[0].public
-    set_encryption_key(world.solo, anna.principal, UNUSABLE)
-    async with running(world) as gateway:
+    set_encryption_key(harness.solo, anna.principal, UNUSABLE)
+    async with running(harness) as gateway:
         for patient in (anna, bert):
-            world.anna = patient
-            await world.revoke(await world.grant())
+            harness.anna = patient
+            await harness.revoke(await harness.grant())
         await soon(lambda: (epoch(anna.principal), epoch(bert.principal)) == (1, 1))
         await soon(lambda: len(gateway.failures) > 0)
         shown = gateway.document()["failures"]["first"][0]
@@ -171,12 +171,12 @@ async def test_an_unusable_key_harms_its_owner_only(
             "InvalidMessage key.invalid_point",
         )
         assert anna.principal.hex() not in str(gateway.document())
-    async with running(world) as gateway:
+    async with running(harness) as gateway:
         await soon(lambda: len(gateway.failures) > 0)  # a restart forgets nothing
-        set_encryption_key(world.solo, anna.principal, usable)
+        set_encryption_key(harness.solo, anna.principal, usable)
         await soon(lambda: not len(gateway.failures))
         assert epoch(anna.principal) == 2
-        sealed_to = world.a.keyring.recipients(replace(names[anna.principal], epoch=2))
+        sealed_to = harness.a.keyring.recipients(replace(names[anna.principal], epoch=2))
         assert sealed_to is not None
         assert anna.principal in sealed_to
 

@@ -15,7 +15,7 @@ from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from tests.gateway.following import soon
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -26,8 +26,8 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "RETRY_S_MAX", 0.01)
 
 
-def committer(world: World) -> DeferredAccesses:
-    return DeferredAccesses(world.a.submitter, world.a.local_log, LocalLogBroken)
+def committer(harness: Harness) -> DeferredAccesses:
+    return DeferredAccesses(harness.a.submitter, harness.a.local_log, LocalLogBroken)
 
 
 @asynccontextmanager
@@ -41,60 +41,60 @@ async def running(deferred: DeferredAccesses) -> AsyncIterator[None]:
         assert isinstance(outcome, asyncio.CancelledError), outcome
 
 
-async def read_without_quorum(world: World, record: bytes, times: int = 1) -> None:
-    world.solo.is_ready = False
+async def read_without_quorum(harness: Harness, record: bytes, times: int = 1) -> None:
+    harness.solo.is_ready = False
     for _ in range(times):
-        await world.a.reader.open(world.a.requester(), [record])
-    world.solo.is_ready = True
+        await harness.a.reader.open(harness.a.requester(), [record])
+    harness.solo.is_ready = True
 
 
-def known(world: World) -> int:
-    return patient_queries.local_log(world.solo.store.state, "hospital-a").entries
+def known(harness: Harness) -> int:
+    return patient_queries.local_log(harness.solo.store.state, "hospital-a").entries
 
 
-async def test_they_are_committed_in_order_and_marked(world: World) -> None:
-    (record,) = await world.register(TEXT)
-    deferred = committer(world)
+async def test_they_are_committed_in_order_and_marked(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    deferred = committer(harness)
     async with running(deferred):
-        await read_without_quorum(world, record, times=3)
-        await soon(lambda: known(world) == 3 and deferred.document()["waiting"] == 0)
-    found = [each.deferred for each in world.accesses()]
+        await read_without_quorum(harness, record, times=3)
+        await soon(lambda: known(harness) == 3 and deferred.document()["waiting"] == 0)
+    found = [each.deferred for each in harness.accesses()]
     assert len(found) == 3
     assert all(each is not None for each in found)
-    state = world.solo.store.state
-    assert world.a.local_log.pending(patient_queries.local_log(state, "hospital-a")) == ()
+    state = harness.solo.store.state
+    assert harness.a.local_log.pending(patient_queries.local_log(state, "hospital-a")) == ()
     assert deferred.document() == {"waiting": 0, "problem": None}
 
 
-async def test_transactions_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_transactions_are_bounded(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "TRANSACTION_ACCESSES_MAX", 4)
-    (record,) = await world.register(TEXT)
-    await read_without_quorum(world, record, times=10)
-    before = world.height()
-    await committer(world).commit_all()
-    assert known(world) == 10
-    assert world.height() == before + 3
+    (record,) = await harness.register(TEXT)
+    await read_without_quorum(harness, record, times=10)
+    before = harness.height()
+    await committer(harness).commit_all()
+    assert known(harness) == 10
+    assert harness.height() == before + 3
 
 
-async def test_without_a_quorum_they_wait(world: World) -> None:
-    (record,) = await world.register(TEXT)
-    deferred = committer(world)
-    await read_without_quorum(world, record)
-    world.solo.is_ready = False
+async def test_without_a_quorum_they_wait(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    deferred = committer(harness)
+    await read_without_quorum(harness, record)
+    harness.solo.is_ready = False
     with pytest.raises(NoQuorum):
         await deferred.commit_all()
     assert deferred.document()["waiting"] == 1
-    world.solo.is_ready = True
+    harness.solo.is_ready = True
     async with running(deferred):
-        await soon(lambda: known(world) == 1)
+        await soon(lambda: known(harness) == 1)
 
 
 async def test_an_attempt_that_came_through_after_all_is_not_taken_for_tampering(
-    world: World,
+    harness: Harness,
 ) -> None:
-    (record,) = await world.register(TEXT)
-    await read_without_quorum(world, record, times=2)
-    deferred = committer(world)
+    (record,) = await harness.register(TEXT)
+    await read_without_quorum(harness, record, times=2)
+    deferred = committer(harness)
     look = deferred._pending
     moved = False
 
@@ -104,55 +104,55 @@ async def test_an_attempt_that_came_through_after_all_is_not_taken_for_tampering
         waiting = await look(entry)
         if not moved:
             moved = True
-            builder = world.a.submitter.builder()
+            builder = harness.a.submitter.builder()
             builder.add(waiting[0])
-            assert (await world.finish(builder)).ok
+            assert (await harness.finish(builder)).ok
         return waiting
 
     deferred._pending = late  # type: ignore[method-assign]
     await deferred.commit_all()
-    assert known(world) == 2
+    assert known(harness) == 2
 
 
 async def test_tampering_is_told_loudly_and_nothing_is_skipped(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    (record,) = await world.register(TEXT)
-    await read_without_quorum(world, record, times=2)
-    path = world.a.directory / LOG_FILE
+    (record,) = await harness.register(TEXT)
+    await read_without_quorum(harness, record, times=2)
+    path = harness.a.directory / LOG_FILE
     raw = bytearray(path.read_bytes())
     raw[-40] ^= 1
     path.write_bytes(raw)
-    deferred = committer(world)
+    deferred = committer(harness)
     async with running(deferred):
         await soon(lambda: deferred.document()["problem"] is not None)
         await asyncio.sleep(0.03)
     assert "line 2" in deferred.document()["problem"]
-    assert known(world) == 0
+    assert known(harness) == 0
     errors = [each for each in caplog.records if "deferred accesses are not committed" in each.msg]
     assert len(errors) == 1, "told once, while it stays the same"
 
 
 async def test_a_line_that_the_chain_refuses_holds_up_what_follows(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Here one for an access that was never permitted."""
-    (record,) = await world.register(TEXT)
-    await read_without_quorum(world, record)
-    builder = world.a.submitter.builder()
-    other_clinician = world.hospitals.staff["hospital-b"]["clinician"].principal
+    (record,) = await harness.register(TEXT)
+    await read_without_quorum(harness, record)
+    builder = harness.a.submitter.builder()
+    other_clinician = harness.hospitals.staff["hospital-b"]["clinician"].principal
     claim = AccessClaim(
-        world.anna.principal, other_clinician, "TREAT", "author", None, (record,), None, None
+        harness.anna.principal, other_clinician, "TREAT", "author", None, (record,), None, None
     )
     builder.log_access(claim)
     (action,) = builder._actions
     assert isinstance(action, AccessLog)
-    world.a.local_log.append([action], world.clock.now_ms)
-    await read_without_quorum(world, record)
-    deferred = committer(world)
+    harness.a.local_log.append([action], harness.clock.now_ms)
+    await read_without_quorum(harness, record)
+    deferred = committer(harness)
     with pytest.raises(Refused):
         await deferred.commit_all()
-    assert known(world) == 1, "what stands before it is committed"
+    assert known(harness) == 1, "what stands before it is committed"
     async with running(deferred):
         await soon(lambda: deferred.document()["problem"] is not None)
     assert "refuses a line" in deferred.document()["problem"]

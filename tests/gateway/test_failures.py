@@ -12,30 +12,30 @@ from gateway.follower import FollowedBlock
 from ledger.schema.consent import ConsentGrant
 from node.backend import Busy
 from tests.gateway.following import failures_of, soon
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 from tests.gateway.test_follow import Listener, following
 
 
-async def loaded(world: World) -> Failures:
-    failures = failures_of(world.a)
+async def loaded(harness: Harness) -> Failures:
+    failures = failures_of(harness.a)
     await failures.load()
     return failures
 
 
-async def test_it_outlives_the_process_and_is_due_at_once_then(world: World) -> None:
+async def test_it_outlives_the_process_and_is_due_at_once_then(harness: Harness) -> None:
     place, timeless = Place("rotation", 7, 0, 3), Place("expiry", 8, None, None)
-    failures = failures_of(world.a)
+    failures = failures_of(harness.a)
     await failures.add(place, b"sender", "ValueError")
     await failures.add(place, b"sender", "ValueError")
     await failures.add(timeless, b"", "KeyError")
     due = failures.next("rotation")
     assert due is not None
     assert due[0] > asyncio.get_running_loop().time() + module.RETRY_S_MIN, "longer each time"
-    world.solo.registry.register(failures)
+    harness.solo.registry.register(failures)
     assert b'medlock_gateway_failures_total{consumer="rotation"} 2.0' in generate_latest(
-        world.solo.registry
+        harness.solo.registry
     )
-    again = await loaded(world)
+    again = await loaded(harness)
     assert again.document() == {
         "count": 2,
         "first": [
@@ -60,14 +60,14 @@ async def test_it_outlives_the_process_and_is_due_at_once_then(world: World) -> 
     assert again.next("rotation") == (0.0, place, b"sender")
     await again.remove(place, b"sender")
     assert again.next("rotation") is None
-    assert len(await loaded(world)) == 1
+    assert len(await loaded(harness)) == 1
 
 
 async def test_whoever_fills_it_loses_their_own(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "FAILURES_MAX", 8)
-    failures = failures_of(world.a)
+    failures = failures_of(harness.a)
     await failures.add(Place("release", 1, 0, 0), b"quiet", "ValueError")
     for height in range(2, 30):
         await failures.add(Place("release", height, 0, 0), b"loud", "ValueError")
@@ -76,11 +76,11 @@ async def test_whoever_fills_it_loses_their_own(
         return [each["height"] for each in table.document()["first"]]
 
     assert heights(failures) == [1, *range(23, 30)]
-    assert heights(await loaded(world)) == heights(failures), "on disk as well"
+    assert heights(await loaded(harness)) == heights(failures), "on disk as well"
 
 
 async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For example a record whose attachment no node has."""
     monkeypatch.setattr(follower, "BUSY_S_MAX", 0.05)
@@ -93,10 +93,10 @@ async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(
                 raise Busy("attachment.missing", "not on this node yet")
             await super().consume(block)
 
-    await world.register()
+    await harness.register()
     listener = Waiting()
-    async with following(world, listener) as running:
-        await world.revoke(await world.grant())
+    async with following(harness, listener) as running:
+        await harness.revoke(await harness.grant())
         await soon(lambda: len(listener.seen) == 1)
         (shown,) = running._failures.document()["first"]
         assert shown["error"] == "Busy attachment.missing"
@@ -105,13 +105,15 @@ async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(
     assert len(listener.seen) == 2
 
 
-async def test_a_consumer_that_starts_again_gets_a_failed_block_in_its_turn(world: World) -> None:
+async def test_a_consumer_that_starts_again_gets_a_failed_block_in_its_turn(
+    harness: Harness,
+) -> None:
     """The catalogue moves its cursor up to the block that it is given."""
-    await world.register()
-    await world.grant()
-    await world.grant()
-    listener, last = Listener(), world.height()
-    await failures_of(world.a).add(Place(listener.name, last, 0, 0), b"sender", "ValueError")
-    async with following(world, listener) as running:
+    await harness.register()
+    await harness.grant()
+    await harness.grant()
+    listener, last = Listener(), harness.height()
+    await failures_of(harness.a).add(Place(listener.name, last, 0, 0), b"sender", "ValueError")
+    async with following(harness, listener) as running:
         await soon(lambda: running.heights()[listener.name] == last and not len(running._failures))
     assert [each.height for each in listener.seen] == [last - 1, last]

@@ -257,12 +257,12 @@ def test_a_crash_at_any_step_keeps_what_was_relied_on() -> None:
             assert len(done) <= there <= len(done) + 1
 
 
-def lose_power(platter: Platter, loss: Loss, chance: Random) -> None:
+def lose_power(platter: Platter, loss: Loss, rng: Random) -> None:
     """As in the vault's tests: renaming is atomic."""
-    platter.lose_power(loss if loss != "torn" else chance.choice(("kept", "lost")), chance)
+    platter.lose_power(loss if loss != "torn" else rng.choice(("kept", "lost")), rng)
     if loss == "torn":
         for file in platter.files_below(FOLDER):
-            file.lose_power("torn", chance)
+            file.lose_power("torn", rng)
 
 
 def test_the_log_is_bounded_and_has_room_for_every_reader(

@@ -13,7 +13,7 @@ from gateway import failures
 from ledger import queries
 from ledger.access import patient_queries
 from tests.gateway.following import log, soon
-from tests.gateway.harness import Hospitals, World
+from tests.gateway.harness import Harness, Hospitals
 from tests.gateway.odd_blocks import odd_values, set_entry
 from tests.gateway.test_containment import running, settled
 from tests.ledger.test_documentation import ROOT, table
@@ -33,28 +33,28 @@ def codecs() -> dict[str, Codec[Any]]:
     }
 
 
-async def story(world: World) -> bytes:
+async def story(harness: Harness) -> bytes:
     """Anna and Bert each have a record that hospital B accessed, and revoked another consent. No
     gateway has run. Returns Bert's id."""
-    anna = world.anna
-    bert = new_wallet("patient", None, world.hospitals.random)
+    anna = harness.anna
+    bert = new_wallet("patient", None, harness.hospitals.random)
     for patient in (anna, bert):
-        builder = world.a.submitter.builder()
+        builder = harness.a.submitter.builder()
         key = builder.register_patient(
-            card(patient), patient.signing_key, world.a.submitter.recipient
+            card(patient), patient.signing_key, harness.a.submitter.recipient
         )
         record = builder.put(TEXT, key)
-        assert (await world.finish(builder)).ok
-        world.anna = patient
-        await log(world, world.b, await world.grant(), records=[record])
-        await world.revoke(await world.grant())
-    world.anna = anna
+        assert (await harness.finish(builder)).ok
+        harness.anna = patient
+        await log(harness, harness.b, await harness.grant(), records=[record])
+        await harness.revoke(await harness.grant())
+    harness.anna = anna
     return bert.principal
 
 
-def is_served(world: World, patient: bytes) -> bool:
+def is_served(harness: Harness, patient: bytes) -> bool:
     """True if hospital B has the key that it needs, and the revocation has led to a new one."""
-    state = world.solo.store.state
+    state = harness.solo.store.state
     ((category, author, _),) = queries.categories_of(state, patient, 10)
     entry = queries.category(state, patient, category, author)
     releases = patient_queries.releases_of(state, patient, 10)
@@ -70,23 +70,23 @@ async def test_an_odd_entry_of_one_patient_harms_no_other(
     for number, (prefix, _, entry, _) in enumerate(table("State")):
         folder = tmp_path / str(number)
         folder.mkdir()
-        world = World(hospitals, folder)
+        harness = Harness(hospitals, folder)
         try:
-            bert = await story(world)
-            start = prefix.encode() + world.anna.principal
-            found = list(world.solo.store.state.scan(start))
+            bert = await story(harness)
+            start = prefix.encode() + harness.anna.principal
+            found = list(harness.solo.store.state.scan(start))
             if not found:
                 continue
             tried.add(prefix)
             codec = shapes[entry]
             for key, _ in found:
-                set_entry(world.solo, key, codec.encode(odd_values(codec.shape, 3)[-1]))
-            async with running(world) as gateway:
-                await settled(world, gateway)
-                assert is_served(world, bert), prefix
+                set_entry(harness.solo, key, codec.encode(odd_values(codec.shape, 3)[-1]))
+            async with running(harness) as gateway:
+                await settled(harness, gateway)
+                assert is_served(harness, bert), prefix
                 for key, raw in found:
-                    set_entry(world.solo, key, raw)
+                    set_entry(harness.solo, key, raw)
                 await soon(lambda gateway=gateway: not len(gateway.failures))  # type: ignore[misc]
         finally:
-            world.close()
+            harness.close()
     assert tried >= EXPECTED

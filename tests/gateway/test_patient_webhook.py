@@ -15,7 +15,7 @@ from gateway.records import patient_webhook
 from gateway.records.patient_webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
 from ledger.schema.person import PatientMerge
 from tests.gateway.following import Consumers, log, soon
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 
 
 @dataclass
@@ -40,50 +40,53 @@ async def receiver() -> AsyncIterator[Receiver]:
 
 
 async def test_the_patients_hospital_gets_a_signed_message_without_content(
-    world: World, receiver: Receiver
+    harness: Harness, receiver: Receiver
 ) -> None:
-    (record,) = await world.register(b"{}")
-    await log(world, world.b, await world.grant(), records=[record])
-    height, anna = world.height(), world.anna.principal
-    builder = world.builder(world.a.clinician)
-    reader = world.a.clinician.principal
+    (record,) = await harness.register(b"{}")
+    await log(harness, harness.b, await harness.grant(), records=[record])
+    height, anna = harness.height(), harness.anna.principal
+    builder = harness.builder(harness.a.clinician)
+    reader = harness.a.clinician.principal
     builder.log_access(AccessClaim(anna, reader, "TREAT", "author", records=(record,)))
-    assert (await world.finish(builder)).ok
-    for hospital in (world.a, world.b):
-        consumers = Consumers(world, hospital)
+    assert (await harness.finish(builder)).ok
+    for hospital in (harness.a, harness.b):
+        consumers = Consumers(harness, hospital)
         async with consumers.following(PatientWebhook(hospital.submitter, receiver.url)):
             await consumers.settled()
     assert [json.loads(body) for _, body, _ in receiver.received] == [
         {"height": each, "patients": [anna.hex()]} for each in (height - 1, height)
     ]
-    key = Ed25519PublicKey.from_public_bytes(world.a.submitter.wallet.signing_key.public)
+    key = Ed25519PublicKey.from_public_bytes(harness.a.submitter.wallet.signing_key.public)
     for _, body, signature in receiver.received:
         key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
 
 
 async def test_a_patient_is_told_that_their_id_is_replaced(
-    world: World, receiver: Receiver
+    harness: Harness, receiver: Receiver
 ) -> None:
-    await world.register(b"{}")
-    anna, other = world.anna.principal, new_wallet("patient", None, world.hospitals.random)
-    builder = world.builder(world.a.clinician)
-    builder.register_patient(card(other), other.signing_key, world.a.submitter.recipient)
-    builder.add(PatientMerge(anna, other.principal, world.a.clinician.principal))
-    assert (await world.finish(builder)).ok
-    consumers = Consumers(world, world.a)
-    async with consumers.following(PatientWebhook(world.a.submitter, receiver.url)):
+    await harness.register(b"{}")
+    anna, other = harness.anna.principal, new_wallet("patient", None, harness.hospitals.random)
+    builder = harness.builder(harness.a.clinician)
+    builder.register_patient(card(other), other.signing_key, harness.a.submitter.recipient)
+    builder.add(PatientMerge(anna, other.principal, harness.a.clinician.principal))
+    assert (await harness.finish(builder)).ok
+    consumers = Consumers(harness, harness.a)
+    async with consumers.following(PatientWebhook(harness.a.submitter, receiver.url)):
         await consumers.settled()
     assert [json.loads(body)["patients"] for _, body, _ in receiver.received] == [[anna.hex()]]
 
 
 @pytest.mark.parametrize("status", [307, 500])
 async def test_a_message_is_repeated_until_it_is_accepted_and_goes_nowhere_else(
-    world: World, receiver: Receiver, status: int
+    harness: Harness, receiver: Receiver, status: int
 ) -> None:
-    await world.register(b"{}")
-    await world.grant()
+    await harness.register(b"{}")
+    await harness.grant()
     receiver.status = status
-    consumers, webhook = Consumers(world, world.a), PatientWebhook(world.a.submitter, receiver.url)
+    consumers, webhook = (
+        Consumers(harness, harness.a),
+        PatientWebhook(harness.a.submitter, receiver.url),
+    )
     async with consumers.following(webhook):
         await soon(lambda: webhook.problem == f"the receiver answered {status}")
         receiver.status = 200
@@ -93,12 +96,12 @@ async def test_a_message_is_repeated_until_it_is_accepted_and_goes_nowhere_else(
 
 
 async def test_a_receiver_that_is_gone_ends_nothing_and_old_messages_are_dropped(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await world.register(b"{}")
-    await world.grant()
-    consumers = Consumers(world, world.a)
-    webhook = PatientWebhook(world.a.submitter, "http://127.0.0.1:1/")
+    await harness.register(b"{}")
+    await harness.grant()
+    consumers = Consumers(harness, harness.a)
+    webhook = PatientWebhook(harness.a.submitter, "http://127.0.0.1:1/")
     async with consumers.following(webhook):
         await soon(lambda: webhook.problem is not None)
         monkeypatch.setattr(patient_webhook, "AGE_MS_MAX", -1_000)

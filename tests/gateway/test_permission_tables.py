@@ -35,13 +35,13 @@ from tests.ledger.consent_harness import (
     grant,
     revoke,
 )
-from tests.ledger.edge_cases.harness import HOUR_MS, OddWorld
+from tests.ledger.edge_cases.harness import HOUR_MS, EdgeCaseHarness
 from tests.ledger.edge_cases.scenarios import STORIES, founding
 from tests.ledger.harness import (
     GENERAL,
     START_MS,
     DictState,
-    World,
+    Harness,
     opening,
     person,
     put,
@@ -56,7 +56,7 @@ INDEX = Schema(
 )
 
 
-class Hospital(World):
+class Hospital(Harness):
     """Hospital A's tables beside a ledger on a dict, with an index that has every record."""
 
     def __init__(self, database: Database) -> None:
@@ -344,17 +344,17 @@ def grounds(state: DictState) -> set[object]:
 
 def test_exactly_the_actions_that_change_a_decision_are_followed() -> None:
     """Runs an example of every kind of action, so a new kind is classified by what it does."""
-    world = OddWorld()
-    world.enact(world.tell(founding(world)))
-    founded, tried, changing = world.state, set(), set()
+    harness = EdgeCaseHarness()
+    harness.enact(harness.tell(founding(harness)))
+    founded, tried, changing = harness.state, set(), set()
     for story in STORIES:
-        world.state = DictState(founded.entries)
-        step = world.tell(story(world, ""))
-        before = grounds(world.state)
-        world.enact(step)
+        harness.state = DictState(founded.entries)
+        step = harness.tell(story(harness, ""))
+        before = grounds(harness.state)
+        harness.enact(step)
         *earlier, kind = map(type, step.actions)
         tried.add(kind)
-        if grounds(world.state) != before and CONCERNED.keys().isdisjoint(earlier):
+        if grounds(harness.state) != before and CONCERNED.keys().isdisjoint(earlier):
             changing.add(kind)
     assert tried == set(get_args(Action))
     assert changing == set(CONCERNED), "gateway.records.visibility.CONCERNED has to list them"

@@ -17,34 +17,34 @@ from ledger.schema.care import EmergencyClose, EmergencyOpen, EmergencyReview
 from ledger.schema.consent import ConsentRevoke
 from node.backend import Busy
 from tests.gateway.following import Consumers, epochs, log, opens, soon
-from tests.gateway.harness import DAY_MS, HOUR_MS, World
+from tests.gateway.harness import DAY_MS, HOUR_MS, Harness
 
 TEXT = b'{"resourceType":"Condition"}'
 
 
 @pytest.fixture
-def consumers(world: World) -> Consumers:
-    return Consumers(world, world.a)
+def consumers(harness: Harness) -> Consumers:
+    return Consumers(harness, harness.a)
 
 
 def epoch(consumers: Consumers) -> int:
-    assert consumers.world.general is not None
-    name = consumers.world.general.name
+    assert consumers.harness.general is not None
+    name = consumers.harness.general.name
     entry = queries.category(
-        consumers.world.solo.store.state, name.owner, name.category, name.author
+        consumers.harness.solo.store.state, name.owner, name.category, name.author
     )
     assert entry is not None
     return entry.epoch
 
 
 def at(consumers: Consumers, number: int) -> CategoryName:
-    assert consumers.world.general is not None
-    name = consumers.world.general.name
+    assert consumers.harness.general is not None
+    name = consumers.harness.general.name
     return CategoryName(name.owner, name.category, name.author, number)
 
 
 async def open_to_b(consumers: Consumers, record: bytes) -> None:
-    (opened,) = await consumers.world.b.reader.open(consumers.world.b.requester(), [record])
+    (opened,) = await consumers.harness.b.reader.open(consumers.harness.b.requester(), [record])
     assert opened.content == TEXT
 
 
@@ -52,41 +52,41 @@ async def test_a_revocation_rotates_at_once_and_what_follows_is_closed(
     consumers: Consumers,
 ) -> None:
     """Even with all of B's keys and everything on the chain and in the attachments."""
-    world = consumers.world
-    (record,) = await world.register(TEXT)
-    consent = await world.grant()
+    harness = consumers.harness
+    (record,) = await harness.register(TEXT)
+    consent = await harness.grant()
     async with consumers.following():
         await open_to_b(consumers, record)
-        assert epochs(world) == [0]
-        await world.revoke(consent)
+        assert epochs(harness) == [0]
+        await harness.revoke(consent)
         await soon(lambda: epoch(consumers) == 1)
-        written = await consumers.writer.put(world.anna.principal, b"secret")
+        written = await consumers.writer.put(harness.anna.principal, b"secret")
         await consumers.settled()
-    name = world.name(written.outcome)
+    name = harness.name(written.outcome)
     assert name == at(consumers, 1)
-    earlier = opens(world, world.anna, world.name(record))
-    assert opens(world, world.anna, name).secret != earlier.secret
-    assert epochs(world) == [0]
-    assert await world.b.keyring.find(name) is None
+    earlier = opens(harness, harness.anna, harness.name(record))
+    assert opens(harness, harness.anna, name).secret != earlier.secret
+    assert epochs(harness) == [0]
+    assert await harness.b.keyring.find(name) is None
     with pytest.raises(NotForUs):
-        opens(world, world.b.submitter.wallet, name)
-    assert opens(world, world.anna, name) == opens(world, world.a.submitter.wallet, name)
-    assert world.a.vault.category_key(name) == opens(world, world.anna, name)
+        opens(harness, harness.b.submitter.wallet, name)
+    assert opens(harness, harness.anna, name) == opens(harness, harness.a.submitter.wallet, name)
+    assert harness.a.vault.category_key(name) == opens(harness, harness.anna, name)
 
 
 async def test_a_denial_rotates_as_well(consumers: Consumers) -> None:
-    world = consumers.world
-    await world.register(TEXT)
+    harness = consumers.harness
+    await harness.register(TEXT)
     async with consumers.following():
-        await world.grant(effect="deny")
+        await harness.grant(effect="deny")
         await soon(lambda: epoch(consumers) == 1)
 
 
 async def test_a_permission_rotates_nothing(consumers: Consumers) -> None:
-    world = consumers.world
-    (record,) = await world.register(TEXT)
+    harness = consumers.harness
+    (record,) = await harness.register(TEXT)
     async with consumers.following():
-        await world.grant(until_ms=world.clock.now_ms + DAY_MS)
+        await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
         await open_to_b(consumers, record)
         await consumers.settled()
     assert epoch(consumers) == 0
@@ -95,17 +95,17 @@ async def test_a_permission_rotates_nothing(consumers: Consumers) -> None:
 async def test_only_our_own_keys_of_the_categories_concerned_are_rotated(
     consumers: Consumers,
 ) -> None:
-    world = consumers.world
-    await world.register(TEXT)
-    assert world.general is not None
-    spared = await world.open_category()
-    theirs = await world.open_category(world.general.name.category, hospital=world.b)
-    consent = await world.grant(categories=(world.general.name.category,))
+    harness = consumers.harness
+    await harness.register(TEXT)
+    assert harness.general is not None
+    spared = await harness.open_category()
+    theirs = await harness.open_category(harness.general.name.category, hospital=harness.b)
+    consent = await harness.grant(categories=(harness.general.name.category,))
     async with consumers.following():
-        await world.revoke(consent)
+        await harness.revoke(consent)
         await soon(lambda: epoch(consumers) == 1)
         await consumers.settled()
-    state = world.solo.store.state
+    state = harness.solo.store.state
     for key in (spared, theirs):
         entry = queries.category(state, key.name.owner, key.name.category, key.name.author)
         assert entry is not None
@@ -113,24 +113,24 @@ async def test_only_our_own_keys_of_the_categories_concerned_are_rotated(
 
 
 async def test_a_standing_right_gets_the_next_epoch_until_it_ends(consumers: Consumers) -> None:
-    world = consumers.world
-    await world.register(TEXT)
-    assert world.general is not None
-    standing = await world.grant(standing=(world.general,))
-    other = await world.grant()
+    harness = consumers.harness
+    await harness.register(TEXT)
+    assert harness.general is not None
+    standing = await harness.grant(standing=(harness.general,))
+    other = await harness.grant()
     async with consumers.following():
-        await world.revoke(other)
+        await harness.revoke(other)
         await soon(lambda: epoch(consumers) == 1)
-        assert await world.b.keyring.find(at(consumers, 1)) is not None
-        again = await world.grant()
-        await world.revoke(again)
+        assert await harness.b.keyring.find(at(consumers, 1)) is not None
+        again = await harness.grant()
+        await harness.revoke(again)
         await soon(lambda: epoch(consumers) == 2)
-        assert await world.b.keyring.find(at(consumers, 2)) is not None, (
+        assert await harness.b.keyring.find(at(consumers, 2)) is not None, (
             "carried on, not given anew"
         )
-        await world.revoke(standing)
+        await harness.revoke(standing)
         await soon(lambda: epoch(consumers) == 3)
-        assert await world.b.keyring.find(at(consumers, 3)) is None
+        assert await harness.b.keyring.find(at(consumers, 3)) is None
 
 
 @pytest.mark.parametrize("is_closer", [False, True])
@@ -138,36 +138,36 @@ async def test_a_denial_ends_a_standing_right_though_its_consent_stands(
     consumers: Consumers, is_closer: bool
 ) -> None:
     """One denial that is more specific, and one that merely contradicts the consent."""
-    world = consumers.world
-    await world.register(TEXT)
-    assert world.general is not None
-    await world.grant(standing=(world.general,))
-    categories = (world.general.name.category,) if is_closer else ()
+    harness = consumers.harness
+    await harness.register(TEXT)
+    assert harness.general is not None
+    await harness.grant(standing=(harness.general,))
+    categories = (harness.general.name.category,) if is_closer else ()
     async with consumers.following():
-        await world.grant(effect="deny", categories=categories)
+        await harness.grant(effect="deny", categories=categories)
         await soon(lambda: epoch(consumers) == 1)
-    assert await world.b.keyring.find(at(consumers, 1)) is None
+    assert await harness.b.keyring.find(at(consumers, 1)) is None
 
 
 @pytest.mark.parametrize("standing", [False, True])
 async def test_a_consent_that_ends_by_its_time_rotates_with_the_next_block(
     consumers: Consumers, standing: bool
 ) -> None:
-    world = consumers.world
-    (record,) = await world.register(TEXT)
-    assert world.general is not None
-    until_ms = world.clock.now_ms + DAY_MS
+    harness = consumers.harness
+    (record,) = await harness.register(TEXT)
+    assert harness.general is not None
+    until_ms = harness.clock.now_ms + DAY_MS
     async with consumers.following():
-        await world.grant(until_ms=until_ms, standing=(world.general,) if standing else ())
+        await harness.grant(until_ms=until_ms, standing=(harness.general,) if standing else ())
         await open_to_b(consumers, record)
         await consumers.settled()
         assert epoch(consumers) == 0
-        world.clock.now_s += DAY_MS / 1_000
-        await world.put(TEXT)
+        harness.clock.now_s += DAY_MS / 1_000
+        await harness.put(TEXT)
         await soon(lambda: epoch(consumers) == 1)
         await consumers.settled()
     assert epoch(consumers) == 1
-    assert await world.b.keyring.find(at(consumers, 1)) is None
+    assert await harness.b.keyring.find(at(consumers, 1)) is None
 
 
 async def test_a_standing_right_that_was_carried_on_ends_with_its_consent(
@@ -175,36 +175,36 @@ async def test_a_standing_right_that_was_carried_on_ends_with_its_consent(
 ) -> None:
     """The chain shows no release for that epoch, because the key was encrypted to its holder from
     the start."""
-    world = consumers.world
-    await world.register(TEXT)
-    assert world.general is not None
-    await world.grant(until_ms=world.clock.now_ms + DAY_MS, standing=(world.general,))
-    await world.revoke(await world.grant())
-    await consumers.writer.put(world.anna.principal, TEXT)
-    assert await world.b.keyring.find(at(consumers, 1)) is not None
-    world.clock.now_s += DAY_MS / 1_000
+    harness = consumers.harness
+    await harness.register(TEXT)
+    assert harness.general is not None
+    await harness.grant(until_ms=harness.clock.now_ms + DAY_MS, standing=(harness.general,))
+    await harness.revoke(await harness.grant())
+    await consumers.writer.put(harness.anna.principal, TEXT)
+    assert await harness.b.keyring.find(at(consumers, 1)) is not None
+    harness.clock.now_s += DAY_MS / 1_000
     for _ in range(2):
-        await consumers.writer.put(world.anna.principal, TEXT)
+        await consumers.writer.put(harness.anna.principal, TEXT)
         assert epoch(consumers) == 2
-    assert await world.b.keyring.find(at(consumers, 2)) is None
+    assert await harness.b.keyring.find(at(consumers, 2)) is None
 
 
 async def test_after_a_restart_the_ends_of_consents_are_known_again(consumers: Consumers) -> None:
-    world = consumers.world
-    (record,) = await world.register(TEXT)
+    harness = consumers.harness
+    (record,) = await harness.register(TEXT)
     async with consumers.following():
-        await world.grant(until_ms=world.clock.now_ms + DAY_MS)
+        await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
         await open_to_b(consumers, record)
         await consumers.settled()
-    again = Consumers(world, world.a)
+    again = Consumers(harness, harness.a)
     async with again.following():
-        world.clock.now_s += DAY_MS / 1_000
-        await world.put(TEXT)
+        harness.clock.now_s += DAY_MS / 1_000
+        await harness.put(TEXT)
         await soon(lambda: epoch(consumers) == 1)
 
 
 async def test_an_end_that_fails_hinders_no_other_and_outlasts_a_restart(
-    world: World, database: Database, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(expiry, "PAGE_ENDS", 2)
     rotated, broken = [], {1, 2}
@@ -214,7 +214,9 @@ async def test_an_end_that_fails_hinders_no_other_and_outlasts_a_restart(
             raise ValueError
         rotated.extend(name.owner[0] for name in names)
 
-    first, restarted = (expiry.ConsentExpiry(world.a.submitter, database, rotate) for _ in range(2))
+    first, restarted = (
+        expiry.ConsentExpiry(harness.a.submitter, database, rotate) for _ in range(2)
+    )
     first._keep([expiry.ConsentEnd(n, bytes([n]) * 16, bytes(16)) for n in (0, 1, 2, 3, 4, 99)])
     with pytest.raises(ValueError):
         await first.consume(FollowedBlock(1, 10, ()))
@@ -228,35 +230,35 @@ async def test_an_end_that_fails_hinders_no_other_and_outlasts_a_restart(
 async def test_an_emergency_rotates_the_summary_when_it_is_closed_or_reviewed(
     consumers: Consumers,
 ) -> None:
-    world = consumers.world
-    await world.register(TEXT)
-    summary = await world.open_summary()
-    await world.put(b"allergic", summary)
+    harness = consumers.harness
+    await harness.register(TEXT)
+    summary = await harness.open_summary()
+    await harness.put(b"allergic", summary)
 
     def number() -> int:
         name = summary.name
-        entry = queries.category(world.solo.store.state, name.owner, name.category, name.author)
+        entry = queries.category(harness.solo.store.state, name.owner, name.category, name.author)
         assert entry is not None
         return entry.epoch
 
     async def break_glass() -> bytes:
-        builder = world.builder(world.b.clinician)
-        emergency = builder.new_case(world.anna.principal)
-        note = builder.note("unconscious", world.anna.principal, (recipient(world.anna),))
+        builder = harness.builder(harness.b.clinician)
+        emergency = builder.new_case(harness.anna.principal)
+        note = builder.note("unconscious", harness.anna.principal, (recipient(harness.anna),))
         builder.add(EmergencyOpen(emergency, (), note))
-        assert (await world.finish(builder)).ok
+        assert (await harness.finish(builder)).ok
         return emergency
 
     async with consumers.following():
         first = await break_glass()
-        await log(world, world.b, first, key=summary, basis="emergency", purpose="ETREAT")
-        assert (await world.submit(world.b.clinician, EmergencyClose(first))).ok
+        await log(harness, harness.b, first, key=summary, basis="emergency", purpose="ETREAT")
+        assert (await harness.submit(harness.b.clinician, EmergencyClose(first))).ok
         await soon(lambda: number() == 1)
-        world.clock.now_s += 1
+        harness.clock.now_s += 1
         second = await break_glass()
-        world.clock.now_s += 4 * HOUR_MS / 1_000
-        auditor = world.hospitals.staff["hospital-a"]["auditor"]
-        assert (await world.submit(auditor, EmergencyReview(second, "justified", None))).ok
+        harness.clock.now_s += 4 * HOUR_MS / 1_000
+        auditor = harness.hospitals.staff["hospital-a"]["auditor"]
+        assert (await harness.submit(auditor, EmergencyReview(second, "justified", None))).ok
         await soon(lambda: number() == 2)
         await consumers.settled()
 
@@ -264,36 +266,36 @@ async def test_an_emergency_rotates_the_summary_when_it_is_closed_or_reviewed(
 async def test_a_record_is_never_written_under_a_past_epoch_though_nobody_follows(
     consumers: Consumers,
 ) -> None:
-    world = consumers.world
-    await world.register(TEXT)
-    consent = await world.grant()
-    await world.revoke(consent)
-    written = await consumers.writer.put(world.anna.principal, TEXT)
-    assert world.name(written.outcome).epoch == 1
+    harness = consumers.harness
+    await harness.register(TEXT)
+    consent = await harness.grant()
+    await harness.revoke(consent)
+    written = await consumers.writer.put(harness.anna.principal, TEXT)
+    assert harness.name(written.outcome).epoch == 1
 
 
 async def test_a_record_is_never_written_under_a_key_whose_holder_lost_the_right(
     consumers: Consumers,
 ) -> None:
     """No rule of the ledger requires the rotation: the consent simply expired."""
-    world = consumers.world
-    (record,) = await world.register(TEXT)
-    await world.grant(until_ms=world.clock.now_ms + DAY_MS)
+    harness = consumers.harness
+    (record,) = await harness.register(TEXT)
+    await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
     async with consumers.following(consumers.key_releaser):
         await open_to_b(consumers, record)
-    world.clock.now_s += DAY_MS / 1_000
-    written = await consumers.writer.put(world.anna.principal, TEXT)
-    assert world.name(written.outcome).epoch == 1
-    assert await world.b.keyring.find(at(consumers, 1)) is None
-    again = await consumers.writer.put(world.anna.principal, TEXT)
-    assert world.name(again.outcome).epoch == 1, "once is enough"
+    harness.clock.now_s += DAY_MS / 1_000
+    written = await consumers.writer.put(harness.anna.principal, TEXT)
+    assert harness.name(written.outcome).epoch == 1
+    assert await harness.b.keyring.find(at(consumers, 1)) is None
+    again = await consumers.writer.put(harness.anna.principal, TEXT)
+    assert harness.name(again.outcome).epoch == 1, "once is enough"
 
 
 async def test_a_revocation_under_a_write_seals_it_anew(consumers: Consumers) -> None:
     """The epoch ends between the choice of the key and the block."""
-    world = consumers.world
-    await world.register(TEXT)
-    consent = await world.grant()
+    harness = consumers.harness
+    await harness.register(TEXT)
+    consent = await harness.grant()
     keys = consumers.key_rotator.ready
     tries = 0
 
@@ -302,42 +304,44 @@ async def test_a_revocation_under_a_write_seals_it_anew(consumers: Consumers) ->
         tries += 1
         chosen = await keys(names)
         if tries == 1:
-            assert (await world.submit(world.anna, ConsentRevoke(consent))).ok
+            assert (await harness.submit(harness.anna, ConsentRevoke(consent))).ok
         return chosen
 
     consumers.key_rotator.ready = overtaken  # type: ignore[method-assign,assignment]
-    written = await consumers.writer.put(world.anna.principal, TEXT)
+    written = await consumers.writer.put(harness.anna.principal, TEXT)
     assert tries == 2
-    assert world.name(written.outcome).epoch == 1
+    assert harness.name(written.outcome).epoch == 1
 
 
 async def test_without_a_quorum_a_rotation_waits_and_keeps_its_place(
     consumers: Consumers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(follower, "RETRY_S_MIN", 0.005)
-    world = consumers.world
-    await world.register(TEXT)
-    consent = await world.grant()
+    harness = consumers.harness
+    await harness.register(TEXT)
+    consent = await harness.grant()
     async with consumers.following():
         await consumers.settled()
-        await world.revoke(consent)
-        reached = world.height()
-        world.solo.busy = Busy("node.busy", "full")
+        await harness.revoke(consent)
+        reached = harness.height()
+        harness.solo.busy = Busy("node.busy", "full")
         await asyncio.sleep(0.05)
         assert epoch(consumers) == 0
         assert consumers.follower.heights()["rotation"] < reached
-        world.solo.busy = None
+        harness.solo.busy = None
         await soon(lambda: epoch(consumers) == 1)
 
 
 async def test_a_lost_key_is_replaced_by_the_next_epoch(consumers: Consumers) -> None:
-    world = consumers.world
-    await world.register(TEXT, keep=False)
-    assert world.general is not None
-    seals = world.solo.attachments
-    name = world.general.name
-    entry = patient_queries.epoch(world.solo.store.state, name.owner, name.category, name.author, 0)
+    harness = consumers.harness
+    await harness.register(TEXT, keep=False)
+    assert harness.general is not None
+    seals = harness.solo.attachments
+    name = harness.general.name
+    entry = patient_queries.epoch(
+        harness.solo.store.state, name.owner, name.category, name.author, 0
+    )
     assert entry is not None
     seals.erase([entry.seals])
-    written = await consumers.writer.put(world.anna.principal, TEXT)
-    assert world.name(written.outcome).epoch == 1
+    written = await consumers.writer.put(harness.anna.principal, TEXT)
+    assert harness.name(written.outcome).epoch == 1

@@ -15,16 +15,16 @@ from gateway.records.staff_names import ReaderIntroducer, StaffNames, read_names
 from ledger.access import patient_queries
 from ledger.schema.consent import ProxyRevoke
 from tests.gateway.following import Consumers, log, soon
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 
 NAME = "Dr Bo Lind, cardiology"
 
 
 @pytest.fixture
-def staff(world: World, tmp_path: Path) -> Path:
+def staff(harness: Harness, tmp_path: Path) -> Path:
     """The file of hospital B, which names its clinician."""
     path = tmp_path / "staff.toml"
-    path.write_text(f'{world.b.clinician.principal.hex()} = "{NAME}"\n')
+    path.write_text(f'{harness.b.clinician.principal.hex()} = "{NAME}"\n')
     return path
 
 
@@ -33,61 +33,63 @@ def names_in(path: Path) -> StaffNames:
     return StaffNames(path, EncryptedMap(in_memory(), "names"))
 
 
-def name_for(world: World, reader: Wallet, reading: Wallet) -> str:
+def name_for(harness: Harness, reader: Wallet, reading: Wallet) -> str:
     """The name of `reading`, as `reader` opens it."""
-    anna = world.anna.principal
-    entry = patient_queries.reader(world.solo.store.state, anna, reading.principal)
+    anna = harness.anna.principal
+    entry = patient_queries.reader(harness.solo.store.state, anna, reading.principal)
     assert entry is not None
-    raw = world.solo.attachments.read(entry.note)
-    return open_note(raw, world.hospitals.genesis.chain_id, anna, reader.keyring())
+    raw = harness.solo.attachments.read(entry.note)
+    return open_note(raw, harness.hospitals.genesis.chain_id, anna, reader.keyring())
 
 
-async def test_a_reader_is_named_to_the_patient_once(world: World, staff: Path) -> None:
-    (record,) = await world.register(b"{}")
-    guardian = new_wallet("proxy", None, world.hospitals.random)
-    former = new_wallet("proxy", None, world.hospitals.random)
+async def test_a_reader_is_named_to_the_patient_once(harness: Harness, staff: Path) -> None:
+    (record,) = await harness.register(b"{}")
+    guardian = new_wallet("proxy", None, harness.hospitals.random)
+    former = new_wallet("proxy", None, harness.hospitals.random)
     for proxy in (guardian, former):
-        builder = world.builder(world.anna)
+        builder = harness.builder(harness.anna)
         builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
-        assert (await world.finish(builder)).ok
-    assert (await world.submit(world.anna, ProxyRevoke(world.anna.principal, former.principal))).ok
-    consent = await world.grant()
-    consumers = Consumers(world, world.b)
-    introducer = ReaderIntroducer(world.b.submitter, names_in(staff))
+        assert (await harness.finish(builder)).ok
+    assert (
+        await harness.submit(harness.anna, ProxyRevoke(harness.anna.principal, former.principal))
+    ).ok
+    consent = await harness.grant()
+    consumers = Consumers(harness, harness.b)
+    introducer = ReaderIntroducer(harness.b.submitter, names_in(staff))
     async with consumers.following(introducer):
-        await log(world, world.b, consent, records=[record])
+        await log(harness, harness.b, consent, records=[record])
         await soon(
             lambda: (
                 patient_queries.reader(
-                    world.solo.store.state, world.anna.principal, world.b.clinician.principal
+                    harness.solo.store.state, harness.anna.principal, harness.b.clinician.principal
                 )
                 is not None
             )
         )
         await consumers.settled()
-        before = world.height()
-        await log(world, world.b, consent, records=[record])
+        before = harness.height()
+        await log(harness, harness.b, consent, records=[record])
         await consumers.settled()
-        assert world.height() == before + 1, "the patient knows them already"
-    for reader in (world.anna, guardian):
-        assert name_for(world, reader, world.b.clinician) == NAME
-    for other in (former, world.hospitals.staff["hospital-a"]["service"]):
+        assert harness.height() == before + 1, "the patient knows them already"
+    for reader in (harness.anna, guardian):
+        assert name_for(harness, reader, harness.b.clinician) == NAME
+    for other in (former, harness.hospitals.staff["hospital-a"]["service"]):
         with pytest.raises(NotForUs):
-            name_for(world, other, world.b.clinician)
+            name_for(harness, other, harness.b.clinician)
 
 
-async def test_nobody_is_named_without_a_name_or_by_another_organisation(
-    world: World, staff: Path
+async def test_nobody_is_named_without_a_name_or_by_another_organization(
+    harness: Harness, staff: Path
 ) -> None:
-    (record,) = await world.register(b"{}")
-    consent = await world.grant()
-    for hospital, path in ((world.a, staff), (world.b, staff.with_name("absent.toml"))):
-        consumers = Consumers(world, hospital)
+    (record,) = await harness.register(b"{}")
+    consent = await harness.grant()
+    for hospital, path in ((harness.a, staff), (harness.b, staff.with_name("absent.toml"))):
+        consumers = Consumers(harness, hospital)
         async with consumers.following(ReaderIntroducer(hospital.submitter, names_in(path))):
-            before = world.height()
-            await log(world, world.b, consent, records=[record])
+            before = harness.height()
+            await log(harness, harness.b, consent, records=[record])
             await consumers.settled()
-            assert world.height() == before + 1
+            assert harness.height() == before + 1
 
 
 def test_the_file_is_read_again_when_it_has_changed(

@@ -1,4 +1,4 @@
-"""The organisation's private data: stored durably, found again, deleted for good, and never
+"""The organization's private data: stored durably, found again, deleted for good, and never
 readable on disk."""
 
 import os
@@ -19,7 +19,7 @@ from node.operator.errors import OperatorError
 from node.operator.keys import new_organization, save_organization
 from tests.support.databases import KEY, new_database
 
-OURS = b"our organisation"
+OURS = b"our organization"
 OTHERS = b"other organisati"
 ANNA = b"anna............"
 BERT = b"bert............"
@@ -36,8 +36,8 @@ def vault(database: Database) -> Vault:
 def key_of(
     owner: bytes = ANNA, category: bytes = GENERAL, epoch: int = 0, author: bytes = OURS
 ) -> CategoryKey:
-    chance = Random(f"{owner!r}{category!r}{epoch}{author!r}").randbytes
-    return new_category_key(CategoryName(owner, category, author, epoch), chance)
+    rng = Random(f"{owner!r}{category!r}{epoch}{author!r}").randbytes
+    return new_category_key(CategoryName(owner, category, author, epoch), rng)
 
 
 def keep_patient(
@@ -182,30 +182,30 @@ def test_the_files_of_a_version_without_a_database_are_refused(tmp_path: Path) -
 
 
 def test_the_vaults_key_lies_under_the_nodes_passphrase(tmp_path: Path) -> None:
-    chance = Random(1).randbytes
+    rng = Random(1).randbytes
     keys = tmp_path / "keys"
     keys.mkdir()
-    made = new_organization("hospital-a", "Hospital A", "hospital", chance, with_node=False)
-    save_organization(keys, made, None, chance)
+    made = new_organization("hospital-a", "Hospital A", "hospital", rng, with_node=False)
+    save_organization(keys, made, None, rng)
     passphrase = (keys / "passphrase").read_bytes().strip()
-    vault = open_vault(tmp_path, passphrase, OURS, chance)
+    vault = open_vault(tmp_path, passphrase, OURS, rng)
     vault.keep_keys(key_of())
     vault.close()
-    key = open_vault_key(keys, passphrase, chance, may_make=False)
+    key = open_vault_key(keys, passphrase, rng, may_make=False)
     assert key not in (keys / VAULT_KEY).read_bytes()
-    with closing(open_vault(tmp_path, passphrase, OURS, chance)) as again:
+    with closing(open_vault(tmp_path, passphrase, OURS, rng)) as again:
         assert again.current_key(ANNA) == key_of()
     with pytest.raises(OperatorError) as refused:
-        open_vault(tmp_path, b"another one", OURS, chance)
+        open_vault(tmp_path, b"another one", OURS, rng)
     assert refused.value.code == "E009"
     assert VAULT_KEY in str(refused.value)
     (keys / VAULT_KEY).chmod(0o644)
     with pytest.raises(OperatorError) as readable:
-        open_vault(tmp_path, passphrase, OURS, chance)
+        open_vault(tmp_path, passphrase, OURS, rng)
     assert readable.value.code == "E010"
     (keys / VAULT_KEY).unlink()
     with pytest.raises(OperatorError) as missing:
-        open_vault(tmp_path, passphrase, OURS, chance)
+        open_vault(tmp_path, passphrase, OURS, rng)
     assert missing.value.code == "E009"
     assert not (keys / VAULT_KEY).exists()
-    assert open_vault_key(keys, passphrase, chance, may_make=True) != key
+    assert open_vault_key(keys, passphrase, rng, may_make=True) != key

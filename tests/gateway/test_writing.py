@@ -15,14 +15,14 @@ from ledger import queries
 from ledger.ids import new_case_id, organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.gateway.following import Consumers, opens
-from tests.gateway.harness import World
+from tests.gateway.harness import Harness
 
 TEXT = b'{"resourceType":"Condition"}'
 
 
 @pytest.fixture
-def consumers(world: World) -> Consumers:
-    return Consumers(world, world.a)
+def consumers(harness: Harness) -> Consumers:
+    return Consumers(harness, harness.a)
 
 
 def patients(consumers: Consumers) -> Path:
@@ -37,7 +37,7 @@ async def test_a_new_patient_is_registered_with_records_and_the_wallet_is_saved(
     written = await consumers.writer.write(
         [], lambda draft: [draft.put(place, TEXT), draft.put(place, b"two")], patients=[patient]
     )
-    state = consumers.world.solo.store.state
+    state = consumers.harness.solo.store.state
     entry = queries.principal(state, patient.principal)
     assert entry is not None
     assert entry.organization == "hospital-a"
@@ -45,8 +45,8 @@ async def test_a_new_patient_is_registered_with_records_and_the_wallet_is_saved(
         assert queries.record(state, record) is not None
     kept = load_wallet(patients(consumers) / f"patient-{patient.principal.hex()}.wallet", b"secret")
     assert kept == patient.demo_wallet
-    name = consumers.world.name(written.outcome[0])
-    assert consumers.hospital.vault.category_key(name) == opens(consumers.world, kept, name)
+    name = consumers.harness.name(written.outcome[0])
+    assert consumers.hospital.vault.category_key(name) == opens(consumers.harness, kept, name)
     assert (await consumers.writer.key_for(patient.principal)).name == name
 
 
@@ -67,26 +67,26 @@ async def test_what_is_refused_leaves_no_wallet_and_what_may_still_come_does(
     with pytest.raises(Rejected):
         await consumers.writer.write([], lambda draft: draft.retract(record, 2), patients=[patient])
     assert list(patients(consumers).iterdir()) == []
-    consumers.world.solo.is_ready = False
+    consumers.harness.solo.is_ready = False
     with pytest.raises(NoQuorum):
         await consumers.writer.write([], lambda _: None, patients=[patient])
     assert list(patients(consumers).iterdir()) == []
-    consumers.world.solo.is_ready, consumers.world.solo.autocommit = True, False
+    consumers.harness.solo.is_ready, consumers.harness.solo.autocommit = True, False
     with pytest.raises(NoQuorum):
         await consumers.writer.write([], lambda _: None, patients=[patient], timeout_s=0.01)
     assert len(list(patients(consumers).iterdir())) == 1
-    consumers.world.solo.commit()
-    assert queries.principal(consumers.world.solo.store.state, patient.principal) is not None
+    consumers.harness.solo.commit()
+    assert queries.principal(consumers.harness.solo.store.state, patient.principal) is not None
 
 
 async def test_amending_stays_in_the_records_category(consumers: Consumers) -> None:
-    await consumers.world.register(TEXT)
-    other = await consumers.world.open_category()
-    record = await consumers.world.put(TEXT, other)
+    await consumers.harness.register(TEXT)
+    other = await consumers.harness.open_category()
+    record = await consumers.harness.put(TEXT, other)
     await consumers.writer.amend(record, 2, b"better")
-    assert consumers.world.name(record) == other.name
+    assert consumers.harness.name(record) == other.name
     await consumers.writer.retract(record, 3)
-    entry = queries.record(consumers.world.solo.store.state, record)
+    entry = queries.record(consumers.harness.solo.store.state, record)
     assert entry is not None
     assert entry.retracted
     with pytest.raises(Rejected, match=r"record\.unknown"):
@@ -94,30 +94,30 @@ async def test_amending_stays_in_the_records_category(consumers: Consumers) -> N
 
 
 async def test_another_hospitals_patient_is_written_about_in_the_general_category(
-    world: World,
+    harness: Harness,
 ) -> None:
     """So that a consent to the category covers what both write; the category is opened once, even
     with concurrent writers."""
-    await world.register(TEXT)
-    assert world.general is not None
-    b = Consumers(world, world.b)
-    written = await asyncio.gather(*(b.writer.put(world.anna.principal, TEXT) for _ in range(3)))
+    await harness.register(TEXT)
+    assert harness.general is not None
+    b = Consumers(harness, harness.b)
+    written = await asyncio.gather(*(b.writer.put(harness.anna.principal, TEXT) for _ in range(3)))
     for each in written:
-        name = world.name(each.outcome)
-        assert name.category == world.general.name.category
-        assert name.author == world.b.submitter.owner
-    found = queries.categories_of(world.solo.store.state, world.anna.principal, 10)
+        name = harness.name(each.outcome)
+        assert name.category == harness.general.name.category
+        assert name.author == harness.b.submitter.owner
+    found = queries.categories_of(harness.solo.store.state, harness.anna.principal, 10)
     assert len(found) == 2
 
 
-async def test_a_new_category_opens_for_its_patient_and_its_author_only(world: World) -> None:
-    await world.register(TEXT)
-    key = await Consumers(world, world.b).writer.key_for(world.anna.principal)
-    for wallet in (world.anna, world.b.submitter.wallet):
-        assert opens(world, wallet, key.name) == key
+async def test_a_new_category_opens_for_its_patient_and_its_author_only(harness: Harness) -> None:
+    await harness.register(TEXT)
+    key = await Consumers(harness, harness.b).writer.key_for(harness.anna.principal)
+    for wallet in (harness.anna, harness.b.submitter.wallet):
+        assert opens(harness, wallet, key.name) == key
     for member in ("hospital-a", "wholesaler"):
         with pytest.raises(NotForUs):
-            opens(world, world.hospitals.staff[member]["service"], key.name)
+            opens(harness, harness.hospitals.staff[member]["service"], key.name)
 
 
 async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> None:
@@ -131,25 +131,25 @@ async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> N
 
 
 async def test_where_the_general_category_cannot_be_told_a_new_one_is_opened(
-    world: World,
+    harness: Harness,
 ) -> None:
-    await world.register(TEXT)
-    await world.open_category()
-    b = Consumers(world, world.b)
-    written = await b.writer.put(world.anna.principal, TEXT)
-    found = queries.categories_of(world.solo.store.state, world.anna.principal, 10)
-    mine = [category for category, author, _ in found if author == world.b.submitter.owner]
-    assert mine == [world.name(written.outcome).category]
+    await harness.register(TEXT)
+    await harness.open_category()
+    b = Consumers(harness, harness.b)
+    written = await b.writer.put(harness.anna.principal, TEXT)
+    found = queries.categories_of(harness.solo.store.state, harness.anna.principal, 10)
+    mine = [category for category, author, _ in found if author == harness.b.submitter.owner]
+    assert mine == [harness.name(written.outcome).category]
     assert len({category for category, _, _ in found}) == 3
 
 
-async def test_the_organisations_own_records_are_for_every_member(consumers: Consumers) -> None:
+async def test_the_organizations_own_records_are_for_every_member(consumers: Consumers) -> None:
     owner = organization_owner("hospital-a")
     await consumers.writer.put(owner, TEXT)
     await consumers.writer.put(owner, TEXT)
     key = await consumers.writer.key_for(owner)
-    assert await consumers.world.b.keyring.find(key.name) == key
-    assert len(queries.categories_of(consumers.world.solo.store.state, owner, 10)) == 1
+    assert await consumers.harness.b.keyring.find(key.name) == key
+    assert len(queries.categories_of(consumers.harness.solo.store.state, owner, 10)) == 1
 
 
 async def test_nobody_is_written_about_whom_the_ledger_does_not_know(consumers: Consumers) -> None:
@@ -163,19 +163,19 @@ async def test_nobody_is_written_about_whom_the_ledger_does_not_know(consumers: 
 
 
 async def test_an_erased_patient_is_not_written_about(consumers: Consumers) -> None:
-    world = consumers.world
-    await world.register(TEXT)
-    erasure = new_case_id(world.anna.principal, bytes(16))
-    assert (await world.submit(world.anna, ErasureRequest(erasure, None, None))).ok
-    administrator = world.hospitals.staff["hospital-a"]["administrator"]
-    assert (await world.submit(administrator, ErasureApprove(erasure))).ok
+    harness = consumers.harness
+    await harness.register(TEXT)
+    erasure = new_case_id(harness.anna.principal, bytes(16))
+    assert (await harness.submit(harness.anna, ErasureRequest(erasure, None, None))).ok
+    administrator = harness.hospitals.staff["hospital-a"]["administrator"]
+    assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
     with pytest.raises(Rejected, match=r"scope\.erased"):
-        await consumers.writer.put(world.anna.principal, TEXT)
-    assert world.general is not None
-    name = world.general.name
-    seals = queries.category(world.solo.store.state, name.owner, name.category, name.author)
+        await consumers.writer.put(harness.anna.principal, TEXT)
+    assert harness.general is not None
+    name = harness.general.name
+    seals = queries.category(harness.solo.store.state, name.owner, name.category, name.author)
     assert seals is not None
-    world.solo.attachments.erase([seals.seals])
-    consumers.hospital.vault.forget(world.anna.principal)
+    harness.solo.attachments.erase([seals.seals])
+    consumers.hospital.vault.forget(harness.anna.principal)
     with pytest.raises(Rejected, match=r"scope\.erased"):
-        await consumers.writer.put(world.anna.principal, TEXT)
+        await consumers.writer.put(harness.anna.principal, TEXT)

@@ -57,8 +57,8 @@ def test_another_package_is_refused(tmp_path: Path) -> None:
 async def test_the_capability_statement_has_every_parameter_of_r4(
     package: Package, tmp_path: Path
 ) -> None:
-    async with served(Hospitals(), tmp_path) as world:
-        statement = (await world.a.get("/metadata", who=None)).document
+    async with served(Hospitals(), tmp_path) as harness:
+        statement = (await harness.a.get("/metadata", who=None)).document
     announced = {
         (each["type"], one["name"], one["type"])
         for each in statement["rest"][0]["resource"]

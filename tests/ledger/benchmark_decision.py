@@ -27,7 +27,7 @@ from ledger.state import DecodedState
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
 from tests.ledger.consent_harness import ANNA, HOSPITAL_A, HOSPITAL_B
-from tests.ledger.harness import GENERAL, START_MS, DictState, World, person
+from tests.ledger.harness import GENERAL, START_MS, DictState, Harness, person
 
 CONSENTS_ALL = 10_000
 ROUNDS = 300
@@ -36,7 +36,7 @@ IN_FORCE = Policies().consents_in_force_max
 
 
 class LevelState(DictState):
-    """The state of a `World`, read from LevelDB."""
+    """The state of a `Harness`, read from LevelDB."""
 
     def __init__(self, entries: dict[bytes, bytes], reader: KeyValueReader) -> None:
         super().__init__(entries)
@@ -62,9 +62,9 @@ def consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
 
 def patient_with_consents() -> dict[bytes, bytes]:
     """A consortium's state in which Anna has `CONSENTS_ALL` consents."""
-    world = World()
-    world.register("anna")
-    entries = dict(world.state.entries)
+    harness = Harness()
+    harness.register("anna")
+    entries = dict(harness.state.entries)
     entries |= consents(person("doctor-b"), IN_FORCE) | consents(HOSPITAL_B, IN_FORCE)
     others = (CONSENTS_ALL - 2 * IN_FORCE) // IN_FORCE + 1
     for number in range(others):

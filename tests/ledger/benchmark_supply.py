@@ -21,7 +21,7 @@ from ledger.schema.supply_fields import EventAction, EventKind
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
 from tests.ledger.harness import DictState
-from tests.ledger.supply.harness import TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
 
 THINGS = 1_000
 ROUNDS = 7
@@ -79,7 +79,7 @@ class Stage:
     """Executes events one after the other, and says how long each took."""
 
     def __init__(self) -> None:
-        self.chain = SupplyWorld()
+        self.chain = SupplyHarness()
         self.items = [pack(f"~{number:022}") for number in range(THINGS)]
 
     def prepared(self, step: Step) -> Prepared:

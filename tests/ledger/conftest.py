@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.ledger.harness import World
+from tests.ledger.harness import Harness
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def harness() -> Harness:
+    return Harness()

@@ -24,7 +24,7 @@ from ledger.schema.consent import (
 from ledger.schema.fields import BasisKind, Deferred, Effect, Period, Power, Purpose, StandingKey
 from ledger.schema.record import CategoryRotate, KeyRelease
 from ledger.state import DecodedState
-from tests.ledger.harness import ENCRYPTION, GENERAL, World, digest, key, person
+from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, digest, key, person
 
 HOSPITAL_A = organization_owner("hospital-a")
 HOSPITAL_B = organization_owner("hospital-b")
@@ -120,9 +120,9 @@ def access(
     )
 
 
-def logged(world: World, log: AccessLog) -> bytes:
+def logged(harness: Harness, log: AccessLog) -> bytes:
     """Under which id the last block committed `log`."""
-    return access_id(log.access, world.timestamp_ms)
+    return access_id(log.access, harness.timestamp_ms)
 
 
 def release(
@@ -162,20 +162,20 @@ def everything(
     return Target(person(patient), category, author, None, None)
 
 
-def actor(world: World, name: str) -> Actor:
-    """The reader of that name, for the organisation that the state knows."""
-    entry = queries.principal(world.state, person(name))
+def actor(harness: Harness, name: str) -> Actor:
+    """The reader of that name, for the organization that the state knows."""
+    entry = queries.principal(harness.state, person(name))
     assert entry is not None
     own_account = entry.kind in {"patient", "proxy"}
     return Actor(person(name), None if own_account else entry.organization)
 
 
 def decision(
-    world: World, reader: str, target: Target | bytes, purpose: Purpose = "TREAT"
+    harness: Harness, reader: str, target: Target | bytes, purpose: Purpose = "TREAT"
 ) -> Decision:
     """What the ledger says in the next block."""
-    state = DecodedState(world.state)
+    state = DecodedState(harness.state)
     wanted = target_of(state, target) if isinstance(target, bytes) else target
     assert wanted is not None
-    at_ms = world.next_block.timestamp_ms
-    return decide(state, actor(world, reader), wanted, purpose, at_ms)
+    at_ms = harness.next_block.timestamp_ms
+    return decide(state, actor(harness, reader), wanted, purpose, at_ms)

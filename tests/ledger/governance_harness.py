@@ -30,7 +30,7 @@ from ledger.schema.succession import HandoverAccept, HandoverOffer
 from ledger.state import decoded
 from tests.ledger.harness import (
     ENCRYPTION,
-    World,
+    Harness,
     digest,
     genesis,
     key,
@@ -65,12 +65,12 @@ def removal(name: str, member: str, *, forced: bool = False) -> ProposalOpen:
 
 
 def keys_of(name: str) -> list[SigningKey]:
-    """The signing keys in the card of an organisation that is not in genesis."""
+    """The signing keys in the card of an organization that is not in genesis."""
     return [key(f"{name} {use}") for use in ("admin", "service", "votes", "connects")]
 
 
 def card_of(name: str, role: Role = "clinic") -> Card:
-    """The card of such an organisation; "laboratory admin" is the laboratory's administrator."""
+    """The card of such an organization; "laboratory admin" is the laboratory's administrator."""
     staff = principal(f"{name} admin", "administrator"), principal(f"{name} service", "service")
     return sign_card(member(name, role, *staff), keys_of(name))
 
@@ -109,23 +109,29 @@ def node_of(member: str, number: int = 0) -> NodeEntry:
 
 
 def ready(
-    world: World, member: str, number: int = 0, *, behind: int = 0, late_ms: int = 0, rules: int = 1
+    harness: Harness,
+    member: str,
+    number: int = 0,
+    *,
+    behind: int = 0,
+    late_ms: int = 0,
+    rules: int = 1,
 ) -> SignedReadiness:
     """What a member's node says, under the key of that number, for the next block: it is `behind`
     the tip, and its clock was at `late_ms` after that block's time. It has the `rules` up to that
     version."""
     signing = key(votes_of(member, number))
-    at_ms = world.next_block.timestamp_ms + late_ms
-    readiness = Readiness(member, signing.public, world.height - behind, at_ms, rules)
+    at_ms = harness.next_block.timestamp_ms + late_ms
+    readiness = Readiness(member, signing.public, harness.height - behind, at_ms, rules)
     return sign_readiness(readiness, signing, genesis().hash)
 
 
-def announcement(world: World, member: str, number: int = 0) -> NodeAnnounce:
-    return NodeAnnounce(node_of(member, number), ready(world, member, number))
+def announcement(harness: Harness, member: str, number: int = 0) -> NodeAnnounce:
+    return NodeAnnounce(node_of(member, number), ready(harness, member, number))
 
 
 def decide(
-    world: World,
+    harness: Harness,
     proposal: ProposalOpen,
     voters: Iterable[str],
     shown: Iterable[SignedReadiness] = (),
@@ -135,46 +141,48 @@ def decide(
     result = OK
     for number, voter in enumerate(voters):
         opened = () if number else (proposal,)
-        result = world.submit(voter, *opened, ProposalVote(proposal.proposal, "for", tuple(shown)))
+        result = harness.submit(
+            voter, *opened, ProposalVote(proposal.proposal, "for", tuple(shown))
+        )
     return result
 
 
-def administrator_of(world: World, member: str) -> str:
-    """The name of a member's administrator, in whichever world."""
+def administrator_of(harness: Harness, member: str) -> str:
+    """The name of a member's administrator, in whichever harness."""
     names = (ADMINISTRATORS.get(member, ""), f"{member}-admin", f"{member} admin")
-    return next(each for each in names if queries.principal(world.state, person(each)))
+    return next(each for each in names if queries.principal(harness.state, person(each)))
 
 
-def agree(world: World, proposal: ProposalOpen, concerned: str) -> None:
+def agree(harness: Harness, proposal: ProposalOpen, concerned: str) -> None:
     """Opens `proposal`, and has all other members vote for it until it is enacted."""
     voters = [
-        administrator_of(world, each.id)
-        for each in queries.members(world.state)
-        if each.id != concerned and not is_organization_suspended(decoded(world.state), each.id)
+        administrator_of(harness, each.id)
+        for each in queries.members(harness.state)
+        if each.id != concerned and not is_organization_suspended(decoded(harness.state), each.id)
     ]
-    assert world.submit(voters[0], proposal) == OK
+    assert harness.submit(voters[0], proposal) == OK
     subject = proposal.subject
     if isinstance(subject, OrganizationRelease) and subject.successor is not None:
-        hand_over(world, proposal.proposal, concerned, subject.successor)
-        voters.sort(key=lambda each: each != administrator_of(world, subject.successor))
-    codes = [world.submit(each, ProposalVote(proposal.proposal, "for")).code for each in voters]
+        hand_over(harness, proposal.proposal, concerned, subject.successor)
+        voters.sort(key=lambda each: each != administrator_of(harness, subject.successor))
+    codes = [harness.submit(each, ProposalVote(proposal.proposal, "for")).code for each in voters]
     assert set(codes) <= {"ok", "proposal.ended"}, codes
 
 
-def hand_over(world: World, proposal: bytes, member: str, successor: str) -> None:
+def hand_over(harness: Harness, proposal: bytes, member: str, successor: str) -> None:
     sealed = digest(f"keys of {member}")
     offer, accept = HandoverOffer(proposal, ENCRYPTION, sealed), HandoverAccept(proposal, sealed)
-    assert world.submit(administrator_of(world, member), offer) == OK
-    assert world.submit(administrator_of(world, successor), accept) == OK
+    assert harness.submit(administrator_of(harness, member), offer) == OK
+    assert harness.submit(administrator_of(harness, successor), accept) == OK
 
 
-def unseat(world: World, member: str) -> None:
-    if member in queries.validators(world.state):
-        agree(world, removal(f"seat of {member}", member, forced=True), member)
+def unseat(harness: Harness, member: str) -> None:
+    if member in queries.validators(harness.state):
+        agree(harness, removal(f"seat of {member}", member, forced=True), member)
 
 
-def leave(world: World, member: str, successor: str | None = None) -> None:
+def leave(harness: Harness, member: str, successor: str | None = None) -> None:
     """Takes the member's seat, and releases it."""
-    unseat(world, member)
-    agree(world, departure(f"departure of {member}", member, successor), member)
-    assert member in [each.organization for each in queries.former_members(world.state)]
+    unseat(harness, member)
+    agree(harness, departure(f"departure of {member}", member, successor), member)
+    assert member in [each.organization for each in queries.former_members(harness.state)]

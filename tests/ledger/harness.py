@@ -136,7 +136,7 @@ def genesis(parameters: Parameters | None = None) -> Genesis:
     return Genesis("net", START_MS, parameters or Parameters(), members(), "hospital-a")
 
 
-class World:
+class Harness:
     """`submit` puts one transaction into a block of its own; `commit` many into one."""
 
     def __init__(self, parameters: Parameters | None = None) -> None:
@@ -210,7 +210,7 @@ class World:
         self.state.entries[POLICIES_KEY] = POLICIES.encode(policies)
 
     def suspend(self, subject: bytes) -> None:
-        """Suspends a principal, or an organisation by its owner id, as a vote would."""
+        """Suspends a principal, or an organization by its owner id, as a vote would."""
         entry = SuspensionEntry(self.timestamp_ms)
         self.state.entries[suspension_key(subject)] = SUSPENSION.encode(entry)
 
@@ -240,7 +240,7 @@ def record_of(patient: str, name: str) -> bytes:
 
 
 def record_by(organization: str, name: str) -> bytes:
-    """A record id of an organisation."""
+    """A record id of an organization."""
     return new_record_id(organization_owner(organization), person(name))
 
 

@@ -24,7 +24,7 @@ from tests.ledger.consent_harness import (
     emergency,
     grant,
 )
-from tests.ledger.harness import GENERAL, START_MS, World, opening, person
+from tests.ledger.harness import GENERAL, START_MS, Harness, opening, person
 
 READERS = ("doctor-a", "doctor-b", "nurse-b", "gateway-b")
 PAST = Period(0, START_MS)
@@ -39,19 +39,19 @@ STEPS: tuple[tuple[str, Action], ...] = (
 )
 
 
-def anna() -> World:
-    world = World()
-    world.register("anna")
-    assert world.submit("doctor-a", opening(ANNA, IMAGING), opening(ANNA, SUMMARY)) == OK
-    return world
+def anna() -> Harness:
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("doctor-a", opening(ANNA, IMAGING), opening(ANNA, SUMMARY)) == OK
+    return harness
 
 
-def could_read(world: World, reader: str) -> bool:
+def could_read(harness: Harness, reader: str) -> bool:
     """Asks for everything that there is."""
-    state, at_ms = decoded(world.state), world.next_block.timestamp_ms
+    state, at_ms = decoded(harness.state), harness.next_block.timestamp_ms
     groups = {(SUMMARY, HOSPITAL_A), *(each[:2] for each in queries.categories_of(state, ANNA, 99))}
     return any(
-        decide(state, actor(world, reader), Target(ANNA, *group, None, ms), purpose, at_ms).permit
+        decide(state, actor(harness, reader), Target(ANNA, *group, None, ms), purpose, at_ms).permit
         for group, ms, purpose in product(groups, (None, 0), care_relationships._PURPOSES)
     )
 
@@ -60,12 +60,14 @@ def could_read(world: World, reader: str) -> bool:
 def test_whoever_could_read_something_may_know_of_the_patient(count: int) -> None:
     answers = set()
     for steps in combinations(STEPS, count):
-        world = anna()
+        harness = anna()
         for sender, action in steps:
-            world.submit(sender, action)
+            harness.submit(sender, action)
         for reader in READERS:
-            known = may_know_of(world.state, person(reader), ANNA, world.next_block.timestamp_ms)
-            assert known == could_read(world, reader), (reader, steps)
+            known = may_know_of(
+                harness.state, person(reader), ANNA, harness.next_block.timestamp_ms
+            )
+            assert known == could_read(harness, reader), (reader, steps)
             answers.add(known)
     assert answers == {True, False}
 
@@ -79,11 +81,11 @@ def test_many_categories_take_no_more_decisions(monkeypatch: pytest.MonkeyPatch)
 
     judge: Callable[..., object] = decide
     monkeypatch.setattr(care_relationships, "decide", counted)
-    world, counts = anna(), []
+    harness, counts = anna(), []
     for number in range(2):
         for each in range(50 * number):
-            assert world.submit("doctor-a", opening(ANNA, b"%16d" % each)) == OK
-        assert not may_know_of(world.state, person("doctor-b"), ANNA, world.timestamp_ms)
+            assert harness.submit("doctor-a", opening(ANNA, b"%16d" % each)) == OK
+        assert not may_know_of(harness.state, person("doctor-b"), ANNA, harness.timestamp_ms)
         counts.append(len(asked))
         asked.clear()
     assert counts[0] == counts[1] > 0

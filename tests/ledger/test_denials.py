@@ -1,4 +1,4 @@
-"""What a patient's denial stops, also at the organisation that wrote the record, and what it does
+"""What a patient's denial stops, also at the organization that wrote the record, and what it does
 not stop (invariant 3 of docs/ledger.md)."""
 
 import pytest
@@ -20,7 +20,7 @@ from tests.ledger.consent_harness import (
     grant,
     rotation,
 )
-from tests.ledger.harness import GENERAL, World, digest, opening, put, record_of
+from tests.ledger.harness import GENERAL, Harness, digest, opening, put, record_of
 
 RECORD = record_of("anna", "x-ray")
 IN_PERSON = consent_of("anna", "doctor-a")
@@ -29,103 +29,103 @@ PURPOSES: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HPAYMT", "HRESCH")
 
 
 @pytest.fixture
-def world() -> World:
+def harness() -> Harness:
     """Anna's record and emergency summary, which hospital A wrote."""
-    world = World()
-    world.register("anna")
-    assert world.submit("doctor-a", put(RECORD), opening(ANNA, SUMMARY)) == OK
-    return world
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("doctor-a", put(RECORD), opening(ANNA, SUMMARY)) == OK
+    return harness
 
 
-def may(world: World, reader: str, purpose: Purpose = "TREAT") -> bool:
+def may(harness: Harness, reader: str, purpose: Purpose = "TREAT") -> bool:
     """Whether `reader` may read as staff of the author, by the decision and by the access log."""
     claim = access(f"{reader} {purpose}", RECORD, actor=reader, purpose=purpose, basis="author")
-    logs = world.submit(reader, claim).ok
-    found = decision(world, reader, RECORD, purpose)
+    logs = harness.submit(reader, claim).ok
+    found = decision(harness, reader, RECORD, purpose)
     assert found.permit == logs
     return logs
 
 
-def test_a_denied_clinician_does_not_read_what_the_own_hospital_wrote(world: World) -> None:
-    assert world.submit("anna", grant(IN_PERSON, "deny")) == OK
-    assert [each for each in PURPOSES if may(world, "doctor-a", each)] == []
-    assert all(may(world, "nurse-a", each) for each in PURPOSES), "a colleague"
-    found = decision(world, "doctor-a", RECORD)
+def test_a_denied_clinician_does_not_read_what_the_own_hospital_wrote(harness: Harness) -> None:
+    assert harness.submit("anna", grant(IN_PERSON, "deny")) == OK
+    assert [each for each in PURPOSES if may(harness, "doctor-a", each)] == []
+    assert all(may(harness, "nurse-a", each) for each in PURPOSES), "a colleague"
+    found = decision(harness, "doctor-a", RECORD)
     assert (found.why, [each.consent for each in found.considered]) == (
         "consent.denies",
         [IN_PERSON],
     )
 
 
-def test_a_denied_hospital_still_treats_and_does_nothing_else(world: World) -> None:
-    assert world.submit("anna", grant(WHOLE, "deny")) == OK
-    assert [each for each in PURPOSES if may(world, "doctor-a", each)] == ["TREAT", "ETREAT"]
-    found = decision(world, "doctor-a", RECORD)
+def test_a_denied_hospital_still_treats_and_does_nothing_else(harness: Harness) -> None:
+    assert harness.submit("anna", grant(WHOLE, "deny")) == OK
+    assert [each for each in PURPOSES if may(harness, "doctor-a", each)] == ["TREAT", "ETREAT"]
+    found = decision(harness, "doctor-a", RECORD)
     assert (found.basis, found.why) == ("author", "author.duty_to_treat")
     assert [each.consent for each in found.considered] == [WHOLE]
 
 
-def test_without_a_duty_to_treat_a_denied_hospital_reads_nothing(world: World) -> None:
-    world.submit("anna", grant(WHOLE, "deny"))
-    world.obey(Policies(duty_to_treat=False))
-    assert not any(may(world, "doctor-a", each) for each in PURPOSES)
-    world.obey(Policies(treating_roles=("clinic",)))
-    assert not any(may(world, "doctor-a", each) for each in PURPOSES)
+def test_without_a_duty_to_treat_a_denied_hospital_reads_nothing(harness: Harness) -> None:
+    harness.submit("anna", grant(WHOLE, "deny"))
+    harness.obey(Policies(duty_to_treat=False))
+    assert not any(may(harness, "doctor-a", each) for each in PURPOSES)
+    harness.obey(Policies(treating_roles=("clinic",)))
+    assert not any(may(harness, "doctor-a", each) for each in PURPOSES)
 
 
-def test_a_clinician_whom_the_patient_permits_reads_at_a_denied_hospital(world: World) -> None:
-    world.submit("anna", grant(WHOLE, "deny"), grant(IN_PERSON, purposes=("HRESCH",)))
-    assert may(world, "doctor-a", "HRESCH")
-    assert not may(world, "nurse-a", "HRESCH")
+def test_a_clinician_whom_the_patient_permits_reads_at_a_denied_hospital(harness: Harness) -> None:
+    harness.submit("anna", grant(WHOLE, "deny"), grant(IN_PERSON, purposes=("HRESCH",)))
+    assert may(harness, "doctor-a", "HRESCH")
+    assert not may(harness, "nurse-a", "HRESCH")
 
 
-def test_a_denial_for_a_period_leaves_the_author_the_other_records(world: World) -> None:
-    before = Period(0, world.next_block.timestamp_ms)
-    world.submit("anna", grant(IN_PERSON, "deny", data_period=before))
+def test_a_denial_for_a_period_leaves_the_author_the_other_records(harness: Harness) -> None:
+    before = Period(0, harness.next_block.timestamp_ms)
+    harness.submit("anna", grant(IN_PERSON, "deny", data_period=before))
     later = RecordPut(record_of("anna", "later"), GENERAL, 1, digest("later"), digest("k"))
-    assert world.submit("nurse-a", rotation(1), later) == OK
-    assert not may(world, "doctor-a")
-    assert decision(world, "doctor-a", later.record).permit
-    assert not decision(world, "doctor-a", everything()).permit, "a part is denied"
+    assert harness.submit("nurse-a", rotation(1), later) == OK
+    assert not may(harness, "doctor-a")
+    assert decision(harness, "doctor-a", later.record).permit
+    assert not decision(harness, "doctor-a", everything()).permit, "a part is denied"
 
 
 @pytest.mark.parametrize("grantee", ["doctor-a", "hospital-a", "doctor-b", "hospital-b"])
 @pytest.mark.parametrize("purposes", [(), ("TREAT",), ("ETREAT",), ("HRESCH",)])
 @pytest.mark.parametrize("duty_to_treat", [True, False])
 def test_the_patient_is_told_exactly_what_a_denial_does_not_stop(
-    world: World, grantee: str, purposes: tuple[Purpose, ...], duty_to_treat: bool
+    harness: Harness, grantee: str, purposes: tuple[Purpose, ...], duty_to_treat: bool
 ) -> None:
-    world.obey(Policies(duty_to_treat=duty_to_treat))
+    harness.obey(Policies(duty_to_treat=duty_to_treat))
     theirs = record_of("anna", "theirs")
-    assert world.submit("doctor-b", opening(ANNA), put(theirs, "theirs")) == OK
+    assert harness.submit("doctor-b", opening(ANNA), put(theirs, "theirs")) == OK
     denial = consent_of("anna", grantee)
-    assert world.submit("anna", grant(denial, "deny", purposes=purposes)) == OK
-    entry = queries.consent(world.state, denial)
+    assert harness.submit("anna", grant(denial, "deny", purposes=purposes)) == OK
+    entry = queries.consent(harness.state, denial)
     assert entry is not None
-    told = queries.exemptions_from(world.state, denial, entry)
+    told = queries.exemptions_from(harness.state, denial, entry)
 
     reader = f"doctor-{grantee[-1]}"
     own = RECORD if reader == "doctor-a" else theirs
-    whys = {decision(world, reader, own, each).why for each in PURPOSES}
+    whys = {decision(harness, reader, own, each).why for each in PURPOSES}
     assert ("author.duty_to_treat" in told) == ("author.duty_to_treat" in whys)
 
-    assert world.submit(reader, emergency("crash")) == OK
+    assert harness.submit(reader, emergency("crash")) == OK
     of_others = everything(category=SUMMARY, author=organization_owner("clinic"))
-    found = decision(world, reader, of_others, "ETREAT")
+    found = decision(harness, reader, of_others, "ETREAT")
     assert found.why == "emergency"
     assert ("emergency" in told) == (denial in [each.consent for each in found.considered])
 
 
-def test_who_treats_nobody_is_denied_everything(world: World) -> None:
+def test_who_treats_nobody_is_denied_everything(harness: Harness) -> None:
     denial = new_consent_id(ANNA, organization_owner("wholesaler"), bytes(16))
-    assert world.submit("anna", grant(denial, "deny")) == OK
-    entry = queries.consent(world.state, denial)
+    assert harness.submit("anna", grant(denial, "deny")) == OK
+    entry = queries.consent(harness.state, denial)
     assert entry is not None
-    assert queries.exemptions_from(world.state, denial, entry) == ()
+    assert queries.exemptions_from(harness.state, denial, entry) == ()
 
 
-def test_a_permission_needs_no_exemption(world: World) -> None:
-    world.submit("anna", grant(WHOLE))
-    entry = queries.consent(world.state, WHOLE)
+def test_a_permission_needs_no_exemption(harness: Harness) -> None:
+    harness.submit("anna", grant(WHOLE))
+    entry = queries.consent(harness.state, WHOLE)
     assert entry is not None
-    assert queries.exemptions_from(world.state, WHOLE, entry) == ()
+    assert queries.exemptions_from(harness.state, WHOLE, entry) == ()

@@ -9,7 +9,7 @@ from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import may_know_of
-from ledger.governance import queries
+from ledger.governance import governance_queries
 from ledger.identity import recoveries
 from ledger.ids import organization_owner
 from ledger.schema.care import (
@@ -62,14 +62,14 @@ from tests.ledger.governance_harness import (
 from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
-    World,
+    Harness,
     digest,
     key,
     person,
     put,
     record_of,
 )
-from tests.ledger.supply.harness import RIVALS, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     answer,
     closing,
@@ -85,46 +85,46 @@ OTHER_KEY = EncryptionKey(1, b"n" * 32)
 
 
 @pytest.fixture
-def unseated() -> World:
+def unseated() -> Harness:
     """Hospital A has no seat any more."""
-    world = World()
-    unseat(world, "hospital-a")
-    return world
+    harness = Harness()
+    unseat(harness, "hospital-a")
+    return harness
 
 
-def status(world: World, name: str) -> str:
-    entry = queries.proposal(world.state, person(name))
+def status(harness: Harness, name: str) -> str:
+    entry = governance_queries.proposal(harness.state, person(name))
     assert entry is not None
     return entry.status
 
 
 def test_nothing_counts_that_is_signed_or_co_signed_for_a_former_member() -> None:
-    world = World()
-    world.register("anna")
-    leave(world, "hospital-a")
+    harness = Harness()
+    harness.register("anna")
+    leave(harness, "hospital-a")
     refused = Result("organization.former", "sender")
-    assert world.submit("doctor-a", put(record_of("anna", "x"))) == refused
-    assert world.submit("gateway-a", ErasureAttest(record_of("anna", "erasure"))) == refused
-    assert world.submit("admin-a", announcement(world, "hospital-a")) == refused
+    assert harness.submit("doctor-a", put(record_of("anna", "x"))) == refused
+    assert harness.submit("gateway-a", ErasureAttest(record_of("anna", "erasure"))) == refused
+    assert harness.submit("admin-a", announcement(harness, "hospital-a")) == refused
     approved = [("admin-a", key("admin-a"))]
-    assert world.submit("admin-b", suspension("p", "wholesaler"), approvals=approved) == Result(
+    assert harness.submit("admin-b", suspension("p", "wholesaler"), approvals=approved) == Result(
         "organization.former", "approvals[0].principal"
     )
 
 
 def test_a_former_member_is_no_peer_and_no_member_but_history_can_name_it() -> None:
-    world = World()
-    leave(world, "hospital-a")
+    harness = Harness()
+    leave(harness, "hospital-a")
     assert [
-        each.member for each in peer_addresses(queries.members(world.state), "wholesaler", {})
+        each.member for each in peer_addresses(queries.members(harness.state), "wholesaler", {})
     ] == ["hospital-b"]
-    assert "hospital-a" not in [each.id for each in queries.members(world.state)]
-    assert queries.suspended_members(world.state) == ()
-    assert queries.organizations(world.state)[0].name == "Hospital-A"
+    assert "hospital-a" not in [each.id for each in queries.members(harness.state)]
+    assert governance_queries.suspended_members(harness.state) == ()
+    assert queries.organizations(harness.state)[0].name == "Hospital-A"
 
 
 def test_no_proposal_brings_a_former_member_back_not_even_one_that_was_open(
-    unseated: World,
+    unseated: Harness,
 ) -> None:
     assert unseated.submit("admin-b", admission("early", "hospital-a")) == OK
     assert decide(unseated, departure("p", "hospital-a"), STAYING) == OK
@@ -136,33 +136,33 @@ def test_no_proposal_brings_a_former_member_back_not_even_one_that_was_open(
 
 
 def test_former_members_do_not_count_in_votes_and_one_of_two_votes_on_its_own_departure() -> None:
-    world = World()
-    leave(world, "hospital-a")
-    leave(world, "wholesaler")
-    assert decide(world, departure("p", "regulator"), ["admin-b"]) == OK
-    assert status(world, "p") == "open"
-    assert world.submit("admin-r", vote("p")) == OK
-    assert [each.id for each in queries.members(world.state)] == ["hospital-b"]
-    assert decide(world, joining("q", card_of("clinic-c")), ["admin-b"]) == OK
-    assert status(world, "q") == "enacted"
+    harness = Harness()
+    leave(harness, "hospital-a")
+    leave(harness, "wholesaler")
+    assert decide(harness, departure("p", "regulator"), ["admin-b"]) == OK
+    assert status(harness, "p") == "open"
+    assert harness.submit("admin-r", vote("p")) == OK
+    assert [each.id for each in queries.members(harness.state)] == ["hospital-b"]
+    assert decide(harness, joining("q", card_of("clinic-c")), ["admin-b"]) == OK
+    assert status(harness, "q") == "enacted"
 
 
 def test_the_id_of_a_former_member_is_not_admitted_again() -> None:
-    world = World()
-    leave(world, "hospital-a")
+    harness = Harness()
+    leave(harness, "hospital-a")
     assert (
-        world.submit("admin-b", joining("p", card_of("hospital-a"))).code == "organization.exists"
+        harness.submit("admin-b", joining("p", card_of("hospital-a"))).code == "organization.exists"
     )
 
 
 def test_a_validator_is_not_released() -> None:
-    assert World().submit("admin-b", departure("p", "hospital-a")) == Result(
+    assert Harness().submit("admin-b", departure("p", "hospital-a")) == Result(
         "organization.has_seat", "actions[0].subject.organization"
     )
 
 
 def test_a_member_with_goods_in_hand_or_under_way_is_not_released() -> None:
-    chain, amount = SupplyWorld(), quantities((lot("bulk"), 5, 0, "KGM"))
+    chain, amount = SupplyHarness(), quantities((lot("bulk"), 5, 0, "KGM"))
     unseat(chain, "maker")
     unseat(chain, "hospital")
 
@@ -197,12 +197,12 @@ def test_a_proposal_has_either_a_successor_or_a_readable_loss(
 ) -> None:
     proposal = ProposalOpen(person("p"), OrganizationRelease("regulator", successor, loss))
     with pytest.raises(InvalidMessage) as refusal:
-        World().prepared("admin-b", proposal)
+        Harness().prepared("admin-b", proposal)
     assert (refusal.value.code, refusal.value.field) == (code, "actions[0].subject.loss")
 
 
 def test_a_successor_is_another_member_in_good_standing_that_can_do_the_work(
-    unseated: World,
+    unseated: Harness,
 ) -> None:
     def refusal(successor: str) -> str:
         return unseated.submit("admin-r", departure("q", "hospital-a", successor)).code
@@ -216,69 +216,72 @@ def test_a_successor_is_another_member_in_good_standing_that_can_do_the_work(
     assert refusal("hospital-b") == "organization.former"
 
 
-def test_the_deciding_vote_needs_the_present_keys_handed_over_and_accepted(unseated: World) -> None:
-    world, sealed = unseated, digest("keys")
+def test_the_deciding_vote_needs_the_present_keys_handed_over_and_accepted(
+    unseated: Harness,
+) -> None:
+    harness, sealed = unseated, digest("keys")
     offer, accept = (
         HandoverOffer(person("p"), ENCRYPTION, sealed),
         HandoverAccept(person("p"), sealed),
     )
-    assert decide(world, departure("p", "hospital-a", "hospital-b"), STAYING).code == (
+    assert decide(harness, departure("p", "hospital-a", "hospital-b"), STAYING).code == (
         "handover.missing"
     )
-    assert world.submit("gateway-b", accept).code == "handover.missing"
+    assert harness.submit("gateway-b", accept).code == "handover.missing"
     for sender in ("gateway-b", "doctor-a"):
-        assert world.submit(sender, offer).code == "handover.not_party"
-    assert world.submit("gateway-a", offer) == OK
-    assert world.submit("admin-w", vote("p")).code == "handover.not_accepted"
-    assert world.submit("gateway-a", accept).code == "handover.not_party"
-    assert world.submit("gateway-b", HandoverAccept(person("p"), digest("other"))).code == (
+        assert harness.submit(sender, offer).code == "handover.not_party"
+    assert harness.submit("gateway-a", offer) == OK
+    assert harness.submit("admin-w", vote("p")).code == "handover.not_accepted"
+    assert harness.submit("gateway-a", accept).code == "handover.not_party"
+    assert harness.submit("gateway-b", HandoverAccept(person("p"), digest("other"))).code == (
         "handover.missing"
     )
-    assert world.submit("gateway-b", accept) == OK
-    assert world.submit("admin-a", OrganizationRekey(OTHER_KEY, 0)) == OK
-    assert world.submit("admin-w", vote("p")).code == "handover.missing"
-    assert world.submit("gateway-a", offer).code == "handover.other_key"
-    assert world.submit("gateway-a", HandoverOffer(person("p"), OTHER_KEY, sealed)) == OK
-    assert world.submit("admin-w", vote("p")).code == "handover.not_accepted"
-    assert world.submit("gateway-b", accept) == OK
-    assert world.submit("admin-w", vote("p")) == OK
-    assert queries.predecessors(world.state, "hospital-b") == ("hospital-a",)
-    assert world.submit("gateway-b", accept).code == "proposal.ended"
+    assert harness.submit("gateway-b", accept) == OK
+    assert harness.submit("admin-a", OrganizationRekey(OTHER_KEY, 0)) == OK
+    assert harness.submit("admin-w", vote("p")).code == "handover.missing"
+    assert harness.submit("gateway-a", offer).code == "handover.other_key"
+    assert harness.submit("gateway-a", HandoverOffer(person("p"), OTHER_KEY, sealed)) == OK
+    assert harness.submit("admin-w", vote("p")).code == "handover.not_accepted"
+    assert harness.submit("gateway-b", accept) == OK
+    assert harness.submit("admin-w", vote("p")) == OK
+    assert queries.predecessors(harness.state, "hospital-b") == ("hospital-a",)
+    assert harness.submit("gateway-b", accept).code == "proposal.ended"
 
 
-def test_a_suspended_member_can_still_hand_its_keys_over(unseated: World) -> None:
+def test_a_suspended_member_can_still_hand_its_keys_over(unseated: Harness) -> None:
     unseated.suspend(organization_owner("hospital-a"))
     leave(unseated, "hospital-a", "hospital-b")
     assert queries.predecessors(unseated.state, "hospital-b") == ("hospital-a",)
 
 
-def test_nobody_becomes_a_successor_against_their_will(unseated: World) -> None:
-    world = unseated
+def test_nobody_becomes_a_successor_against_their_will(unseated: Harness) -> None:
+    harness = unseated
     assert (
-        decide(world, joining("join", card_of("clinic-c")), list(ADMINISTRATORS.values())[:3]) == OK
+        decide(harness, joining("join", card_of("clinic-c")), list(ADMINISTRATORS.values())[:3])
+        == OK
     )
-    assert world.submit("admin-r", departure("p", "hospital-a", "clinic-c")) == OK
-    hand_over(world, person("p"), "hospital-a", "clinic-c")
-    codes = [world.submit(each, vote("p")).code for each in STAYING]
+    assert harness.submit("admin-r", departure("p", "hospital-a", "clinic-c")) == OK
+    hand_over(harness, person("p"), "hospital-a", "clinic-c")
+    codes = [harness.submit(each, vote("p")).code for each in STAYING]
     assert codes == ["ok", "ok", "successor.not_agreed"]
-    assert world.submit("clinic-c admin", vote("p", "against")) == OK
-    assert status(world, "p") == "declined"
+    assert harness.submit("clinic-c admin", vote("p", "against")) == OK
+    assert status(harness, "p") == "declined"
 
 
 def test_nothing_is_written_under_a_key_that_a_former_member_may_have() -> None:
-    world = World()
-    world.register("anna", "doctor-b")
-    leave(world, "hospital-a")
+    harness = Harness()
+    harness.register("anna", "doctor-b")
+    leave(harness, "hospital-a")
 
     def write(name: str, epoch: int) -> str:
         record = RecordPut(record_of("anna", name), GENERAL, epoch, digest(name), digest("c"))
-        return world.submit("doctor-b", record).code
+        return harness.submit("doctor-b", record).code
 
     assert write("old", 0) == "category.epoch_not_current"
-    assert world.submit("doctor-b", CategoryRotate(person("anna"), GENERAL, 1, digest("s"))) == OK
+    assert harness.submit("doctor-b", CategoryRotate(person("anna"), GENERAL, 1, digest("s"))) == OK
     assert write("new", 1) == "ok"
     # That epoch may have been sealed before the vote.
-    world.pass_time(world.parameters.validity_ms_max)
+    harness.pass_time(harness.parameters.validity_ms_max)
     assert write("later", 1) == "category.epoch_not_current"
 
 
@@ -289,129 +292,135 @@ NEW_PHONE = key("new phone")
 
 
 @pytest.fixture
-def cared_for() -> World:
+def cared_for() -> Harness:
     """Anna has a record at hospital A, and there is a clinic with a privacy officer."""
-    world = World()
-    world.register("anna")
-    assert world.submit("doctor-a", put(X_RAY)) == OK
-    agree(world, joining("join", card_of("clinic-c")), "clinic-c")
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("doctor-a", put(X_RAY)) == OK
+    agree(harness, joining("join", card_of("clinic-c")), "clinic-c")
     officer = PrincipalEnrol(person("auditor-c"), "auditor", key("auditor-c").public, ENCRYPTION)
-    assert world.submit("clinic-c admin", officer) == OK
-    return world
+    assert harness.submit("clinic-c admin", officer) == OK
+    return harness
 
 
 def test_only_the_last_successor_gives_out_keys_and_only_for_a_logged_access(
-    cared_for: World,
+    cared_for: Harness,
 ) -> None:
-    world, read = cared_for, access("read", X_RAY, cited=CONSENT)
-    leave(world, "hospital-a", "hospital-b")
-    assert not decision(world, "doctor-b", X_RAY).permit, "a successor is not the author"
-    assert world.submit("anna", grant(CONSENT)) == OK
-    assert world.submit("doctor-b", read) == OK
-    given = KeyInherited("hospital-a", release(logged(world, read)))
+    harness, read = cared_for, access("read", X_RAY, cited=CONSENT)
+    leave(harness, "hospital-a", "hospital-b")
+    assert not decision(harness, "doctor-b", X_RAY).permit, "a successor is not the author"
+    assert harness.submit("anna", grant(CONSENT)) == OK
+    assert harness.submit("doctor-b", read) == OK
+    given = KeyInherited("hospital-a", release(logged(harness, read)))
     for sender in ("clinic-c service", "anna"):
-        assert world.submit(sender, given).code == "successor.other"
-    unlogged = KeyInherited("hospital-a", release(logged(world, access("other", X_RAY))))
-    assert world.submit("gateway-b", unlogged) == Result(
+        assert harness.submit(sender, given).code == "successor.other"
+    unlogged = KeyInherited("hospital-a", release(logged(harness, access("other", X_RAY))))
+    assert harness.submit("gateway-b", unlogged) == Result(
         "access.unknown", "actions[0].action.access"
     )
-    assert world.submit("gateway-b", given) == OK
-    leave(world, "hospital-b", "clinic-c")
-    assert world.submit("clinic-c service", given).code == "access.basis_not_in_force"
+    assert harness.submit("gateway-b", given) == OK
+    leave(harness, "hospital-b", "clinic-c")
+    assert harness.submit("clinic-c service", given).code == "access.basis_not_in_force"
 
 
-def test_patients_go_on_but_permit_a_former_member_nothing(cared_for: World) -> None:
-    world = cared_for
-    assert world.submit("anna", grant(CONSENT)) == OK
-    leave(world, "hospital-a")
-    leave(world, "hospital-b")
-    assert not decision(world, "doctor-b", X_RAY).permit
+def test_patients_go_on_but_permit_a_former_member_nothing(cared_for: Harness) -> None:
+    harness = cared_for
+    assert harness.submit("anna", grant(CONSENT)) == OK
+    leave(harness, "hospital-a")
+    leave(harness, "hospital-b")
+    assert not decision(harness, "doctor-b", X_RAY).permit
     for grantee in ("hospital-b", "doctor-b"):
-        assert world.submit("anna", grant(consent_of("anna", grantee, "again"))) == Result(
+        assert harness.submit("anna", grant(consent_of("anna", grantee, "again"))) == Result(
             "organization.former", "actions[0].consent"
         )
-    assert world.submit("anna", revoke(CONSENT)) == OK
-    assert decision(world, "anna", X_RAY).permit
+    assert harness.submit("anna", revoke(CONSENT)) == OK
+    assert decision(harness, "anna", X_RAY).permit
 
 
 @pytest.mark.parametrize(
     ("successor", "stewards"), [("clinic-c", ["clinic-c"]), (None, ["hospital-b", "clinic-c"])]
 )
 def test_erasures_and_holds_pass_to_the_successor_or_to_all_who_treat(
-    cared_for: World, successor: str | None, stewards: list[str]
+    cared_for: Harness, successor: str | None, stewards: list[str]
 ) -> None:
-    world, asked = cared_for, erasure(record=X_RAY)
-    assert world.submit("anna", asked) == OK
-    assert world.submit("admin-a", hold()) == OK
-    leave(world, "hospital-a", successor)
+    harness, asked = cared_for, erasure(record=X_RAY)
+    assert harness.submit("anna", asked) == OK
+    assert harness.submit("admin-a", hold()) == OK
+    leave(harness, "hospital-a", successor)
     others = ("hospital-b", "clinic-c", "wholesaler")
     for listing in (task_queries.erasures_open, task_queries.holds_open):
-        assert [each for each in others if listing(world.state, each, 9)] == stewards
-    assert may_know_of(world.state, person("auditor-c"), ANNA, world.timestamp_ms)
+        assert [each for each in others if listing(harness.state, each, 9)] == stewards
+    assert may_know_of(harness.state, person("auditor-c"), ANNA, harness.timestamp_ms)
     for action in (HoldRelease(hold().hold), ErasureApprove(asked.erasure)):
-        assert not world.submit("admin-b" if successor else "admin-w", action).ok
-        assert world.submit("auditor-c", action) == OK
-    assert task_queries.erasures_open(world.state, "clinic-c", 9) == ()
-    assert task_queries.holds_open(world.state, "clinic-c", 9) == ()
+        assert not harness.submit("admin-b" if successor else "admin-w", action).ok
+        assert harness.submit("auditor-c", action) == OK
+    assert task_queries.erasures_open(harness.state, "clinic-c", 9) == ()
+    assert task_queries.holds_open(harness.state, "clinic-c", 9) == ()
 
 
 @pytest.mark.parametrize("successor", ["clinic-c", "hospital-b", None])
 def test_open_cases_find_a_judge_who_is_not_the_accused(
-    cared_for: World, successor: str | None
+    cared_for: Harness, successor: str | None
 ) -> None:
-    world, read, opened = cared_for, access("read", X_RAY, cited=CONSENT), emergency("crash")
-    assert world.submit("anna", grant(CONSENT)) == OK
-    assert world.submit("doctor-b", read) == OK
-    disputed = logged(world, read)
-    assert world.submit("anna", AccessDispute(disputed, None)) == OK
-    assert world.submit("doctor-b", opened) == OK
-    assert world.submit("doctor-b", EmergencyClose(opened.emergency)) == OK
-    leave(world, "hospital-a", successor)
+    harness, read, opened = cared_for, access("read", X_RAY, cited=CONSENT), emergency("crash")
+    assert harness.submit("anna", grant(CONSENT)) == OK
+    assert harness.submit("doctor-b", read) == OK
+    disputed = logged(harness, read)
+    assert harness.submit("anna", AccessDispute(disputed, None)) == OK
+    assert harness.submit("doctor-b", opened) == OK
+    assert harness.submit("doctor-b", EmergencyClose(opened.emergency)) == OK
+    leave(harness, "hospital-a", successor)
     others = ("hospital-b", "clinic-c", "regulator", "wholesaler")
     judges = ["clinic-c"] if successor == "clinic-c" else ["clinic-c", "regulator"]
     for listing in (task_queries.reviews_due, task_queries.disputes_open):
-        assert [each for each in others if listing(world.state, each, 9)] == judges
-    assert may_know_of(world.state, person("auditor-c"), ANNA, world.timestamp_ms)
+        assert [each for each in others if listing(harness.state, each, 9)] == judges
+    assert may_know_of(harness.state, person("auditor-c"), ANNA, harness.timestamp_ms)
     for action in (
         EmergencyReview(opened.emergency, "justified", None),
         AccessResolve(disputed, "justified", None),
     ):
-        assert not world.submit("auditor-b", action).ok
-        assert world.submit("auditor-c", action) == OK
-    assert task_queries.reviews_due(world.state, "clinic-c", 9) == ()
-    assert task_queries.disputes_open(world.state, "clinic-c", 9) == ()
+        assert not harness.submit("auditor-b", action).ok
+        assert harness.submit("auditor-c", action) == OK
+    assert task_queries.reviews_due(harness.state, "clinic-c", 9) == ()
+    assert task_queries.disputes_open(harness.state, "clinic-c", 9) == ()
 
 
-def test_the_successor_completes_and_opens_recoveries_and_merges_patients(cared_for: World) -> None:
-    world, signs = cared_for, [("anna", NEW_PHONE)]
+def test_the_successor_completes_and_opens_recoveries_and_merges_patients(
+    cared_for: Harness,
+) -> None:
+    harness, signs = cared_for, [("anna", NEW_PHONE)]
     opening = RecoveryOpen(ANNA, NEW_PHONE.public, OTHER_KEY)
 
     def due() -> int:
-        world.pass_time(world.parameters.recovery_wait_ms)
-        return len(recoveries.due(world.state, "hospital-b", world.next_block.timestamp_ms, 9))
+        harness.pass_time(harness.parameters.recovery_wait_ms)
+        return len(recoveries.due(harness.state, "hospital-b", harness.next_block.timestamp_ms, 9))
 
-    assert world.submit("doctor-a", opening, approvals=signs) == OK
-    leave(world, "hospital-a", "hospital-b")
+    assert harness.submit("doctor-a", opening, approvals=signs) == OK
+    leave(harness, "hospital-a", "hospital-b")
     assert due() == 1
-    assert world.submit("clinic-c admin", opening, approvals=signs).code == "recovery.not_hospital"
-    assert world.submit("doctor-b", opening, approvals=signs) == OK
+    assert (
+        harness.submit("clinic-c admin", opening, approvals=signs).code == "recovery.not_hospital"
+    )
+    assert harness.submit("doctor-b", opening, approvals=signs) == OK
     assert due() == 1, "it replaces the earlier one"
-    assert world.submit("gateway-b", RecoveryComplete(ANNA, NEW_PHONE.public)) == OK
+    assert harness.submit("gateway-b", RecoveryComplete(ANNA, NEW_PHONE.public)) == OK
     assert due() == 0
-    world.register("anna again", "doctor-b")
+    harness.register("anna again", "doctor-b")
     merge = PatientMerge(ANNA, person("anna again"), person("doctor-b"))
-    assert world.submit("doctor-b", merge) == OK
+    assert harness.submit("doctor-b", merge) == OK
 
 
-def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(cared_for: World) -> None:
-    world, asked = cared_for, erasure(record=X_RAY)
-    assert world.submit("anna", asked) == OK
-    assert world.submit("admin-a", ErasureApprove(asked.erasure)) == OK
-    assert world.submit("gateway-a", ErasureAttest(asked.erasure)) == OK
-    agree(world, joining("later", card_of("clinic-d")), "clinic-d")
-    leave(world, "hospital-a")
-    leave(world, "wholesaler")
-    listed = patient_queries.attestations(world.state, asked.erasure)
+def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(
+    cared_for: Harness,
+) -> None:
+    harness, asked = cared_for, erasure(record=X_RAY)
+    assert harness.submit("anna", asked) == OK
+    assert harness.submit("admin-a", ErasureApprove(asked.erasure)) == OK
+    assert harness.submit("gateway-a", ErasureAttest(asked.erasure)) == OK
+    agree(harness, joining("later", card_of("clinic-d")), "clinic-d")
+    leave(harness, "hospital-a")
+    leave(harness, "wholesaler")
+    listed = patient_queries.attestations(harness.state, asked.erasure)
     assert [(name, said is not None) for name, said in listed] == [
         ("clinic-c", False),
         ("hospital-a", True),
@@ -423,16 +432,16 @@ def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(cared_
 
 
 @pytest.fixture
-def sold() -> SupplyWorld:
+def sold() -> SupplyHarness:
     """The hospital has the maker's only pack, and has asked about it."""
-    chain = SupplyWorld()
+    chain = SupplyHarness()
     assert chain.commission("maker", pack("1")).ok
     sold_to(chain, "hospital", pack("1"))
     assert chain.submit("hospital-nurse", question(pack("1"))) == OK
     return chain
 
 
-def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: SupplyWorld) -> None:
+def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: SupplyHarness) -> None:
     leave(sold, "maker")
     rotated = CategoryRotate(organization_owner("hospital"), GENERAL, 1, digest("seals"))
     assert sold.submit("hospital-service", rotated) == OK
@@ -446,7 +455,7 @@ def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: Supply
     assert sold.submit("regulator-admin", recall(lot())) == OK
 
 
-def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyWorld) -> None:
+def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyHarness) -> None:
     assert sold.submit("maker-admin", recall(lot()), quarantine(pack("1"))) == OK
     leave(sold, "maker", "rival")
     assert len(verifications_open(sold.state, "rival", 9)) == 1
@@ -461,7 +470,7 @@ def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyWo
     assert verifications_open(sold.state, "rival", 9) == ()
 
 
-def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: SupplyWorld) -> None:
+def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: SupplyHarness) -> None:
     assert sold.dispense("hospital", pack("1")).ok
     leave(sold, "hospital")
     assert sold.submit("maker-admin", recall(lot())) == OK
@@ -470,9 +479,9 @@ def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: Supply
 
 
 def test_the_hold_of_a_regulator_that_has_left_passes_to_the_patients_hospital() -> None:
-    world = World()
-    world.register("anna")
-    assert world.submit("admin-r", hold()) == OK
-    leave(world, "regulator")
-    assert world.submit("admin-b", HoldRelease(hold().hold)).code == "hold.not_permitted"
-    assert world.submit("admin-a", HoldRelease(hold().hold)) == OK
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("admin-r", hold()) == OK
+    leave(harness, "regulator")
+    assert harness.submit("admin-b", HoldRelease(hold().hold)).code == "hold.not_permitted"
+    assert harness.submit("admin-a", HoldRelease(hold().hold)) == OK

@@ -17,10 +17,10 @@ from ledger.rules import RULES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
-from tests.ledger.harness import World, digest
+from tests.ledger.harness import Harness, digest
 from tests.ledger.supply.harness import (
     COLD,
-    SupplyWorld,
+    SupplyHarness,
     groups,
     lot,
     pack,
@@ -118,19 +118,19 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setattr(DecodedState, "read", watch(DecodedState.read))
     monkeypatch.setattr(Overlay, "write", watch(Overlay.write))
-    care = World()
-    for block in a_year_of_care(World()):
+    care = Harness()
+    for block in a_year_of_care(Harness()):
         care.commit(*block)
     local_log(care.state, "hospital-a")
-    a_year_of_goods(SupplyWorld())
-    changing = World()
+    a_year_of_goods(SupplyHarness())
+    changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
-    assert decide(World(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
+    assert decide(Harness(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
     assert seen == {prefix: {entry} for prefix, _, entry, _ in table("State")}
 
 
-def a_year_of_goods(chain: SupplyWorld) -> None:
+def a_year_of_goods(chain: SupplyHarness) -> None:
     """Goods that leave an entry of every kind."""
     one, two = pack("1", COLD), pack("2", COLD)
     bulk = quantities((lot("bulk", COLD), 5, 0, "KGM"))

@@ -32,7 +32,7 @@ from ledger.schema.record import (
     scope_key,
 )
 from ledger.state import decoded
-from tests.ledger import harness
+from tests.ledger import harness as harness_module
 from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
@@ -57,7 +57,7 @@ from tests.ledger.consent_harness import (
 from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
-    World,
+    Harness,
     digest,
     key,
     opening,
@@ -74,66 +74,66 @@ APPROVAL, ATTESTATION = ErasureApprove(CASE), ErasureAttest(CASE)
 
 
 @pytest.fixture
-def world() -> World:
+def harness() -> Harness:
     """Anna has a record of two versions and an image, each in its category."""
-    world = World()
-    world.register("anna")
-    world.submit("doctor-a", put(RECORD, "x-ray"), amendment(2))
-    world.submit("doctor-a", opening(ANNA, IMAGING), put(SCAN, "scan", IMAGING))
-    return world
+    harness = Harness()
+    harness.register("anna")
+    harness.submit("doctor-a", put(RECORD, "x-ray"), amendment(2))
+    harness.submit("doctor-a", opening(ANNA, IMAGING), put(SCAN, "scan", IMAGING))
+    return harness
 
 
 def amendment(version: int, record: bytes = RECORD, content: str = "amended") -> RecordAmend:
     return RecordAmend(record, version, GENERAL, 0, digest(content), digest("k"))
 
 
-def erase(world: World, **scope: bytes) -> None:
-    assert world.submit("anna", erasure(**scope)) == OK
-    assert world.submit("admin-a", APPROVAL) == OK
-    entry = queries.erasure(world.state, CASE)
+def erase(harness: Harness, **scope: bytes) -> None:
+    assert harness.submit("anna", erasure(**scope)) == OK
+    assert harness.submit("admin-a", APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert entry.status == "erased"
 
 
 def test_a_patient_is_refused_under_a_hold_then_erased_and_every_member_attests(
-    world: World,
+    harness: Harness,
 ) -> None:
-    assert world.submit("admin-r", hold()) == OK
-    assert world.submit("anna", erasure()) == Result("erasure.on_hold", "actions[0].erasure")
-    assert world.submit("admin-r", HoldRelease(case_of("anna", "hold"))) == OK
-    assert world.submit("anna", erasure()) == OK
-    assert world.submit("gateway-a", ATTESTATION) == Result(
+    assert harness.submit("admin-r", hold()) == OK
+    assert harness.submit("anna", erasure()) == Result("erasure.on_hold", "actions[0].erasure")
+    assert harness.submit("admin-r", HoldRelease(case_of("anna", "hold"))) == OK
+    assert harness.submit("anna", erasure()) == OK
+    assert harness.submit("gateway-a", ATTESTATION) == Result(
         "erasure.not_erased", "actions[0].erasure"
     )
-    assert queries.erased_hashes(world.state, CASE, limit=99) == ()
-    assert world.submit("admin-a", APPROVAL) == OK
-    ((_, entry),) = queries.erasures_of(world.state, ANNA, limit=9)
+    assert queries.erased_hashes(harness.state, CASE, limit=99) == ()
+    assert harness.submit("admin-a", APPROVAL) == OK
+    ((_, entry),) = queries.erasures_of(harness.state, ANNA, limit=9)
     assert (entry.status, entry.approved_by) == ("erased", "hospital-a")
-    hashes = queries.erased_hashes(world.state, CASE, limit=99)
+    hashes = queries.erased_hashes(harness.state, CASE, limit=99)
     # The hold's sealed reason is among them.
     expected = ("x-ray", "amended", "scan", "seals anna", "seals", "court order anna hold")
     assert hashes == tuple(sorted(digest(each) for each in expected))
     assert entry.hashes == len(hashes)
-    assert queries.erased_hashes(world.state, CASE, limit=2) == hashes[:2]
-    assert queries.erased_hashes(world.state, CASE, limit=9, after=hashes[1]) == hashes[2:]
+    assert queries.erased_hashes(harness.state, CASE, limit=2) == hashes[:2]
+    assert queries.erased_hashes(harness.state, CASE, limit=9, after=hashes[1]) == hashes[2:]
 
-    storing = [member for member, _ in queries.attestations(world.state, CASE)]
+    storing = [member for member, _ in queries.attestations(harness.state, CASE)]
     assert storing == ["hospital-a", "hospital-b", "wholesaler"]
-    assert world.submit("gateway-a", ATTESTATION) == OK
-    assert world.submit("admin-b", ATTESTATION) == OK
+    assert harness.submit("gateway-a", ATTESTATION) == OK
+    assert harness.submit("admin-b", ATTESTATION) == OK
     assert [
-        member for member, found in queries.attestations(world.state, CASE) if found is None
+        member for member, found in queries.attestations(harness.state, CASE) if found is None
     ] == ["wholesaler"]
-    assert world.submit("gateway-w", ATTESTATION) == OK
-    assert all(found for _, found in queries.attestations(world.state, CASE))
+    assert harness.submit("gateway-w", ATTESTATION) == OK
+    assert all(found for _, found in queries.attestations(harness.state, CASE))
 
 
-def test_nothing_touches_an_erased_patient(world: World) -> None:
-    world.submit("anna", grant(FOR_B))
+def test_nothing_touches_an_erased_patient(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B))
     claim = access("read", RECORD, cited=FOR_B)
-    world.submit("doctor-b", claim, plan("knee"))
-    at = logged(world, claim)
-    erase(world)
+    harness.submit("doctor-b", claim, plan("knee"))
+    at = logged(harness, claim)
+    erase(harness)
     standing = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
     other = consent_of("anna", "hospital-b", "other")
     for sender, action in (
@@ -154,234 +154,240 @@ def test_nothing_touches_an_erased_patient(world: World) -> None:
         ("anna", erasure("again")),
         ("admin-a", hold()),
     ):
-        assert world.submit(sender, action).code == "scope.erased", action
-    assert decision(world, "doctor-a", RECORD).why == "scope.erased"
-    assert decision(world, "anna", everything()).why == "scope.erased"
-    assert world.submit("anna", AccessDispute(at, None)) == OK, "the chain's own log stays"
+        assert harness.submit(sender, action).code == "scope.erased", action
+    assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
+    assert decision(harness, "anna", everything()).why == "scope.erased"
+    assert harness.submit("anna", AccessDispute(at, None)) == OK, "the chain's own log stays"
 
 
-def test_the_first_erased_hash_of_a_chain_is_refused_in_the_same_block(world: World) -> None:
-    world.register("ben")
-    assert world.submit("anna", erasure()) == OK
-    again = world.prepared("doctor-a", put(record_of("ben", "scan"), "scan"))
-    assert world.commit(world.prepared("admin-a", APPROVAL), again).results == (
+def test_the_first_erased_hash_of_a_chain_is_refused_in_the_same_block(harness: Harness) -> None:
+    harness.register("ben")
+    assert harness.submit("anna", erasure()) == OK
+    again = harness.prepared("doctor-a", put(record_of("ben", "scan"), "scan"))
+    assert harness.commit(harness.prepared("admin-a", APPROVAL), again).results == (
         OK,
         Result("attachment.erased", "attachments[0].hash"),
     )
 
 
-def test_an_erased_hash_is_never_named_again(world: World) -> None:
-    world.register("ben")
-    erase(world)
+def test_an_erased_hash_is_never_named_again(harness: Harness) -> None:
+    harness.register("ben")
+    erase(harness)
     for content in ("x-ray", "amended", "scan"):
-        assert world.submit("doctor-a", put(record_of("ben", content), content)) == Result(
+        assert harness.submit("doctor-a", put(record_of("ben", content), content)) == Result(
             "attachment.erased", "attachments[0].hash"
         )
-        assert queries.is_erased(world.state, digest(content))
+        assert queries.is_erased(harness.state, digest(content))
     fine, erased = put(record_of("ben", "a"), "fine"), put(record_of("ben", "b"), "scan")
-    assert world.submit("doctor-a", fine, erased).field == "attachments[1].hash"
-    assert world.submit("doctor-a", fine) == OK
+    assert harness.submit("doctor-a", fine, erased).field == "attachments[1].hash"
+    assert harness.submit("doctor-a", fine) == OK
 
 
-def test_a_category_is_erased_and_the_others_stay(world: World) -> None:
-    erase(world, category=IMAGING)
-    assert queries.erased_hashes(world.state, CASE, limit=9) == tuple(
+def test_a_category_is_erased_and_the_others_stay(harness: Harness) -> None:
+    erase(harness, category=IMAGING)
+    assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
         sorted((digest("scan"), digest("seals")))
     )
-    assert decision(world, "doctor-a", SCAN).why == "scope.erased"
-    assert decision(world, "doctor-a", RECORD).permit
+    assert decision(harness, "doctor-a", SCAN).why == "scope.erased"
+    assert decision(harness, "doctor-a", RECORD).permit
     reopened = CategoryOpen(ANNA, IMAGING, digest("other seals"))
-    assert world.submit("doctor-b", reopened).code == "scope.erased"
-    assert world.submit("anna", grant(FOR_B, categories=[IMAGING])).code == "scope.erased"
+    assert harness.submit("doctor-b", reopened).code == "scope.erased"
+    assert harness.submit("anna", grant(FOR_B, categories=[IMAGING])).code == "scope.erased"
     into = RecordPut(record_of("anna", "n"), IMAGING, 0, digest("n"), digest("k"))
-    assert world.submit("doctor-a", into).code == "scope.erased"
+    assert harness.submit("doctor-a", into).code == "scope.erased"
     out_of = RecordAmend(SCAN, 2, GENERAL, 0, digest("moved"), digest("k"))
-    assert world.submit("doctor-a", out_of) == Result("scope.erased", "actions[0].record")
-    assert world.submit("anna", grant(FOR_B)) == OK
-    assert decision(world, "doctor-b", RECORD).permit
-    assert not decision(world, "doctor-b", SCAN).permit
-    assert world.submit("doctor-a", amendment(3, content="newest")) == OK
+    assert harness.submit("doctor-a", out_of) == Result("scope.erased", "actions[0].record")
+    assert harness.submit("anna", grant(FOR_B)) == OK
+    assert decision(harness, "doctor-b", RECORD).permit
+    assert not decision(harness, "doctor-b", SCAN).permit
+    assert harness.submit("doctor-a", amendment(3, content="newest")) == OK
 
 
-def test_a_record_is_erased_with_all_its_versions_and_the_others_stay(world: World) -> None:
+def test_a_record_is_erased_with_all_its_versions_and_the_others_stay(harness: Harness) -> None:
     other = record_of("anna", "other")
-    world.submit("doctor-a", put(other, "other"))
-    erase(world, record=RECORD)
-    assert queries.erased_hashes(world.state, CASE, limit=9) == tuple(
+    harness.submit("doctor-a", put(other, "other"))
+    erase(harness, record=RECORD)
+    assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
         sorted((digest("x-ray"), digest("amended")))
     )
-    assert decision(world, "doctor-a", RECORD).why == "scope.erased"
-    assert decision(world, "doctor-a", other).permit
+    assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
+    assert decision(harness, "doctor-a", other).permit
     for action in (amendment(3, content="newest"), RecordRetract(RECORD, 3)):
-        assert world.submit("doctor-a", action) == Result("scope.erased", "actions[0].record")
+        assert harness.submit("doctor-a", action) == Result("scope.erased", "actions[0].record")
     claim = access("own", RECORD, actor="doctor-a", basis="author")
-    assert world.submit("doctor-a", claim).code == "scope.erased"
-    assert world.submit("anna", erasure("again", record=RECORD)) == Result(
+    assert harness.submit("doctor-a", claim).code == "scope.erased"
+    assert harness.submit("anna", erasure("again", record=RECORD)) == Result(
         "scope.erased", "actions[0].record"
     )
-    assert world.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
+    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
 
 
-def test_an_erased_emergency_summary_opens_no_more(world: World) -> None:
-    world.submit("doctor-a", opening(ANNA, SUMMARY))
-    world.submit("doctor-b", emergency("crash"))
-    erase(world, category=SUMMARY)
-    assert decision(world, "doctor-b", everything(category=SUMMARY), "ETREAT").why == "scope.erased"
-    world.pass_time(DAY_MS)
-    assert world.submit("doctor-b", emergency("again")).code == "scope.erased"
+def test_an_erased_emergency_summary_opens_no_more(harness: Harness) -> None:
+    harness.submit("doctor-a", opening(ANNA, SUMMARY))
+    harness.submit("doctor-b", emergency("crash"))
+    erase(harness, category=SUMMARY)
+    assert (
+        decision(harness, "doctor-b", everything(category=SUMMARY), "ETREAT").why == "scope.erased"
+    )
+    harness.pass_time(DAY_MS)
+    assert harness.submit("doctor-b", emergency("again")).code == "scope.erased"
 
 
-def test_released_and_earlier_sealed_keys_are_erased_too(world: World) -> None:
-    world.submit("anna", grant(FOR_B))
+def test_released_and_earlier_sealed_keys_are_erased_too(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B))
     claim = access("read", RECORD, cited=FOR_B)
-    world.submit("doctor-b", claim)
-    world.submit("gateway-a", release(logged(world, claim)))
-    world.submit("gateway-a", rotation(1), rotation(2))
-    erase(world, category=GENERAL)
+    harness.submit("doctor-b", claim)
+    harness.submit("gateway-a", release(logged(harness, claim)))
+    harness.submit("gateway-a", rotation(1), rotation(2))
+    erase(harness, category=GENERAL)
     expected = ("seals of epoch 1", "seals of epoch 2", "seals anna", "sealed to reader")
     assert {digest(each) for each in expected} < set(
-        queries.erased_hashes(world.state, CASE, limit=99)
+        queries.erased_hashes(harness.state, CASE, limit=99)
     )
 
 
-def test_a_large_scope_takes_several_steps_and_is_closed_from_the_first(world: World) -> None:
+def test_a_large_scope_takes_several_steps_and_is_closed_from_the_first(harness: Harness) -> None:
     many = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
-    world.submit("doctor-a", *many)
-    world.submit("anna", erasure())
-    assert world.submit("admin-a", APPROVAL) == OK
-    entry = queries.erasure(world.state, CASE)
+    harness.submit("doctor-a", *many)
+    harness.submit("anna", erasure())
+    assert harness.submit("admin-a", APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert (entry.status, entry.hashes) == ("burying", STEP_HASHES_MAX)
-    assert world.submit("doctor-a", put(record_of("anna", "late"), "late")).code == "scope.erased"
-    assert world.submit("admin-r", hold()).code == "scope.erased"
-    assert world.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
-    assert world.submit("admin-r", *[APPROVAL] * 4) == OK
-    entry = queries.erasure(world.state, CASE)
+    assert harness.submit("doctor-a", put(record_of("anna", "late"), "late")).code == "scope.erased"
+    assert harness.submit("admin-r", hold()).code == "scope.erased"
+    assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
+    assert harness.submit("admin-r", *[APPROVAL] * 4) == OK
+    entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert (entry.status, entry.hashes) == ("erased", 305)
     assert entry.approved_by == "hospital-a"
-    assert len(queries.erased_hashes(world.state, CASE, limit=999)) == 305
-    assert all(queries.is_erased(world.state, digest(str(number))) for number in range(300))
+    assert len(queries.erased_hashes(harness.state, CASE, limit=999)) == 305
+    assert all(queries.is_erased(harness.state, digest(str(number))) for number in range(300))
 
 
-def test_what_the_same_block_still_wrote_is_erased_as_well(world: World) -> None:
-    world.submit("anna", erasure())
-    results = world.commit(
-        world.prepared("doctor-a", put(record_of("anna", "late"), "late")),
-        world.prepared("admin-a", APPROVAL),
+def test_what_the_same_block_still_wrote_is_erased_as_well(harness: Harness) -> None:
+    harness.submit("anna", erasure())
+    results = harness.commit(
+        harness.prepared("doctor-a", put(record_of("anna", "late"), "late")),
+        harness.prepared("admin-a", APPROVAL),
     ).results
     assert results == (OK, OK)
-    assert digest("late") in queries.erased_hashes(world.state, CASE, limit=99)
-    assert queries.is_erased(world.state, digest("late"))
+    assert digest("late") in queries.erased_hashes(harness.state, CASE, limit=99)
+    assert queries.is_erased(harness.state, digest("late"))
 
 
-def test_retention_refuses_what_an_organisation_wrote_and_not_self_reports(world: World) -> None:
-    world.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
-    world.obey(Policies(retention_ms=DAY_MS))
-    world.submit("anna", erasure())
-    before = dict(world.state.entries)
-    assert world.submit("admin-a", APPROVAL) == Result(
+def test_retention_refuses_what_an_organization_wrote_and_not_self_reports(
+    harness: Harness,
+) -> None:
+    harness.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
+    harness.obey(Policies(retention_ms=DAY_MS))
+    harness.submit("anna", erasure())
+    before = dict(harness.state.entries)
+    assert harness.submit("admin-a", APPROVAL) == Result(
         "erasure.retention_unmet", "actions[0].erasure"
     )
-    assert world.state.entries == before
+    assert harness.state.entries == before
     dizzy = case_of("anna", "dizzy")
-    assert world.submit("anna", erasure("dizzy", record=record_of("anna", "dizzy"))) == OK
-    assert world.submit("admin-a", ErasureApprove(dizzy), ErasureApprove(dizzy)) == OK
-    world.pass_time(DAY_MS)
-    assert world.submit("admin-a", APPROVAL, APPROVAL) == OK
-    entry = queries.erasure(world.state, CASE)
+    assert harness.submit("anna", erasure("dizzy", record=record_of("anna", "dizzy"))) == OK
+    assert harness.submit("admin-a", ErasureApprove(dizzy), ErasureApprove(dizzy)) == OK
+    harness.pass_time(DAY_MS)
+    assert harness.submit("admin-a", APPROVAL, APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert entry.status == "erased"
 
 
 @pytest.mark.parametrize("category", [None, GENERAL])
 def test_retention_found_in_a_later_step_opens_the_scope_again(
-    world: World, category: bytes | None
+    harness: Harness, category: bytes | None
 ) -> None:
-    world.obey(Policies(retention_ms=DAY_MS))
+    harness.obey(Policies(retention_ms=DAY_MS))
     many = [put(record_of("anna", str(number)), str(number)) for number in range(400)]
-    world.submit("doctor-a", *many)
+    harness.submit("doctor-a", *many)
     last = max(each.record for each in many)
-    world.pass_time(DAY_MS)
+    harness.pass_time(DAY_MS)
     version = 3 if last == RECORD else 2
-    world.submit("doctor-a", amendment(version, last, "young"))
-    world.submit("anna", erasure(category=category))
-    assert world.submit("admin-a", APPROVAL) == OK
-    assert world.submit("doctor-a", put(record_of("anna", "n"), "n")).code == "scope.erased"
-    assert world.submit("admin-a", APPROVAL) == OK
-    entry = queries.erasure(world.state, CASE)
+    harness.submit("doctor-a", amendment(version, last, "young"))
+    harness.submit("anna", erasure(category=category))
+    assert harness.submit("admin-a", APPROVAL) == OK
+    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")).code == "scope.erased"
+    assert harness.submit("admin-a", APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert (entry.status, entry.hashes) == ("refused", 0)
-    assert world.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
-    assert world.submit("admin-a", APPROVAL).code == "erasure.not_pending"
-    assert world.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
+    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.not_pending"
+    assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
 
 
-def test_who_asks_for_an_erasure(world: World) -> None:
+def test_who_asks_for_an_erasure(harness: Harness) -> None:
     for stranger in ("doctor-a", "admin-a", "guardian-a"):
-        assert world.submit(stranger, erasure()).code == "patient.not_sender"
+        assert harness.submit(stranger, erasure()).code == "patient.not_sender"
     cosigned = [("carol", key("carol"))]
     scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
-    world.submit("anna", scope, approvals=cosigned)
+    harness.submit("anna", scope, approvals=cosigned)
     for beyond in (erasure(), erasure(category=GENERAL), erasure(record=RECORD)):
-        assert world.submit("carol", beyond).code == "proxy.beyond_scope"
-    assert world.submit("carol", erasure(record=SCAN)) == OK
-    assert world.submit("anna", erasure()).code == "erasure.exists"
+        assert harness.submit("carol", beyond).code == "proxy.beyond_scope"
+    assert harness.submit("carol", erasure(record=SCAN)) == OK
+    assert harness.submit("anna", erasure()).code == "erasure.exists"
     missing = erasure("x", record=record_of("anna", "missing"))
-    assert world.submit("anna", missing) == Result("record.unknown", "actions[0].record")
+    assert harness.submit("anna", missing) == Result("record.unknown", "actions[0].record")
 
 
-def test_who_approves_and_who_attests(world: World) -> None:
-    assert world.submit("admin-a", APPROVAL).code == "erasure.unknown"
-    assert world.submit("gateway-a", ATTESTATION).code == "erasure.unknown"
-    world.submit("anna", erasure())
+def test_who_approves_and_who_attests(harness: Harness) -> None:
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.unknown"
+    assert harness.submit("gateway-a", ATTESTATION).code == "erasure.unknown"
+    harness.submit("anna", erasure())
     for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
-        assert world.submit(other, APPROVAL) == Result("erasure.not_approver", "actions[0].erasure")
-    assert world.submit("auditor-a", APPROVAL) == OK
-    assert world.submit("auditor-a", APPROVAL).code == "erasure.not_pending"
+        assert harness.submit(other, APPROVAL) == Result(
+            "erasure.not_approver", "actions[0].erasure"
+        )
+    assert harness.submit("auditor-a", APPROVAL) == OK
+    assert harness.submit("auditor-a", APPROVAL).code == "erasure.not_pending"
     for other in ("admin-r", "doctor-a", "anna"):
-        assert world.submit(other, ATTESTATION) == Result(
+        assert harness.submit(other, ATTESTATION) == Result(
             "erasure.not_storing", "actions[0].erasure"
         )
-    assert world.submit("gateway-a", ATTESTATION) == OK
-    assert world.submit("admin-a", ATTESTATION).code == "erasure.attested_already"
+    assert harness.submit("gateway-a", ATTESTATION) == OK
+    assert harness.submit("admin-a", ATTESTATION).code == "erasure.attested_already"
 
 
-def test_holds_stop_what_they_cover(world: World) -> None:
-    assert world.submit("admin-a", hold(category=IMAGING)) == OK
+def test_holds_stop_what_they_cover(harness: Harness) -> None:
+    assert harness.submit("admin-a", hold(category=IMAGING)) == OK
     for held in (erasure(), erasure(category=IMAGING), erasure(record=SCAN)):
-        assert world.submit("anna", held).code == "erasure.on_hold"
-    assert world.submit("anna", erasure(category=GENERAL)) == OK
-    assert world.submit("auditor-r", hold("second")) == OK
-    assert world.submit("admin-a", APPROVAL).code == "erasure.on_hold", "also a hold placed since"
+        assert harness.submit("anna", held).code == "erasure.on_hold"
+    assert harness.submit("anna", erasure(category=GENERAL)) == OK
+    assert harness.submit("auditor-r", hold("second")) == OK
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.on_hold", "also a hold placed since"
     for name in ("hold", "second"):
-        assert world.submit("admin-r", HoldRelease(case_of("anna", name))) == OK
-    assert world.submit("admin-a", APPROVAL) == OK
-    listed = dict(queries.holds_of(world.state, ANNA, limit=9))
+        assert harness.submit("admin-r", HoldRelease(case_of("anna", name))) == OK
+    assert harness.submit("admin-a", APPROVAL) == OK
+    listed = dict(queries.holds_of(harness.state, ANNA, limit=9))
     assert [entry.released_by for entry in listed.values()] == [person("admin-r")] * 2
 
 
-def test_who_places_and_releases_holds(world: World) -> None:
+def test_who_places_and_releases_holds(harness: Harness) -> None:
     release_it = HoldRelease(case_of("anna", "hold"))
-    assert world.submit("admin-a", release_it).code == "hold.unknown"
+    assert harness.submit("admin-a", release_it).code == "hold.unknown"
     for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
-        assert world.submit(other, hold()) == Result("hold.not_permitted", "actions[0].hold")
-    assert world.submit("admin-a", hold("x", "nobody")).code == "patient.unknown"
-    assert world.submit("admin-r", hold()) == OK
-    assert world.submit("admin-r", hold()).code == "hold.exists"
+        assert harness.submit(other, hold()) == Result("hold.not_permitted", "actions[0].hold")
+    assert harness.submit("admin-a", hold("x", "nobody")).code == "patient.unknown"
+    assert harness.submit("admin-r", hold()) == OK
+    assert harness.submit("admin-r", hold()).code == "hold.exists"
     for other in ("admin-a", "anna"):
-        assert world.submit(other, release_it).code == "hold.not_permitted"
-    assert world.submit("auditor-r", release_it) == OK
-    assert world.submit("auditor-r", release_it).code == "hold.released_already"
+        assert harness.submit(other, release_it).code == "hold.not_permitted"
+    assert harness.submit("auditor-r", release_it) == OK
+    assert harness.submit("auditor-r", release_it).code == "hold.released_already"
 
 
-def test_holds_on_a_patient_are_bounded(world: World) -> None:
+def test_holds_on_a_patient_are_bounded(harness: Harness) -> None:
     holds = [hold(str(number)) for number in range(64)]
-    assert world.submit("admin-a", *holds) == OK
-    assert world.submit("admin-a", hold("one more")).code == "hold.too_many"
+    assert harness.submit("admin-a", *holds) == OK
+    assert harness.submit("admin-a", hold("one more")).code == "hold.too_many"
 
 
-def test_so_many_erased_categories_that_only_the_whole_is_left(world: World) -> None:
+def test_so_many_erased_categories_that_only_the_whole_is_left(harness: Harness) -> None:
     state = ScopeEntry(
         0,
         False,
@@ -390,21 +396,25 @@ def test_so_many_erased_categories_that_only_the_whole_is_left(world: World) -> 
             for number in range(SCOPED_CATEGORIES_MAX)
         ),
     )
-    world.state.entries[scope_key(ANNA)] = SCOPE.encode(state)
-    world.submit("anna", erasure(category=IMAGING))
-    assert world.submit("admin-a", APPROVAL).code == "erasure.too_many_categories"
+    harness.state.entries[scope_key(ANNA)] = SCOPE.encode(state)
+    harness.submit("anna", erasure(category=IMAGING))
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.too_many_categories"
     everything_else = case_of("anna", "all")
-    assert world.submit("anna", erasure("all")) == OK
-    assert world.submit("admin-a", ErasureApprove(everything_else)) == OK
+    assert harness.submit("anna", erasure("all")) == OK
+    assert harness.submit("admin-a", ErasureApprove(everything_else)) == OK
 
 
-def test_erasing_a_record_whose_id_is_the_hash_of_an_attachment_spares_that(world: World) -> None:
+def test_erasing_a_record_whose_id_is_the_hash_of_an_attachment_spares_that(
+    harness: Harness,
+) -> None:
     victim = digest("somebody else's")
     patient, case = victim[:16], victim[:16] + bytes(16)
     chosen = PatientRegister(patient, key("x").public, ENCRYPTION, GENERAL, digest("seals"))
-    with patch.object(harness, "person", lambda name: patient if name == "x" else person(name)):
-        assert world.submit("doctor-b", chosen, put(victim), approvals=[("x", key("x"))]) == OK
-        assert world.submit("x", ErasureRequest(case, None, victim)) == OK
-    assert world.submit("admin-b", ErasureApprove(case)) == OK
-    assert is_record_erased(decoded(world.state), victim)
-    assert not queries.is_erased(world.state, victim)
+    with patch.object(
+        harness_module, "person", lambda name: patient if name == "x" else person(name)
+    ):
+        assert harness.submit("doctor-b", chosen, put(victim), approvals=[("x", key("x"))]) == OK
+        assert harness.submit("x", ErasureRequest(case, None, victim)) == OK
+    assert harness.submit("admin-b", ErasureApprove(case)) == OK
+    assert is_record_erased(decoded(harness.state), victim)
+    assert not queries.is_erased(harness.state, victim)

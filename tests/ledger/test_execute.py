@@ -89,7 +89,7 @@ from tests.ledger.harness import (
     GENERAL,
     START_MS,
     DictState,
-    World,
+    Harness,
     digest,
     encoded,
     key,
@@ -108,167 +108,173 @@ FIRST_STATE = "c4b9c04f4ba297c23df80bcd2750b665d4e8ae86945a0db811d3a37f6f71f9a7"
 RECORD = record_of("anna", "x-ray")
 
 
-def a_year_of_care(world: World) -> list[list[Prepared]]:
+def a_year_of_care(harness: Harness) -> list[list[Prepared]]:
     """Blocks that use every kind of action, refused ones among them.
 
-    An access has its id from the time of its block, so `world` is one that commits nothing.
+    An access has its id from the time of its block, so `harness` is one that commits nothing.
     """
     amend = RecordAmend(RECORD, 2, GENERAL, 0, digest("new"), digest("k"))
     enrol = PrincipalEnrol(person("doctor-new"), "clinician", key("x").public, ENCRYPTION)
     rotate = KeyRotate(person("nurse-a"), key("new").public, None, 5_000)
     return [
         [
-            world.prepared("doctor-a", registration("anna"), put(RECORD), approvals=ANNA_SIGNS),
-            world.prepared("admin-a", enrol),
-            world.prepared("doctor-b", put(RECORD)),
+            harness.prepared("doctor-a", registration("anna"), put(RECORD), approvals=ANNA_SIGNS),
+            harness.prepared("admin-a", enrol),
+            harness.prepared("doctor-b", put(RECORD)),
         ],
         [
-            world.prepared("nurse-a", amend),
-            world.prepared("nurse-a", rotate, approvals=[("nurse-a", key("new"))]),
-            world.prepared("doctor-b", opening(person("anna"))),
-            world.prepared("doctor-b", put(record_of("anna", "b"), "b"), amend),
-            world.prepared("doctor-b", put(record_of("anna", "b"), "b")),
+            harness.prepared("nurse-a", amend),
+            harness.prepared("nurse-a", rotate, approvals=[("nurse-a", key("new"))]),
+            harness.prepared("doctor-b", opening(person("anna"))),
+            harness.prepared("doctor-b", put(record_of("anna", "b"), "b"), amend),
+            harness.prepared("doctor-b", put(record_of("anna", "b"), "b")),
         ],
-        [world.prepared("doctor-a", RecordRetract(RECORD, 3))],
-        *_consents_and_accesses(world),
-        *_lost_phone(world),
-        *_care_and_erasure(world),
-        *_who_is_who(world),
+        [harness.prepared("doctor-a", RecordRetract(RECORD, 3))],
+        *_consents_and_accesses(harness),
+        *_lost_phone(harness),
+        *_care_and_erasure(harness),
+        *_who_is_who(harness),
     ]
 
 
-def _who_is_who(world: World) -> list[list[Prepared]]:
+def _who_is_who(harness: Harness) -> list[list[Prepared]]:
     bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
     old, new = record_of("bert", "x-ray"), record_of("carl", "x-ray")
     return [
         [
-            world.prepared("doctor-a", registration(name), approvals=[(name, key(name))])
+            harness.prepared("doctor-a", registration(name), approvals=[(name, key(name))])
             for name in ("bert", "carl")
         ],
         [
-            world.prepared("doctor-a", put(old, "bert's"), put(new, "carl's")),
-            world.prepared("gateway-a", PatientMerge(bert, carl, doctor)),
-            world.prepared("doctor-a", RecordMove(old, 1, new)),
-            world.prepared("gateway-a", PatientSeparate(bert, carl, doctor)),
-            world.prepared("doctor-a", RecordMove(old, 1, new)),
+            harness.prepared("doctor-a", put(old, "bert's"), put(new, "carl's")),
+            harness.prepared("gateway-a", PatientMerge(bert, carl, doctor)),
+            harness.prepared("doctor-a", RecordMove(old, 1, new)),
+            harness.prepared("gateway-a", PatientSeparate(bert, carl, doctor)),
+            harness.prepared("doctor-a", RecordMove(old, 1, new)),
         ],
     ]
 
 
-def _lost_phone(world: World) -> list[list[Prepared]]:
+def _lost_phone(harness: Harness) -> list[list[Prepared]]:
     dora, old, new = person("dora"), key("dora"), key("dora's new phone")
     return [
         [
-            world.prepared("doctor-a", PatientRegister(dora, None, None, GENERAL, digest("dora"))),
-            world.prepared(
+            harness.prepared(
+                "doctor-a", PatientRegister(dora, None, None, GENERAL, digest("dora"))
+            ),
+            harness.prepared(
                 "doctor-a", PatientActivate(dora, old.public, ENCRYPTION), approvals=[("dora", old)]
             ),
-            world.prepared(
+            harness.prepared(
                 "doctor-a", RecoveryOpen(dora, new.public, ENCRYPTION), approvals=[("dora", new)]
             ),
         ],
         [
-            world.prepared(
+            harness.prepared(
                 "gateway-a", KeyReseal(dora, START_MS + 8 * BLOCK_MS, GENERAL, 0, digest("again"))
             ),
-            world.prepared("dora", RecoveryCancel(dora)),
-            world.prepared("auditor-r", RecoveryOverrule(dora, new.public)),
-            world.prepared("gateway-a", RecoveryComplete(dora, new.public)),
-            world.prepared("dora", RecoveryComplete(dora, new.public)),
+            harness.prepared("dora", RecoveryCancel(dora)),
+            harness.prepared("auditor-r", RecoveryOverrule(dora, new.public)),
+            harness.prepared("gateway-a", RecoveryComplete(dora, new.public)),
+            harness.prepared("dora", RecoveryComplete(dora, new.public)),
         ],
     ]
 
 
-def _consents_and_accesses(world: World) -> list[list[Prepared]]:
+def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
     by_carol = consent_of("anna", "doctor-b")
     standing = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
     claim = access("read", RECORD, actor="doctor-b", cited=FOR_B)
     read_at = access_id(claim.access, START_MS + 6 * BLOCK_MS)
     return [
         [
-            world.prepared("anna", appointment("carol", new=True), approvals=CAROL_SIGNS),
+            harness.prepared("anna", appointment("carol", new=True), approvals=CAROL_SIGNS),
         ],
         [
-            world.prepared("carol", grant(by_carol, purposes=("HRESCH",), standing=(standing,))),
-            world.prepared("doctor-b", request("please")),
-            world.prepared(
+            harness.prepared("carol", grant(by_carol, purposes=("HRESCH",), standing=(standing,))),
+            harness.prepared("doctor-b", request("please")),
+            harness.prepared(
                 "anna", grant(FOR_B), AccessDecide(case_of("anna", "please"), "permit", FOR_B)
             ),
-            world.prepared("anna", ProxyRevoke(person("anna"), person("carol"))),
-            world.prepared("carol", revoke(FOR_B)),
+            harness.prepared("anna", ProxyRevoke(person("anna"), person("carol"))),
+            harness.prepared("carol", revoke(FOR_B)),
         ],
-        [world.prepared("doctor-b", claim)],
+        [harness.prepared("doctor-b", claim)],
         [
-            world.prepared("gateway-a", rotation(1), release(read_at, epoch=1)),
-            world.prepared("gateway-b", ReaderIntroduce(read_at, digest("Dr B"))),
-            world.prepared("anna", revoke(FOR_B), AccessDispute(read_at, None)),
-            world.prepared("auditor-a", AccessResolve(read_at, "justified", digest("fine"))),
+            harness.prepared("gateway-a", rotation(1), release(read_at, epoch=1)),
+            harness.prepared("gateway-b", ReaderIntroduce(read_at, digest("Dr B"))),
+            harness.prepared("anna", revoke(FOR_B), AccessDispute(read_at, None)),
+            harness.prepared("auditor-a", AccessResolve(read_at, "justified", digest("fine"))),
         ],
     ]
 
 
-def _care_and_erasure(world: World) -> list[list[Prepared]]:
+def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
     crash, knee = case_of("anna", "crash"), case_of("anna", "knee")
     gone = case_of("anna", "erasure")
     rekeyed = EncryptionKey(1, b"f" * 32)
     resealed = KeyReseal(person("anna"), 1, GENERAL, 0, digest("resealed too late"))
     return [
         [
-            world.prepared("doctor-b", emergency("crash")),
-            world.prepared("nurse-b", EmergencyClose(crash)),
-            world.prepared("auditor-a", EmergencyReview(crash, "justified", None)),
-            world.prepared("doctor-a", plan("knee"), CarePlanRevise(knee, 2, digest("better"))),
-            world.prepared(
+            harness.prepared("doctor-b", emergency("crash")),
+            harness.prepared("nurse-b", EmergencyClose(crash)),
+            harness.prepared("auditor-a", EmergencyReview(crash, "justified", None)),
+            harness.prepared("doctor-a", plan("knee"), CarePlanRevise(knee, 2, digest("better"))),
+            harness.prepared(
                 "anna",
                 CarePlanRespond(knee, 2, "accept", digest("gladly")),
                 GoalReport(knee, person("report"), digest("it bends")),
             ),
         ],
         [
-            world.prepared("admin-r", hold()),
-            world.prepared("anna", erasure()),
-            world.prepared("admin-r", HoldRelease(case_of("anna", "hold"))),
-            world.prepared("anna", erasure()),
-            world.prepared("admin-a", ErasureApprove(gone)),
-            world.prepared("gateway-b", ErasureAttest(gone)),
+            harness.prepared("admin-r", hold()),
+            harness.prepared("anna", erasure()),
+            harness.prepared("admin-r", HoldRelease(case_of("anna", "hold"))),
+            harness.prepared("anna", erasure()),
+            harness.prepared("admin-a", ErasureApprove(gone)),
+            harness.prepared("gateway-b", ErasureAttest(gone)),
         ],
         [
-            world.prepared("admin-a", suspension("out", "wholesaler"), vote("out")),
-            world.prepared("admin-w", vote("out")),
-            world.prepared("admin-b", vote("out")),
-            world.prepared("admin-r", vote("out")),
-            world.prepared("gateway-w", put(record_by("wholesaler", "late"))),
+            harness.prepared("admin-a", suspension("out", "wholesaler"), vote("out")),
+            harness.prepared("admin-w", vote("out")),
+            harness.prepared("admin-b", vote("out")),
+            harness.prepared("admin-r", vote("out")),
+            harness.prepared("gateway-w", put(record_by("wholesaler", "late"))),
         ],
         [
-            world.prepared("admin-r", announcement(world, "regulator")),
-            world.prepared("admin-a", admission("in", "regulator"), vote("in")),
-            world.prepared("admin-b", vote("in")),
-            world.prepared("admin-b", vote("in", "for", ready(world, "regulator"))),
-            world.prepared("admin-w", announcement(world, "wholesaler", 1)),
+            harness.prepared("admin-r", announcement(harness, "regulator")),
+            harness.prepared("admin-a", admission("in", "regulator"), vote("in")),
+            harness.prepared("admin-b", vote("in")),
+            harness.prepared("admin-b", vote("in", "for", ready(harness, "regulator"))),
+            harness.prepared("admin-w", announcement(harness, "wholesaler", 1)),
         ],
         [
-            world.prepared("admin-b", OrganizationRekey(rekeyed, 0)),
-            world.prepared("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))),
-            world.prepared("gateway-b", KeyLease(person("ada"), "clinician", key("ada").public, 0)),
+            harness.prepared("admin-b", OrganizationRekey(rekeyed, 0)),
+            harness.prepared("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))),
+            harness.prepared(
+                "gateway-b", KeyLease(person("ada"), "clinician", key("ada").public, 0)
+            ),
         ],
         [
-            world.prepared("admin-a", removal("seat", "hospital-b", forced=True), vote("seat")),
-            world.prepared("admin-r", vote("seat")),
-            world.prepared("admin-a", departure("gone", "hospital-b", "hospital-a"), vote("gone")),
-            world.prepared("gateway-b", HandoverOffer(person("gone"), rekeyed, digest("keys"))),
-            world.prepared("gateway-a", HandoverAccept(person("gone"), digest("keys"))),
-            world.prepared("admin-r", vote("gone")),
-            world.prepared("gateway-a", KeyInherited("hospital-b", resealed)),
+            harness.prepared("admin-a", removal("seat", "hospital-b", forced=True), vote("seat")),
+            harness.prepared("admin-r", vote("seat")),
+            harness.prepared(
+                "admin-a", departure("gone", "hospital-b", "hospital-a"), vote("gone")
+            ),
+            harness.prepared("gateway-b", HandoverOffer(person("gone"), rekeyed, digest("keys"))),
+            harness.prepared("gateway-a", HandoverAccept(person("gone"), digest("keys"))),
+            harness.prepared("admin-r", vote("gone")),
+            harness.prepared("gateway-a", KeyInherited("hospital-b", resealed)),
         ],
     ]
 
 
 def story_digest() -> str:
     """A digest over every result and every write, in order."""
-    world = World()
+    harness = Harness()
     digest_of_all = sha256()
-    for block in a_year_of_care(World()):
-        execution = world.commit(*block)
+    for block in a_year_of_care(Harness()):
+        execution = harness.commit(*block)
         digest_of_all.update(repr(execution.results).encode())
         for name, value in execution.writes.items():
             digest_of_all.update(repr((name, value)).encode())
@@ -276,9 +282,9 @@ def story_digest() -> str:
 
 
 def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
-    world = World()
-    blocks = a_year_of_care(world)
-    results = [world.commit(*block).results for block in blocks]
+    harness = Harness()
+    blocks = a_year_of_care(harness)
+    results = [harness.commit(*block).results for block in blocks]
     assert [[result.code for result in block] for block in results] == [
         ["ok", "ok", "record.exists"],
         ["ok", "ok", "ok", "record.not_author", "ok"],
@@ -304,11 +310,13 @@ def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
 
 def test_the_first_blocks_of_the_story_lead_to_the_state_they_always_led_to() -> None:
     """Blocks from before consents were there replay to the same bytes under the rules of today."""
-    world = World()
-    for block in a_year_of_care(World())[:3]:
-        world.commit(*block)
+    harness = Harness()
+    for block in a_year_of_care(Harness())[:3]:
+        harness.commit(*block)
     names = (b"record/", b"record-version/", b"category/", b"principal/" + person("anna"))
-    entries = {name: value for name, value in world.state.entries.items() if name.startswith(names)}
+    entries = {
+        name: value for name, value in harness.state.entries.items() if name.startswith(names)
+    }
     digest_of_all = sha256()
     for name in sorted(entries):
         digest_of_all.update(repr((name, entries[name])).encode())
@@ -330,16 +338,16 @@ def test_same_blocks_same_writes_under_any_hash_seed(hash_seed: str) -> None:
     assert there.stdout.strip() == story_digest()
 
 
-def test_a_block_equals_its_transactions_one_by_one(world: World) -> None:
+def test_a_block_equals_its_transactions_one_by_one(harness: Harness) -> None:
     """Later transactions see what earlier ones of the block did, and nothing else differs."""
-    together, apart = DictState(world.state.entries), DictState(world.state.entries)
-    block = world.next_block
+    together, apart = DictState(harness.state.entries), DictState(harness.state.entries)
+    block = harness.next_block
     transactions = [
-        world.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS),
-        world.prepared("doctor-a", put(RECORD, "one")),
-        world.prepared("doctor-a", put(RECORD, "two")),
-        world.prepared("nurse-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
-        world.prepared("nurse-a", RecordRetract(RECORD, 3)),
+        harness.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS),
+        harness.prepared("doctor-a", put(RECORD, "one")),
+        harness.prepared("doctor-a", put(RECORD, "two")),
+        harness.prepared("nurse-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
+        harness.prepared("nurse-a", RecordRetract(RECORD, 3)),
     ]
     execution = execute(together, block, transactions)
     together.apply(execution.writes)
@@ -354,9 +362,11 @@ def test_a_block_equals_its_transactions_one_by_one(world: World) -> None:
 
 
 @pytest.mark.parametrize("position", range(5))
-def test_one_action_that_fails_undoes_all_of_its_transaction(world: World, position: int) -> None:
-    world.register("anna")
-    world.submit("doctor-a", put(RECORD))
+def test_one_action_that_fails_undoes_all_of_its_transaction(
+    harness: Harness, position: int
+) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(RECORD))
     actions: list[Action] = [
         RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k")),
         put(record_of("anna", "second")),
@@ -364,72 +374,72 @@ def test_one_action_that_fails_undoes_all_of_its_transaction(world: World, posit
         RecordRetract(RECORD, 3),
     ]
     actions.insert(position, put(record_of("nobody", "x")))
-    before = dict(world.state.entries)
-    execution = world.commit(world.prepared("doctor-a", *actions))
+    before = dict(harness.state.entries)
+    execution = harness.commit(harness.prepared("doctor-a", *actions))
     assert execution.results == (Result("owner.unknown", f"actions[{position}].record"),)
     assert execution.writes == {}
-    assert world.state.entries == before
+    assert harness.state.entries == before
     actions.pop(position)
-    assert world.submit("doctor-a", *actions) == OK
+    assert harness.submit("doctor-a", *actions) == OK
 
 
-def test_a_refused_transaction_leaves_its_neighbours_alone(world: World) -> None:
-    world.register("anna")
-    execution = world.commit(
-        world.prepared("doctor-a", put(RECORD, "one")),
-        world.prepared("doctor-a", put(record_of("anna", "b")), put(RECORD, "two")),
-        world.prepared("doctor-a", put(record_of("anna", "b"), "b")),
+def test_a_refused_transaction_leaves_its_neighbours_alone(harness: Harness) -> None:
+    harness.register("anna")
+    execution = harness.commit(
+        harness.prepared("doctor-a", put(RECORD, "one")),
+        harness.prepared("doctor-a", put(record_of("anna", "b")), put(RECORD, "two")),
+        harness.prepared("doctor-a", put(record_of("anna", "b"), "b")),
     )
     assert [result.code for result in execution.results] == ["ok", "record.exists", "ok"]
     assert len(execution.writes) == 2
 
 
-def test_a_bad_approval_undoes_everything(world: World) -> None:
-    world.register("anna")
-    before = dict(world.state.entries)
-    assert not world.submit("doctor-a", put(RECORD), approvals=[("ben", key("ben"))]).ok
-    assert world.state.entries == before
+def test_a_bad_approval_undoes_everything(harness: Harness) -> None:
+    harness.register("anna")
+    before = dict(harness.state.entries)
+    assert not harness.submit("doctor-a", put(RECORD), approvals=[("ben", key("ben"))]).ok
+    assert harness.state.entries == before
 
 
-def test_a_key_is_written_once_a_block_however_often_it_changes(world: World) -> None:
-    world.register("anna")
-    execution = world.commit(
-        world.prepared("doctor-a", put(RECORD)),
-        world.prepared("doctor-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
-        world.prepared("doctor-a", RecordRetract(RECORD, 3)),
+def test_a_key_is_written_once_a_block_however_often_it_changes(harness: Harness) -> None:
+    harness.register("anna")
+    execution = harness.commit(
+        harness.prepared("doctor-a", put(RECORD)),
+        harness.prepared("doctor-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
+        harness.prepared("doctor-a", RecordRetract(RECORD, 3)),
     )
     assert len(execution.writes) == 3
 
 
-def test_no_transaction_writes_more_than_its_weight(world: World) -> None:
-    for block in a_year_of_care(world):
-        at = world.next_block
+def test_no_transaction_writes_more_than_its_weight(harness: Harness) -> None:
+    for block in a_year_of_care(harness):
+        at = harness.next_block
         for each in block:
-            assert len(execute(world.state, at, [each]).writes) <= each.weight
-        world.commit(*block)
+            assert len(execute(harness.state, at, [each]).writes) <= each.weight
+        harness.commit(*block)
 
 
-def test_executing_changes_nothing_but_what_it_returns(world: World) -> None:
-    before = dict(world.state.entries)
-    shared = DecodedState(world.state)
-    transaction = world.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS)
-    first = execute(shared, world.next_block, [transaction])
-    assert world.state.entries == before
-    assert execute(shared, world.next_block, [transaction]) == first
+def test_executing_changes_nothing_but_what_it_returns(harness: Harness) -> None:
+    before = dict(harness.state.entries)
+    shared = DecodedState(harness.state)
+    transaction = harness.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS)
+    first = execute(shared, harness.next_block, [transaction])
+    assert harness.state.entries == before
+    assert execute(shared, harness.next_block, [transaction]) == first
 
 
-def test_an_empty_block_changes_nothing(world: World) -> None:
-    execution = execute(world.state, world.next_block, [])
+def test_an_empty_block_changes_nothing(harness: Harness) -> None:
+    execution = execute(harness.state, harness.next_block, [])
     assert (execution.results, execution.writes) == ((), {})
 
 
-def inadmissible(world: World, prepared: Prepared, block: BlockContext) -> str:
+def inadmissible(harness: Harness, prepared: Prepared, block: BlockContext) -> str:
     """The code, which all three ways to the ledger agree on."""
     codes = []
     for ask in (
-        lambda: admissible(world.state, block, prepared),
-        lambda: check(world.state, block, prepared),
-        lambda: execute(world.state, block, [prepared]),
+        lambda: admissible(harness.state, block, prepared),
+        lambda: check(harness.state, block, prepared),
+        lambda: execute(harness.state, block, [prepared]),
     ):
         with pytest.raises(InvalidMessage) as caught:
             ask()
@@ -438,28 +448,28 @@ def inadmissible(world: World, prepared: Prepared, block: BlockContext) -> str:
     return codes[0]
 
 
-def test_a_transaction_has_its_time(world: World) -> None:
-    block = world.next_block
-    longest_ms = world.parameters.validity_ms_max
+def test_a_transaction_has_its_time(harness: Harness) -> None:
+    block = harness.next_block
+    longest_ms = harness.parameters.validity_ms_max
     for valid_for_ms, code in (
         (-1, "transaction.expired"),
         (0, "transaction.expired"),
         (longest_ms + 1, "transaction.valid_too_long"),
     ):
-        prepared = world.prepared("doctor-a", put(RECORD), valid_for_ms=valid_for_ms)
-        assert inadmissible(world, prepared, block) == code
+        prepared = harness.prepared("doctor-a", put(RECORD), valid_for_ms=valid_for_ms)
+        assert inadmissible(harness, prepared, block) == code
     for valid_for_ms in (1, longest_ms):
-        prepared = world.prepared("doctor-a", put(RECORD), valid_for_ms=valid_for_ms)
-        assert admissible(world.state, block, prepared) == (key("doctor-a").public,)
+        prepared = harness.prepared("doctor-a", put(RECORD), valid_for_ms=valid_for_ms)
+        assert admissible(harness.state, block, prepared) == (key("doctor-a").public,)
 
 
-def test_a_stranger_sends_nothing(world: World) -> None:
-    prepared = world.prepared("nobody", put(RECORD))
-    assert inadmissible(world, prepared, world.next_block) == "transaction.unknown_sender"
+def test_a_stranger_sends_nothing(harness: Harness) -> None:
+    prepared = harness.prepared("nobody", put(RECORD))
+    assert inadmissible(harness, prepared, harness.next_block) == "transaction.unknown_sender"
 
 
-def test_an_organisations_owner_id_is_no_sender(world: World) -> None:
-    transaction = world.transaction("doctor-a", put(RECORD))
+def test_an_organizations_owner_id_is_no_sender(harness: Harness) -> None:
+    transaction = harness.transaction("doctor-a", put(RECORD))
     forged = type(transaction)(
         record_of("hospital-a", "x")[:16],
         transaction.nonce,
@@ -468,8 +478,8 @@ def test_an_organisations_owner_id_is_no_sender(world: World) -> None:
         transaction.attachments,
         (),
     )
-    prepared = prepare(encoded(forged), world.parameters)
-    assert inadmissible(world, prepared, world.next_block) == "transaction.unknown_sender"
+    prepared = prepare(encoded(forged), harness.parameters)
+    assert inadmissible(harness, prepared, harness.next_block) == "transaction.unknown_sender"
 
 
 @pytest.mark.parametrize(
@@ -484,29 +494,29 @@ def test_an_organisations_owner_id_is_no_sender(world: World) -> None:
 )
 def test_limits_are_judged_again_at_the_block(limits: Parameters, code: str) -> None:
     """A transaction waits in the pool while a vote may lower the limits."""
-    earlier, now = World(), World(limits)
+    earlier, now = Harness(), Harness(limits)
     actions = [put(record_of("anna", name), name) for name in ("one", "two", "three")]
     prepared = earlier.prepared("doctor-a", *actions)
     assert inadmissible(now, prepared, now.next_block) == code
 
 
-def test_a_block_holds_a_transaction_once(world: World) -> None:
-    world.register("anna")
-    prepared = world.prepared("doctor-a", put(RECORD))
+def test_a_block_holds_a_transaction_once(harness: Harness) -> None:
+    harness.register("anna")
+    prepared = harness.prepared("doctor-a", put(RECORD))
     with pytest.raises(InvalidMessage) as caught:
-        world.commit(prepared, prepared)
+        harness.commit(prepared, prepared)
     assert (caught.value.code, caught.value.field) == ("transaction.repeated", "transactions[1]")
 
 
-def test_the_early_answer_is_the_final_one(world: World) -> None:
-    world.register("anna")
-    fine = world.prepared("doctor-a", put(RECORD))
-    check(world.state, world.next_block, fine)
-    world.commit(fine)
-    second = world.prepared("doctor-a", put(RECORD, "other"))
-    before = dict(world.state.entries)
+def test_the_early_answer_is_the_final_one(harness: Harness) -> None:
+    harness.register("anna")
+    fine = harness.prepared("doctor-a", put(RECORD))
+    check(harness.state, harness.next_block, fine)
+    harness.commit(fine)
+    second = harness.prepared("doctor-a", put(RECORD, "other"))
+    before = dict(harness.state.entries)
     with pytest.raises(Rejected) as caught:
-        check(world.state, world.next_block, second)
-    assert world.state.entries == before
-    (result,) = world.commit(second).results
+        check(harness.state, harness.next_block, second)
+    assert harness.state.entries == before
+    (result,) = harness.commit(second).results
     assert (caught.value.code, caught.value.field) == (result.code, result.field)

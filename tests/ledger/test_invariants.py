@@ -10,7 +10,7 @@ from ledger import queries
 from ledger.schema.record import RecordAmend, RecordRetract
 from tests.ledger.harness import (
     GENERAL,
-    World,
+    Harness,
     digest,
     opening,
     person,
@@ -39,13 +39,13 @@ class Records(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World()
+        self.harness = Harness()
         self.model: dict[bytes, Model] = {}
         self.contents = 0
         for patient in PATIENTS:
-            self.world.register(patient)
-            self.world.submit("doctor-b", opening(person(patient)))
-            self.world.submit(patient, opening(person(patient)))
+            self.harness.register(patient)
+            self.harness.submit("doctor-b", opening(person(patient)))
+            self.harness.submit(patient, opening(person(patient)))
 
     def content(self) -> str:
         self.contents += 1
@@ -56,7 +56,7 @@ class Records(RuleBasedStateMachine):
         record, content = record_of(owner, name), self.content()
         author = WRITERS.get(sender, sender)
         allowed = record not in self.model and (sender in WRITERS or sender == owner)
-        assert self.world.submit(sender, put(record, content)).ok == allowed
+        assert self.harness.submit(sender, put(record, content)).ok == allowed
         if allowed:
             self.model[record] = Model(author, [content])
 
@@ -76,7 +76,7 @@ class Records(RuleBasedStateMachine):
             if retract
             else RecordAmend(record, version, GENERAL, 0, digest(content), digest("k"))
         )
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             assert known is not None
             known.contents.append(None if retract else content)
@@ -84,7 +84,7 @@ class Records(RuleBasedStateMachine):
     @precondition(lambda self: self.model)
     @rule(data=st.data(), retract=st.booleans())
     def follow_rightly(self, data: st.DataObject, retract: bool) -> None:
-        """The same with the right author and number, which chance alone finds too rarely."""
+        """The same with the right author and number, which rng alone finds too rarely."""
         record = data.draw(st.sampled_from(sorted(self.model)))
         author = self.model[record].author
         sender = next((who for who, where in WRITERS.items() if where == author), author)
@@ -94,7 +94,7 @@ class Records(RuleBasedStateMachine):
 
     @invariant()
     def the_state_says_what_the_model_says(self) -> None:
-        state = self.world.state
+        state = self.harness.state
         stored = {
             record: entry
             for patient in PATIENTS

@@ -28,7 +28,7 @@ from tests.ledger.consent_harness import logged as logged_id
 from tests.ledger.harness import (
     BLOCK_MS,
     GENERAL,
-    World,
+    Harness,
     digest,
     key,
     opening,
@@ -124,23 +124,23 @@ class Consents(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World()
+        self.harness = Harness()
         self.model = Model()
         self.count = 0
 
     @initialize()
     def begin(self) -> None:
         for patient in ("anna", "ben"):
-            self.world.register(patient)
-        self.world.submit("anna", appointment("carol", "read", new=True), approvals=CAROL)
+            self.harness.register(patient)
+        self.harness.submit("anna", appointment("carol", "read", new=True), approvals=CAROL)
         self.model.appointments["carol"] = Appointment(("read",), (), None)
-        self.world.submit("doctor-a", opening(person("anna"), IMAGING))
+        self.harness.submit("doctor-a", opening(person("anna"), IMAGING))
         self.model.epochs = {category: Epoch() for category in CATEGORIES}
         self.model.ended_ms = dict.fromkeys(CATEGORIES, -1)
 
     @property
     def now(self) -> int:
-        return self.world.next_block.timestamp_ms
+        return self.harness.next_block.timestamp_ms
 
     def name(self) -> str:
         self.count += 1
@@ -199,7 +199,7 @@ class Consents(RuleBasedStateMachine):
             start_ms=None if start is None else from_ms,
             until_ms=until_ms,
         )
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             self.model.consents.append(
                 Consent(
@@ -215,7 +215,7 @@ class Consents(RuleBasedStateMachine):
         categories=SCOPES,
     )
     def grant_rightly(self, grantee: str, effect: Effect, categories: tuple[bytes, ...]) -> None:
-        """What chance alone finds too rarely: the patient grants without a fault."""
+        """What rng alone finds too rarely: the patient grants without a fault."""
         self.grant("anna", grantee, effect, (), categories, None, None, None)
 
     @rule(
@@ -240,7 +240,7 @@ class Consents(RuleBasedStateMachine):
         now = self.now
         consent = data.draw(st.sampled_from(self.model.consents))
         allowed = not consent.revoked and self.speaks(sender, "consent", consent.categories)
-        assert self.world.submit(sender, revoke(consent.id)).ok == allowed
+        assert self.harness.submit(sender, revoke(consent.id)).ok == allowed
         if allowed:
             consent.revoked = True
             if consent.effect == "permit":
@@ -267,7 +267,7 @@ class Consents(RuleBasedStateMachine):
         action = appointment(proxy, *powers, categories=categories, until_ms=until_ms)
         approvals = [(proxy, key(proxy))] if cosigns else []
         allowed = sender == "anna" and proxy != "anna" and cosigns
-        assert self.world.submit(sender, action, approvals=approvals).ok == allowed
+        assert self.harness.submit(sender, action, approvals=approvals).ok == allowed
         if allowed:
             self.model.appointments[proxy] = Appointment(powers, categories, until_ms)
 
@@ -276,7 +276,7 @@ class Consents(RuleBasedStateMachine):
         known = self.model.appointments.get(proxy)
         allowed = sender in {"anna", proxy} and known is not None and not known.ended
         action = ProxyRevoke(person("anna"), person(proxy))
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             assert known is not None
             known.ended = True
@@ -289,7 +289,7 @@ class Consents(RuleBasedStateMachine):
         epoch = self.model.epochs[category]
         allowed = number == epoch.number and epoch.opened_ms > self.model.ended_ms[category]
         action = RecordPut(record, category, number, digest(name), digest("k"))
-        assert self.world.submit("doctor-a", action).ok == allowed
+        assert self.harness.submit("doctor-a", action).ok == allowed
         if allowed:
             self.model.records[record] = (category, now)
 
@@ -300,12 +300,12 @@ class Consents(RuleBasedStateMachine):
     @rule(category=st.sampled_from(CATEGORIES))
     def rotate(self, category: bytes) -> None:
         now, epoch = self.now, self.model.epochs[category]
-        assert self.world.submit("doctor-a", rotation(epoch.number + 1, category=category)).ok
+        assert self.harness.submit("doctor-a", rotation(epoch.number + 1, category=category)).ok
         self.model.epochs[category] = Epoch(epoch.number + 1, now)
 
     @rule(blocks=st.integers(1, 6))
     def wait(self, blocks: int) -> None:
-        self.world.pass_time(blocks * BLOCK_MS)
+        self.harness.pass_time(blocks * BLOCK_MS)
 
     def expected(
         self, reader: str, category: bytes, purpose: str, made_ms: int | None, now: int
@@ -346,7 +346,7 @@ class Consents(RuleBasedStateMachine):
             self.name(), actor=reader, category=category, purpose=purpose, basis="author"
         )
         allowed = self.author_may_read(reader, category, purpose, None)
-        result = self.world.submit(reader, claim)
+        result = self.harness.submit(reader, claim)
         assert result.code == ("ok" if allowed else "access.basis_not_in_force")
 
     @rule(
@@ -369,10 +369,10 @@ class Consents(RuleBasedStateMachine):
         )
         permit, deciding = self.expected(reader, category, purpose, made_ms, self.now)
         allowed = permit and cited in deciding
-        result = self.world.submit(reader, claim)
+        result = self.harness.submit(reader, claim)
         assert result.code == ("ok" if allowed else "access.basis_not_in_force")
         if allowed:
-            at = logged_id(self.world, claim)
+            at = logged_id(self.harness, claim)
             self.model.accesses.append((at, category, record, reader))
 
     @precondition(lambda self: self.model.consents)
@@ -387,8 +387,8 @@ class Consents(RuleBasedStateMachine):
         if not permit:
             return
         claim = access(self.name(), actor=reader, category=category, cited=min(deciding))
-        assert self.world.submit(reader, claim).ok
-        at = logged_id(self.world, claim)
+        assert self.harness.submit(reader, claim).ok
+        at = logged_id(self.harness, claim)
         self.model.accesses.append((at, category, None, reader))
         if answered:
             self._release(at, category, self.model.epochs[category].number)
@@ -402,9 +402,9 @@ class Consents(RuleBasedStateMachine):
         self._release(at, category, epoch)
 
     def _release(self, at: bytes, category: bytes, epoch: int) -> None:
-        assert not self.world.submit("gateway-b", release(at, category, epoch)).ok
+        assert not self.harness.submit("gateway-b", release(at, category, epoch)).ok
         rests = self.still_rests(at)
-        result = self.world.submit("gateway-a", release(at, category, epoch))
+        result = self.harness.submit("gateway-a", release(at, category, epoch))
         known = epoch <= self.model.epochs[category].number
         again = (category, epoch) in self.model.released
         assert result.ok == (known and not again and rests)
@@ -416,19 +416,19 @@ class Consents(RuleBasedStateMachine):
     def revoke_and_release(self, data: st.DataObject) -> None:
         """The author's answer comes when the consent is gone."""
         at, category, _, _ = data.draw(st.sampled_from(self.model.accesses))
-        entry = patient_queries.access(self.world.state, at)
+        entry = patient_queries.access(self.harness.state, at)
         assert entry is not None
         cited = next(each for each in self.model.consents if each.id == entry.cited)
         now = self.now
-        assert self.world.submit("anna", revoke(cited.id)).ok == (not cited.revoked)
+        assert self.harness.submit("anna", revoke(cited.id)).ok == (not cited.revoked)
         if not cited.revoked:
             cited.revoked = True
             self.end_epochs(cited.categories, now)
         number = self.model.epochs[category].number
-        assert not self.world.submit("gateway-a", release(at, category, number)).ok
+        assert not self.harness.submit("gateway-a", release(at, category, number)).ok
 
     def still_rests(self, at: bytes) -> bool:
-        entry = patient_queries.access(self.world.state, at)
+        entry = patient_queries.access(self.harness.state, at)
         assert entry is not None
         _, category, record, reader = next(each for each in self.model.accesses if each[0] == at)
         made_ms = None if record is None else self.model.records[record][1]
@@ -446,7 +446,7 @@ class Consents(RuleBasedStateMachine):
                     *targets,
                     *((record, *where) for record, where in recent),
                 ):
-                    found = decision(self.world, reader, wanted, purpose)
+                    found = decision(self.harness, reader, wanted, purpose)
                     if hospital == "hospital-a":
                         allowed = self.author_may_read(reader, category, purpose, made_ms)
                         basis = "author" if allowed else None
@@ -467,7 +467,9 @@ class Consents(RuleBasedStateMachine):
             for category in CATEGORIES:
                 known = self.model.appointments.get(proxy)
                 allowed = known is not None and known.covers("read", (category,), self.now)
-                assert decision(self.world, proxy, everything(category=category)).permit == allowed
+                assert (
+                    decision(self.harness, proxy, everything(category=category)).permit == allowed
+                )
 
 
 CAROL = [("carol", key("carol"))]

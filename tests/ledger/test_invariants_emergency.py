@@ -14,7 +14,7 @@ from ledger.queries import principal
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.policies import Policies
 from tests.ledger.consent_harness import access, case_of, decision, emergency, everything
-from tests.ledger.harness import BLOCK_MS, GENERAL, World, opening, person
+from tests.ledger.harness import BLOCK_MS, GENERAL, Harness, opening, person
 
 PATIENTS = {"anna": "hospital-a", "ben": "hospital-b"}
 """Who registered them."""
@@ -50,21 +50,21 @@ class Emergencies(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World()
+        self.harness = Harness()
         self.model = Model()
         self.count = 0
 
     @initialize()
     def begin(self) -> None:
-        self.world.obey(POLICIES)
+        self.harness.obey(POLICIES)
         for patient, hospital in PATIENTS.items():
-            self.world.register(patient, f"doctor-{hospital[-1]}")
+            self.harness.register(patient, f"doctor-{hospital[-1]}")
             summary = emergency_summary(person(patient))
-            assert self.world.submit("gateway-w", opening(person(patient), summary)).ok
+            assert self.harness.submit("gateway-w", opening(person(patient), summary)).ok
 
     @property
     def now(self) -> int:
-        return self.world.next_block.timestamp_ms
+        return self.harness.next_block.timestamp_ms
 
     def in_force(self, hospital: str, patient: str) -> list[Emergency]:
         return [
@@ -93,7 +93,7 @@ class Emergencies(RuleBasedStateMachine):
         )
         categories = () if wide else (GENERAL,)
         action = emergency(str(self.count), patient, categories)
-        assert self.world.submit(sender, action).ok == bool(allowed)
+        assert self.harness.submit(sender, action).ok == bool(allowed)
         if allowed:
             ends_ms = now + POLICIES.emergency_ms
             deadline = ends_ms + POLICIES.emergency_review_ms
@@ -106,7 +106,7 @@ class Emergencies(RuleBasedStateMachine):
     def close(self, sender: str, place: int) -> None:
         now, case = self.now, self.model.emergencies[max(place, -len(self.model.emergencies))]
         allowed = HOSPITALS.get(sender) == case.hospital and now < case.ends_ms
-        assert self.world.submit(sender, EmergencyClose(case.id)).ok == allowed
+        assert self.harness.submit(sender, EmergencyClose(case.id)).ok == allowed
         if allowed:
             case.ends_ms = now
 
@@ -117,7 +117,7 @@ class Emergencies(RuleBasedStateMachine):
         officer = OFFICERS.get(sender, case.hospital) != case.hospital
         allowed = officer and now >= case.ends_ms and not case.reviewed
         action = EmergencyReview(case.id, "justified", None)
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             case.reviewed = True
 
@@ -139,22 +139,22 @@ class Emergencies(RuleBasedStateMachine):
             cited=case.id,
         )
         allowed = case in self.in_force(HOSPITALS[sender], case.patient)
-        assert self.world.submit(sender, claim).ok == allowed
+        assert self.harness.submit(sender, claim).ok == allowed
 
     @rule(blocks=st.sampled_from((1, 2, 4, 8, 12)))
     def wait(self, blocks: int) -> None:
-        self.world.pass_time(blocks * BLOCK_MS)
+        self.harness.pass_time(blocks * BLOCK_MS)
 
     @invariant()
     def the_glass_is_broken_where_the_model_says_so_and_nowhere_else(self) -> None:
         for reader, hospital in HOSPITALS.items():
             for patient in PATIENTS:
                 summary = everything(patient, emergency_summary(person(patient)), WHOLESALER)
-                found = decision(self.world, reader, summary, "ETREAT")
+                found = decision(self.harness, reader, summary, "ETREAT")
                 expected = self.in_force(hospital, patient)
                 assert [found.cited] == ([each.id for each in expected] or [None])
                 other = everything(patient, GENERAL, WHOLESALER)
-                assert not decision(self.world, reader, other, "ETREAT").permit
+                assert not decision(self.harness, reader, other, "ETREAT").permit
 
     @invariant()
     def every_review_is_on_the_list_of_who_may_do_it(self) -> None:
@@ -165,12 +165,12 @@ class Emergencies(RuleBasedStateMachine):
                 for each in waiting
                 if each.owed_by in {hospital, None} and each.hospital != hospital
             ]
-            listed = task_queries.reviews_due(self.world.state, hospital, limit=99)
+            listed = task_queries.reviews_due(self.harness.state, hospital, limit=99)
             assert [each.entry.review_by_ms for each in listed] == sorted(
                 each.review_by_ms for each in owed
             )
             assert {each.emergency for each in listed} == {each.id for each in owed}
-            opened = task_queries.unreviewed_of(self.world.state, hospital, limit=99)
+            opened = task_queries.unreviewed_of(self.harness.state, hospital, limit=99)
             assert [each.emergency for each in opened] == [
                 each.id for each in waiting if each.hospital == hospital
             ]
@@ -178,11 +178,11 @@ class Emergencies(RuleBasedStateMachine):
     @invariant()
     def every_reviewer_is_from_outside(self) -> None:
         for case in self.model.emergencies:
-            entry = queries.emergency(self.world.state, case.id)
+            entry = queries.emergency(self.harness.state, case.id)
             assert entry is not None
             assert (entry.ends_ms, entry.reviewed_by is not None) == (case.ends_ms, case.reviewed)
             if entry.reviewed_by is not None:
-                reviewer = principal(self.world.state, entry.reviewed_by)
+                reviewer = principal(self.harness.state, entry.reviewed_by)
                 assert reviewer is not None
                 assert reviewer.organization != entry.organization
 

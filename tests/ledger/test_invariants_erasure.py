@@ -21,7 +21,7 @@ from tests.ledger.consent_harness import (
     grant,
     hold,
 )
-from tests.ledger.harness import BLOCK_MS, World, digest, opening, person, record_of
+from tests.ledger.harness import BLOCK_MS, Harness, digest, opening, person, record_of
 
 PATIENTS = ("anna", "ben")
 CATEGORIES = tuple(bytes([number]) * 16 for number in range(3))
@@ -61,7 +61,7 @@ class Erasures(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World()
+        self.harness = Harness()
         self.count = 0
         self.records: dict[bytes, Written] = {}
         self.erasures: dict[str, Erasure] = {}
@@ -69,15 +69,15 @@ class Erasures(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        self.world.obey(Policies(retention_ms=RETENTION_MS))
+        self.harness.obey(Policies(retention_ms=RETENTION_MS))
         for patient in PATIENTS:
-            self.world.register(patient)
+            self.harness.register(patient)
             opened = [opening(person(patient), each) for each in CATEGORIES]
-            assert self.world.submit("doctor-a", *opened).ok
+            assert self.harness.submit("doctor-a", *opened).ok
 
     @property
     def now(self) -> int:
-        return self.world.next_block.timestamp_ms
+        return self.harness.next_block.timestamp_ms
 
     def name(self) -> str:
         self.count += 1
@@ -130,7 +130,7 @@ class Erasures(RuleBasedStateMachine):
         record = record_of(patient, name)
         allowed = not self.gone(patient, category)
         action = RecordPut(record, category, 0, digest(name), digest("k"))
-        assert self.world.submit("doctor-a", action).ok == allowed
+        assert self.harness.submit("doctor-a", action).ok == allowed
         if allowed:
             self.records[record] = Written(patient, category, [digest(name)], now)
 
@@ -143,7 +143,7 @@ class Erasures(RuleBasedStateMachine):
         version = len(written.hashes) + 1
         action = RecordAmend(record, version, written.category, 0, digest(name), digest("k"))
         allowed = not self.record_gone(record)
-        assert self.world.submit("doctor-a", action).ok == allowed
+        assert self.harness.submit("doctor-a", action).ok == allowed
         if allowed:
             written.hashes.append(digest(name))
             written.at_ms = now
@@ -154,7 +154,7 @@ class Erasures(RuleBasedStateMachine):
         hash_again = data.draw(st.sampled_from(sorted(self.buried())))
         record = record_of(patient, self.name())
         action = RecordPut(record, CATEGORIES[0], 0, hash_again, digest("k"))
-        assert self.world.submit("doctor-a", action).code == "attachment.erased"
+        assert self.harness.submit("doctor-a", action).code == "attachment.erased"
 
     @rule(
         sender=st.sampled_from((*PATIENTS, "admin-a")),
@@ -177,7 +177,7 @@ class Erasures(RuleBasedStateMachine):
         gone = self.gone(patient, where) if record is None else self.record_gone(record)
         allowed = sender == patient and not gone and not self.held(patient, where)
         action = erasure(name, patient, category, record)
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             self.erasures[name] = Erasure(patient, category, record)
 
@@ -199,7 +199,7 @@ class Erasures(RuleBasedStateMachine):
             and not young
         )
         steps = [ErasureApprove(case_of(wanted.patient, name))] * 2
-        assert self.world.submit(sender, *steps).ok == allowed
+        assert self.harness.submit(sender, *steps).ok == allowed
         if allowed:
             wanted.done = True
 
@@ -209,19 +209,19 @@ class Erasures(RuleBasedStateMachine):
         held=st.sampled_from(("", "category", "patient")),
     )
     def erase_rightly(self, patient: str, category: bytes, held: str) -> None:
-        """What chance alone finds too rarely: asked for, waited for, held up, granted."""
+        """What rng alone finds too rarely: asked for, waited for, held up, granted."""
         before = set(self.erasures)
         self.ask(patient, patient, category)
         for name in self.erasures.keys() - before:
-            self.world.pass_time(RETENTION_MS)
+            self.harness.pass_time(RETENTION_MS)
             steps = [ErasureApprove(case_of(patient, name))] * 2
             if held:
                 self.hold("admin-r", patient, category if held == "category" else None)
-                assert self.world.submit("admin-a", *steps).code == "erasure.on_hold"
+                assert self.harness.submit("admin-a", *steps).code == "erasure.on_hold"
                 lifted, placed = list(self.holds.items())[-1]
-                assert self.world.submit("admin-r", HoldRelease(case_of(patient, lifted))).ok
+                assert self.harness.submit("admin-r", HoldRelease(case_of(patient, lifted))).ok
                 placed.released = True
-            assert self.world.submit("admin-a", *steps).ok
+            assert self.harness.submit("admin-a", *steps).ok
             self.erasures[name].done = True
 
     @precondition(lambda self: self.erasures)
@@ -231,7 +231,7 @@ class Erasures(RuleBasedStateMachine):
         wanted, member = self.erasures[name], MEMBERS.get(sender)
         allowed = wanted.done and member is not None and member not in wanted.attested
         action = ErasureAttest(case_of(wanted.patient, name))
-        assert self.world.submit(sender, action).ok == allowed
+        assert self.harness.submit(sender, action).ok == allowed
         if allowed:
             assert member is not None
             wanted.attested.add(member)
@@ -244,7 +244,7 @@ class Erasures(RuleBasedStateMachine):
     def hold(self, sender: str, patient: str, category: bytes | None) -> None:
         name = self.name()
         allowed = sender in STEWARDS and not self.gone(patient, category)
-        assert self.world.submit(sender, hold(name, patient, category)).ok == allowed
+        assert self.harness.submit(sender, hold(name, patient, category)).ok == allowed
         if allowed:
             self.holds[name] = Held(patient, category)
 
@@ -254,7 +254,7 @@ class Erasures(RuleBasedStateMachine):
         name = data.draw(st.sampled_from(sorted(self.holds)))
         held = self.holds[name]
         action = HoldRelease(case_of(held.patient, name))
-        assert self.world.submit("admin-r", action).ok == (not held.released)
+        assert self.harness.submit("admin-r", action).ok == (not held.released)
         held.released = True
 
     @rule(patient=st.sampled_from(PATIENTS), category=st.none() | st.sampled_from(CATEGORIES))
@@ -262,23 +262,23 @@ class Erasures(RuleBasedStateMachine):
         consent = consent_of(patient, "hospital-b", self.name())
         categories = () if category is None else (category,)
         action = grant(consent, purposes=("HRESCH",), categories=categories)
-        result = self.world.submit(patient, action)
+        result = self.harness.submit(patient, action)
         assert (result.code == "scope.erased") == self.gone(patient, category)
 
     @rule(blocks=st.integers(1, 8))
     def wait(self, blocks: int) -> None:
-        self.world.pass_time(blocks * BLOCK_MS)
+        self.harness.pass_time(blocks * BLOCK_MS)
 
     @invariant()
     def what_is_erased_is_closed_and_the_rest_is_open(self) -> None:
         for patient in PATIENTS:
             for category in CATEGORIES:
                 closed = self.gone(patient, category)
-                found = decision(self.world, "doctor-a", everything(patient, category))
+                found = decision(self.harness, "doctor-a", everything(patient, category))
                 assert found.why == ("scope.erased" if closed else "author")
                 opened = CategoryOpen(person(patient), category, digest("other seals"))
-                prepared = self.world.prepared("doctor-b", opened)
-                (result,) = execute(self.world.state, self.world.next_block, [prepared]).results
+                prepared = self.harness.prepared("doctor-b", opened)
+                (result,) = execute(self.harness.state, self.harness.next_block, [prepared]).results
                 assert (result.code == "scope.erased") == closed
 
     @invariant()
@@ -286,18 +286,18 @@ class Erasures(RuleBasedStateMachine):
         buried = self.buried()
         for record, written in self.records.items():
             gone = self.record_gone(record)
-            assert decision(self.world, "doctor-a", record).permit == (not gone)
+            assert decision(self.harness, "doctor-a", record).permit == (not gone)
             for each in written.hashes:
-                assert queries.is_erased(self.world.state, each) == (each in buried) == gone
+                assert queries.is_erased(self.harness.state, each) == (each in buried) == gone
 
     @invariant()
     def the_chain_shows_who_has_attested_and_who_has_not(self) -> None:
         for name, wanted in self.erasures.items():
             case = case_of(wanted.patient, name)
-            found = dict(queries.attestations(self.world.state, case))
+            found = dict(queries.attestations(self.harness.state, case))
             assert set(found) == set(MEMBERS.values())
             assert {member for member, entry in found.items() if entry} == wanted.attested
-            hashes = queries.erased_hashes(self.world.state, case, limit=10_000)
+            hashes = queries.erased_hashes(self.harness.state, case, limit=10_000)
             mine = {each for written in self.covered(wanted) for each in written.hashes}
             assert mine <= set(hashes) if wanted.done else hashes == ()
 

@@ -7,13 +7,13 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from ledger.governance import queries as queries
+from ledger.governance import governance_queries
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend, ProposalOpen
 from ledger.schema.fields import Side
 from ledger.schema.policies import VotingRules
 from tests.ledger.consent_harness import consent_of, grant
 from tests.ledger.governance_harness import ADMINISTRATORS, vote
-from tests.ledger.harness import World, person, put, record_by, record_of
+from tests.ledger.harness import Harness, person, put, record_by, record_of
 
 MEMBERS = tuple(ADMINISTRATORS)
 STAFF = {
@@ -43,16 +43,16 @@ class Votes(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = World()
+        self.harness = Harness()
         self.suspended: list[str] = []
         self.proposals: list[Proposed] = []
         self.count = 0
         for patient, registrar in PATIENTS.items():
-            assert self.world.register(patient, registrar).ok
+            assert self.harness.register(patient, registrar).ok
 
     @property
     def now(self) -> int:
-        return self.world.next_block.timestamp_ms
+        return self.harness.next_block.timestamp_ms
 
     def name(self) -> str:
         self.count += 1
@@ -75,7 +75,7 @@ class Votes(RuleBasedStateMachine):
             and (member in self.suspended) != suspends
             and len(self.voters(member)) >= self.needed(member)
         )
-        result = self.world.submit(ADMINISTRATORS[by], ProposalOpen(person(name), subject))
+        result = self.harness.submit(ADMINISTRATORS[by], ProposalOpen(person(name), subject))
         assert result.ok == allowed, result
         if allowed:
             self.proposals.append(Proposed(name, suspends, member, now + EXPIRY_MS))
@@ -96,7 +96,7 @@ class Votes(RuleBasedStateMachine):
             and now < proposal.until_ms
             and (proposal.member in self.suspended) != proposal.suspends
         )
-        result = self.world.submit(ADMINISTRATORS[by], vote(proposal.name, side))
+        result = self.harness.submit(ADMINISTRATORS[by], vote(proposal.name, side))
         assert result.ok == allowed, result
         if allowed:
             proposal.votes[by] = side
@@ -118,21 +118,23 @@ class Votes(RuleBasedStateMachine):
     def write(self, sender: str, of_organization: bool) -> None:
         member, name = STAFF[sender], self.name()
         record = record_by(member, name) if of_organization else record_of("anna", name)
-        code = self.world.submit(sender, put(record, name)).code
+        code = self.harness.submit(sender, put(record, name)).code
         assert (code == "organization.suspended") == (member in self.suspended)
 
     @rule(patient=st.sampled_from(tuple(PATIENTS)), member=st.sampled_from(MEMBERS[:2]))
     def permit(self, patient: str, member: str) -> None:
         consent = consent_of(patient, member, self.name())
-        assert self.world.submit(patient, grant(consent)).code in {"ok", "consent.too_many"}
+        assert self.harness.submit(patient, grant(consent)).code in {"ok", "consent.too_many"}
 
     @rule(days=st.sampled_from((1, 7, 14)))
     def wait(self, days: int) -> None:
-        self.world.pass_time(days * EXPIRY_MS // 14)
+        self.harness.pass_time(days * EXPIRY_MS // 14)
 
     @invariant()
     def the_ledger_knows_who_is_suspended(self) -> None:
-        assert queries.suspended_members(self.world.state) == tuple(sorted(self.suspended))
+        assert governance_queries.suspended_members(self.harness.state) == tuple(
+            sorted(self.suspended)
+        )
 
     @invariant()
     def somebody_can_always_end_a_suspension(self) -> None:

@@ -25,7 +25,7 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.fields import Side
 from ledger.schema.policies import VotingRules
-from tests.ledger.harness import ENCRYPTION, START_MS, DictState, World, key, person, principal
+from tests.ledger.harness import ENCRYPTION, START_MS, DictState, Harness, key, person, principal
 
 MEMBERS = tuple(f"m{number}" for number in range(7))
 FOUNDERS = MEMBERS[:3]
@@ -83,21 +83,21 @@ class Seats(RuleBasedStateMachine):
         parameters = Parameters()
         members = tuple(map(organization, MEMBERS))
         genesis = Genesis("net", START_MS, parameters, members, FOUNDERS[0])
-        self.world = World(parameters)
-        self.world.state = DictState(dict(genesis_writes(genesis)))
-        self.world.height = HEIGHT
+        self.harness = Harness(parameters)
+        self.harness.state = DictState(dict(genesis_writes(genesis)))
+        self.harness.height = HEIGHT
         self.nodes = {member: KEYS[MEMBERS.index(member)] for member in FOUNDERS}
         self.seats = dict(self.nodes)
         self.suspended: set[str] = set()
         self.proposals: list[Proposed] = []
 
     def said(self, member: str, name: str, *, behind: int = 0, late_ms: int = 0) -> SignedReadiness:
-        block = self.world.next_block
+        block = self.harness.next_block
         height, at_ms = block.height - 1 - behind, block.timestamp_ms - late_ms
         return SignedReadiness(Readiness(member, key(name).public, height, at_ms, 1), bytes(64))
 
     def submit(self, by: str, action: ProposalOpen | ProposalVote | NodeAnnounce) -> str:
-        return self.world.submit(f"admin of {by}", action).code
+        return self.harness.submit(f"admin of {by}", action).code
 
     # Nodes.
 
@@ -155,7 +155,7 @@ class Seats(RuleBasedStateMachine):
         self.opened(by, subject)
 
     def opened(self, by: str, subject: Subject) -> Proposed | None:
-        now, name = self.world.next_block.timestamp_ms, str(len(self.proposals))
+        now, name = self.harness.next_block.timestamp_ms, str(len(self.proposals))
         concerned = subject.organization
         allowed = (
             by not in self.suspended
@@ -204,7 +204,7 @@ class Seats(RuleBasedStateMachine):
             and by != subject.organization
             and by not in proposal.votes
             and not proposal.decided
-            and self.world.next_block.timestamp_ms < proposal.until_ms
+            and self.harness.next_block.timestamp_ms < proposal.until_ms
             and self.changes(subject)
             and true
         )
@@ -293,11 +293,11 @@ class Seats(RuleBasedStateMachine):
 
     @rule(days=st.sampled_from((1, 14)))
     def wait(self, days: int) -> None:
-        self.world.pass_time(days * EXPIRY_MS // 14)
+        self.harness.pass_time(days * EXPIRY_MS // 14)
 
     @invariant()
     def the_ledger_seats_whom_the_model_seats(self) -> None:
-        validators = queries.validators(self.world.state)
+        validators = queries.validators(self.harness.state)
         found = {each.member: each.public_key for each in validators}
         assert found == {member: key(name).public for member, name in self.seats.items()}
 
@@ -308,8 +308,8 @@ class Seats(RuleBasedStateMachine):
 
     @invariant()
     def a_seat_has_the_key_of_its_node(self) -> None:
-        entries = {each.id: each.node for each in queries.members(self.world.state)}
-        for each in queries.validators(self.world.state):
+        entries = {each.id: each.node for each in queries.members(self.harness.state)}
+        for each in queries.validators(self.harness.state):
             at = entries[each.member]
             assert at is not None
             assert at.consensus_key == each.public_key

@@ -14,7 +14,7 @@ from ledger.schema.identity import (
     LeasedKind,
     PrincipalEnrol,
 )
-from tests.ledger.harness import BLOCK_MS, ENCRYPTION, World, key, person
+from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
 
 FOR_EVER = 2**47
 DELEGATION = LeaseDelegate(person("gateway-a"), ("administrator", "clinician"))
@@ -27,71 +27,73 @@ def lease(
 
 
 @pytest.fixture(autouse=True)
-def delegated(world: World) -> None:
-    assert world.submit("admin-a", DELEGATION) == OK
+def delegated(harness: Harness) -> None:
+    assert harness.submit("admin-a", DELEGATION) == OK
 
 
-def test_the_first_lease_enrols_and_ends_after_five_minutes(world: World) -> None:
-    assert world.submit("gateway-a", lease("ada")) == OK
-    assert person("ada") in queries.staff_of(world.state, "hospital-a", 10)
-    world.pass_time(LEASE_MS_MAX - 2 * BLOCK_MS)
-    assert world.register("anna", "ada") == OK
+def test_the_first_lease_enrols_and_ends_after_five_minutes(harness: Harness) -> None:
+    assert harness.submit("gateway-a", lease("ada")) == OK
+    assert person("ada") in queries.staff_of(harness.state, "hospital-a", 10)
+    harness.pass_time(LEASE_MS_MAX - 2 * BLOCK_MS)
+    assert harness.register("anna", "ada") == OK
     with pytest.raises(InvalidMessage, match="unknown_sender"):
-        world.register("bert", "ada")
-    assert world.submit("gateway-a", lease("ada")) == OK
-    assert world.register("bert", "ada") == OK
+        harness.register("bert", "ada")
+    assert harness.submit("gateway-a", lease("ada")) == OK
+    assert harness.register("bert", "ada") == OK
 
 
-def test_each_browser_has_a_key_that_ends_by_itself(world: World) -> None:
+def test_each_browser_has_a_key_that_ends_by_itself(harness: Harness) -> None:
     browsers = [str(each) for each in range(SIGNING_KEYS_MAX + 1)]
     for each in browsers:
-        assert world.submit("gateway-a", lease("ada", browser=each)) == OK
-    assert world.submit("gateway-a", lease("ada", browser="1", until_ms=0)) == OK
-    valid = queries.sender_keys(world.state, person("ada"), world.timestamp_ms)
+        assert harness.submit("gateway-a", lease("ada", browser=each)) == OK
+    assert harness.submit("gateway-a", lease("ada", browser="1", until_ms=0)) == OK
+    valid = queries.sender_keys(harness.state, person("ada"), harness.timestamp_ms)
     assert valid == tuple(key("ada" + each).public for each in browsers[2:])
 
 
-def test_only_what_an_administrator_has_delegated_is_leased(world: World) -> None:
-    assert world.submit("gateway-a", lease("ada", "auditor")).code == "lease.not_delegated"
-    assert world.submit("gateway-b", lease("ada")).code == "lease.not_delegated"
-    assert world.submit("gateway-a", DELEGATION).code == "principal.not_administrator"
+def test_only_what_an_administrator_has_delegated_is_leased(harness: Harness) -> None:
+    assert harness.submit("gateway-a", lease("ada", "auditor")).code == "lease.not_delegated"
+    assert harness.submit("gateway-b", lease("ada")).code == "lease.not_delegated"
+    assert harness.submit("gateway-a", DELEGATION).code == "principal.not_administrator"
     for other in ("gateway-b", "doctor-a", "nobody"):
-        refused = world.submit("admin-a", LeaseDelegate(person(other), ("clinician",)))
+        refused = harness.submit("admin-a", LeaseDelegate(person(other), ("clinician",)))
         assert refused.code == "lease.not_own_service"
-    assert world.submit("admin-a", LeaseDelegate(person("gateway-a"), ())) == OK
-    assert world.submit("gateway-a", lease("ada")).code == "lease.not_delegated"
+    assert harness.submit("admin-a", LeaseDelegate(person("gateway-a"), ())) == OK
+    assert harness.submit("gateway-a", lease("ada")).code == "lease.not_delegated"
 
 
-def test_a_lease_takes_over_nobody(world: World) -> None:
-    world.register("anna")
-    assert world.submit("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))) == OK
-    assert world.submit("gateway-b", lease("bo")) == OK
-    assert world.submit("gateway-a", lease("ada", "administrator")) == OK
+def test_a_lease_takes_over_nobody(harness: Harness) -> None:
+    harness.register("anna")
+    assert harness.submit("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))) == OK
+    assert harness.submit("gateway-b", lease("bo")) == OK
+    assert harness.submit("gateway-a", lease("ada", "administrator")) == OK
     for name in ("doctor-a", "anna", "bo", "ada"):
-        assert world.submit("gateway-a", lease(name)).code == "principal.exists"
+        assert harness.submit("gateway-a", lease(name)).code == "principal.exists"
 
 
-def test_nobody_gives_a_lasting_key_to_a_leased_principal(world: World) -> None:
-    assert world.submit("gateway-a", lease("ada")) == OK
+def test_nobody_gives_a_lasting_key_to_a_leased_principal(harness: Harness) -> None:
+    assert harness.submit("gateway-a", lease("ada")) == OK
     lasting = KeyRotate(person("ada"), key("kept").public, None, 0)
     for sender in ("ada", "admin-a"):
-        assert world.submit(sender, lasting, approvals=[("ada", key("kept"))]).code == "key.leased"
+        assert (
+            harness.submit(sender, lasting, approvals=[("ada", key("kept"))]).code == "key.leased"
+        )
 
 
-def test_a_leased_administrator_cannot_stay_in_power(world: World) -> None:
-    assert world.submit("gateway-a", lease("ada", "administrator")) == OK
+def test_a_leased_administrator_cannot_stay_in_power(harness: Harness) -> None:
+    assert harness.submit("gateway-a", lease("ada", "administrator")) == OK
     kept = key("kept").public
     for action in (
         PrincipalEnrol(person("ada again"), "administrator", kept, ENCRYPTION),
         KeyRotate(person("admin-a"), kept, None, 0),
         DELEGATION,
     ):
-        assert world.submit("ada", action).code == "lease.needs_wallet"
-    assert world.submit("ada", KeyRotate(person("sensor-a"), kept, None, 0)) == OK
+        assert harness.submit("ada", action).code == "lease.needs_wallet"
+    assert harness.submit("ada", KeyRotate(person("sensor-a"), kept, None, 0)) == OK
 
 
-def test_a_leased_administrator_cannot_take_over_the_service_that_leases(world: World) -> None:
-    assert world.submit("gateway-a", lease("ada", "administrator")) == OK
+def test_a_leased_administrator_cannot_take_over_the_service_that_leases(harness: Harness) -> None:
+    assert harness.submit("gateway-a", lease("ada", "administrator")) == OK
     taken = KeyRotate(person("gateway-a"), key("kept").public, None, 0)
-    assert world.submit("ada", taken).code == "lease.needs_wallet"
-    assert world.submit("admin-a", taken) == OK
+    assert harness.submit("ada", taken).code == "lease.needs_wallet"
+    assert harness.submit("admin-a", taken) == OK

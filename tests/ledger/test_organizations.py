@@ -1,4 +1,4 @@
-"""Organisations that join by a vote."""
+"""Organizations that join by a vote."""
 
 from collections.abc import Iterator
 
@@ -33,7 +33,7 @@ from tests.ledger.harness import (
     ENCRYPTION,
     START_MS,
     DictState,
-    World,
+    Harness,
     genesis,
     key,
     members,
@@ -55,47 +55,47 @@ def resigned(**changes: object) -> Card:
     return sign_card(replace(LABORATORY.member, **changes), keys)
 
 
-def opened(world: World, card: Card) -> Result:
+def opened(harness: Harness, card: Card) -> Result:
     """What a node says to a proposal to admit `card`, with all its checks."""
     try:
-        prepared = world.prepared("admin-a", joining(f"at {world.height}", card))
+        prepared = harness.prepared("admin-a", joining(f"at {harness.height}", card))
         check_signed_within(prepared, genesis().hash)
     except InvalidMessage as refusal:
         return Result(refusal.code, refusal.field)
-    return world.commit(prepared).results[0]
+    return harness.commit(prepared).results[0]
 
 
-def test_more_than_two_thirds_admit_an_organisation_which_then_signs_and_votes(
-    world: World,
+def test_more_than_two_thirds_admit_an_organization_which_then_signs_and_votes(
+    harness: Harness,
 ) -> None:
-    assert decide(world, joining("in", LABORATORY), THREE[:2]) == OK
-    assert queries.organization(world.state, "laboratory") is None
-    assert world.submit("admin-w", vote("in")) == OK
-    assert world.submit("laboratory admin", enrolment("ada")) == OK
-    assert "laboratory" not in queries.validators(world.state), "a seat takes a vote of its own"
-    assert decide(world, suspension("out", "regulator"), ("admin-a", "admin-b")) == OK
-    assert world.submit("admin-r", enrolment("bob")) == OK, "two of four are too few now"
-    assert world.submit("laboratory admin", vote("out")) == OK
-    assert world.submit("admin-r", enrolment("cleo")).code == "organization.suspended"
+    assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
+    assert queries.organization(harness.state, "laboratory") is None
+    assert harness.submit("admin-w", vote("in")) == OK
+    assert harness.submit("laboratory admin", enrolment("ada")) == OK
+    assert "laboratory" not in queries.validators(harness.state), "a seat takes a vote of its own"
+    assert decide(harness, suspension("out", "regulator"), ("admin-a", "admin-b")) == OK
+    assert harness.submit("admin-r", enrolment("bob")) == OK, "two of four are too few now"
+    assert harness.submit("laboratory admin", vote("out")) == OK
+    assert harness.submit("admin-r", enrolment("cleo")).code == "organization.suspended"
 
 
 def test_members_admitted_one_by_one_have_the_entries_of_a_genesis_with_all() -> None:
     first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
-    world = World()
+    harness = Harness()
     founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
-    world.state = DictState(dict(genesis_writes(founded)))
+    harness.state = DictState(dict(genesis_writes(founded)))
     for count, card in enumerate(others, 1):
         voters = [f"{name} admin" for name in "abc"[:count]]
-        assert decide(world, joining(card.id, card), voters) == OK
+        assert decide(harness, joining(card.id, card), voters) == OK
     for card in others:
         voters = [f"{name} admin" for name in "abcd" if name != card.id]
         assert decide(
-            world, admission(f"seat {card.id}", card.id), voters, [ready(world, card.id)]
+            harness, admission(f"seat {card.id}", card.id), voters, [ready(harness, card.id)]
         ).ok
     everybody = replace(founded, members=tuple(each.member for each in (first, *others)))
     entries = {
         name: value
-        for name, value in world.state.entries.items()
+        for name, value in harness.state.entries.items()
         if not name.startswith((PROPOSAL_PREFIX, VOTE_PREFIX, ADMISSION_PREFIX))
     }
     assert entries == genesis_writes(everybody)
@@ -157,17 +157,17 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_a_card_that_names_what_is_not_its_own_is_refused(world: World, what: str) -> None:
+def test_a_card_that_names_what_is_not_its_own_is_refused(harness: Harness, what: str) -> None:
     card, code, field = REFUSED[what]
-    assert opened(world, card) == Result(code, f"{CARD}.{field}")
+    assert opened(harness, card) == Result(code, f"{CARD}.{field}")
 
 
 @pytest.mark.parametrize("index", range(len(LABORATORY.signatures)))
-def test_each_signing_key_has_to_have_signed(world: World, index: int) -> None:
+def test_each_signing_key_has_to_have_signed(harness: Harness, index: int) -> None:
     signatures = list(LABORATORY.signatures)
     signatures[index] = card_of("other").signatures[index]
     card = replace(LABORATORY, signatures=tuple(signatures))
-    assert opened(world, card) == Result("card.altered", f"{CARD}.signatures[{index}]")
+    assert opened(harness, card) == Result("card.altered", f"{CARD}.signatures[{index}]")
 
 
 def odd_cards() -> Iterator[tuple[str, str, Card]]:
@@ -179,8 +179,8 @@ def odd_cards() -> Iterator[tuple[str, str, Card]]:
                 yield spot.field, pointer, replaced(LABORATORY, spot.steps, value)
 
 
-def test_a_card_with_any_field_changed_in_transit_is_refused(world: World) -> None:
-    outcomes = [(field, opened(world, card)) for field, _, card in odd_cards()]
+def test_a_card_with_any_field_changed_in_transit_is_refused(harness: Harness) -> None:
+    outcomes = [(field, opened(harness, card)) for field, _, card in odd_cards()]
     assert [field for field, result in outcomes if result.ok] == []
     assert {field for field, _ in outcomes} >= fields_of(Card)
 
@@ -189,16 +189,16 @@ def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable
     """`odd_values.txt` lists the values that are usable."""
     refused = set()
     for field, pointer, card in odd_cards():
-        world = World()
+        harness = Harness()
         if not field.startswith("signatures"):
             try:
                 card = sign_card(card.member, keys_of("laboratory"))  # noqa: PLW2901
             except KeyError:
                 pointer = (pointer, ".signatures")  # noqa: PLW2901 - nobody has the odd key
-        result = opened(world, card)
+        result = opened(harness, card)
         if result.ok:
-            assert decide(world, joining("in", card), THREE) == OK
-            assert queries.organization(world.state, card.id) is not None
+            assert decide(harness, joining("in", card), THREE) == OK
+            assert queries.organization(harness.state, card.id) is not None
             continue
         refused.add(field)
         if len(card.principals) > 1_000:
@@ -210,16 +210,16 @@ def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable
     assert fields_of(Card) - refused == {"node"}, "a member may have none"
 
 
-def test_the_conditions_are_checked_again_at_each_vote(world: World) -> None:
-    assert decide(world, joining("in", LABORATORY), THREE[:2]) == OK
-    assert world.submit("admin-r", enrolment("x", organization_owner("laboratory"))) == OK
-    assert world.submit("admin-w", vote("in")).code == "organization.id_taken"
+def test_the_conditions_are_checked_again_at_each_vote(harness: Harness) -> None:
+    assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
+    assert harness.submit("admin-r", enrolment("x", organization_owner("laboratory"))) == OK
+    assert harness.submit("admin-w", vote("in")).code == "organization.id_taken"
 
 
-def test_a_consortium_has_a_largest_size(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_consortium_has_a_largest_size(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(organizations, "MEMBERS_MAX", len(members()) + 1)
-    assert decide(world, joining("in", LABORATORY), THREE) == OK
-    assert opened(world, card_of("sixth")).code == "organization.too_many"
+    assert decide(harness, joining("in", LABORATORY), THREE) == OK
+    assert opened(harness, card_of("sixth")).code == "organization.too_many"
 
 
 def test_a_card_has_the_fingerprint_of_its_member_in_genesis() -> None:
@@ -229,13 +229,13 @@ def test_a_card_has_the_fingerprint_of_its_member_in_genesis() -> None:
 
 
 def test_of_two_members_both_vote_on_a_seat() -> None:
-    world, first, second = World(), card_of("a"), card_of("b")
+    harness, first, second = Harness(), card_of("a"), card_of("b")
     founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
-    world.state, both = DictState(dict(genesis_writes(founded))), ("a admin", "b admin")
-    assert decide(world, joining("in", second), both[:1]) == OK
-    assert decide(world, admission("seat", "b"), both, [ready(world, "b")]) == OK
-    assert queries.validators(world.state).members == ("a", "b")
-    assert decide(world, removal("out", "a", forced=True), both[1:]) == OK
-    assert queries.validators(world.state).members == ("a", "b"), "neither decides alone"
-    assert world.submit("a admin", vote("out")) == OK
-    assert queries.validators(world.state).members == ("b",)
+    harness.state, both = DictState(dict(genesis_writes(founded))), ("a admin", "b admin")
+    assert decide(harness, joining("in", second), both[:1]) == OK
+    assert decide(harness, admission("seat", "b"), both, [ready(harness, "b")]) == OK
+    assert queries.validators(harness.state).members == ("a", "b")
+    assert decide(harness, removal("out", "a", forced=True), both[1:]) == OK
+    assert queries.validators(harness.state).members == ("a", "b"), "neither decides alone"
+    assert harness.submit("a admin", vote("out")) == OK
+    assert queries.validators(harness.state).members == ("b",)

@@ -13,7 +13,7 @@ from ledger.state import DecodedState
 from tests.ledger.consent_harness import consent_of, grant, hold, rotation
 from tests.ledger.harness import (
     GENERAL,
-    World,
+    Harness,
     digest,
     person,
     put,
@@ -25,8 +25,8 @@ ANNA, BERT = person("anna"), person("bert")
 
 
 @pytest.fixture
-def world() -> World:
-    made = World()
+def harness() -> Harness:
+    made = Harness()
     for patient in ("anna", "bert"):
         made.register(patient)
     return made
@@ -40,62 +40,62 @@ def separate(patient: str, other: str, actor: str = "doctor-a") -> PatientSepara
     return PatientSeparate(person(patient), person(other), person(actor))
 
 
-def ids(world: World, patient: str) -> tuple[bytes, ...]:
-    return persons.same_person(DecodedState(world.state), person(patient))
+def ids(harness: Harness, patient: str) -> tuple[bytes, ...]:
+    return persons.same_person(DecodedState(harness.state), person(patient))
 
 
-def test_a_merge_says_which_id_is_used(world: World) -> None:
-    assert ids(world, "anna") == (ANNA,)
-    assert world.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert ids(world, "anna") == ids(world, "bert") == (BERT, ANNA)
-    (link,) = persons.links_of(DecodedState(world.state), ANNA)
+def test_a_merge_says_which_id_is_used(harness: Harness) -> None:
+    assert ids(harness, "anna") == (ANNA,)
+    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert ids(harness, "anna") == ids(harness, "bert") == (BERT, ANNA)
+    (link,) = persons.links_of(DecodedState(harness.state), ANNA)
     assert (link.kind, link.organization, link.actor) == (
         "replaced-by",
         "hospital-a",
         person("doctor-a"),
     )
-    assert world.submit("doctor-a", merge("anna", "bert")).code == "patient.merged_already"
-    assert world.submit("doctor-a", merge("bert", "anna")).code == "patient.merged_already"
-    assert world.submit("doctor-a", merge("bert", "bert")).code == "patient.same"
-    assert world.submit("doctor-a", separate("bert", "bert")).code == "patient.same"
+    assert harness.submit("doctor-a", merge("anna", "bert")).code == "patient.merged_already"
+    assert harness.submit("doctor-a", merge("bert", "anna")).code == "patient.merged_already"
+    assert harness.submit("doctor-a", merge("bert", "bert")).code == "patient.same"
+    assert harness.submit("doctor-a", separate("bert", "bert")).code == "patient.same"
 
 
-def test_whoever_was_merged_before_comes_along(world: World) -> None:
-    world.register("carl")
-    assert world.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert world.submit("doctor-a", merge("bert", "carl")).code == OK
+def test_whoever_was_merged_before_comes_along(harness: Harness) -> None:
+    harness.register("carl")
+    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert harness.submit("doctor-a", merge("bert", "carl")).code == OK
     everybody = {ANNA, BERT, person("carl")}
     for patient in ("anna", "bert", "carl"):
-        assert ids(world, patient)[0] == person("carl")
-        assert set(ids(world, patient)) == everybody
-    assert world.submit("doctor-a", separate("anna", "bert")).code == "patient.merged_already"
-    assert world.submit("doctor-a", separate("anna", "carl")).code == OK
-    assert ids(world, "anna") == (ANNA,)
-    assert ids(world, "bert") == (person("carl"), BERT)
+        assert ids(harness, patient)[0] == person("carl")
+        assert set(ids(harness, patient)) == everybody
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == "patient.merged_already"
+    assert harness.submit("doctor-a", separate("anna", "carl")).code == OK
+    assert ids(harness, "anna") == (ANNA,)
+    assert ids(harness, "bert") == (person("carl"), BERT)
 
 
-def test_people_who_were_separated_are_not_joined_through_others(world: World) -> None:
-    world.register("carl")
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert world.submit("doctor-a", separate("anna", "bert")).code == "patient.separated_already"
-    assert world.submit("doctor-a", merge("carl", "bert")).code == OK
-    assert world.submit("doctor-a", merge("carl", "anna")).code == "patient.merged_already"
-    assert world.submit("doctor-a", separate("carl", "bert")).code == OK
-    assert world.submit("doctor-a", merge("carl", "anna")).code == OK
-    assert world.submit("doctor-a", merge("bert", "carl")).code == "patient.merged_already"
-    assert world.submit("doctor-a", merge("bert", "anna")).code == "patient.separated_already"
+def test_people_who_were_separated_are_not_joined_through_others(harness: Harness) -> None:
+    harness.register("carl")
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == "patient.separated_already"
+    assert harness.submit("doctor-a", merge("carl", "bert")).code == OK
+    assert harness.submit("doctor-a", merge("carl", "anna")).code == "patient.merged_already"
+    assert harness.submit("doctor-a", separate("carl", "bert")).code == OK
+    assert harness.submit("doctor-a", merge("carl", "anna")).code == OK
+    assert harness.submit("doctor-a", merge("bert", "carl")).code == "patient.merged_already"
+    assert harness.submit("doctor-a", merge("bert", "anna")).code == "patient.separated_already"
 
 
-def test_a_wrong_separation_is_corrected_by_a_merge(world: World) -> None:
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert world.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert ids(world, "anna") == (BERT, ANNA)
+def test_a_wrong_separation_is_corrected_by_a_merge(harness: Harness) -> None:
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert ids(harness, "anna") == (BERT, ANNA)
 
 
 @pytest.mark.parametrize("made", [merge, separate])
-def test_who_decides_is_staff_of_the_hospital_and_is_named(world: World, made: type) -> None:
+def test_who_decides_is_staff_of_the_hospital_and_is_named(harness: Harness, made: type) -> None:
     def code(sender: str, actor: str) -> str:
-        return str(world.submit(sender, made("anna", "bert", actor)).code)
+        return str(harness.submit(sender, made("anna", "bert", actor)).code)
 
     assert code("doctor-b", "doctor-b") == "patient.other_hospital"
     assert code("auditor-a", "auditor-a") == "patient.not_registrar"
@@ -106,93 +106,98 @@ def test_who_decides_is_staff_of_the_hospital_and_is_named(world: World, made: t
     assert code("gateway-a", "doctor-a") == OK
 
 
-def test_a_patient_of_another_hospital_is_not_merged(world: World) -> None:
-    world.register("carl", "doctor-b")
-    assert world.submit("doctor-a", merge("anna", "carl")).code == "patient.other_hospital"
-    assert world.submit("doctor-a", merge("anna", "nobody")).code == "patient.unknown"
+def test_a_patient_of_another_hospital_is_not_merged(harness: Harness) -> None:
+    harness.register("carl", "doctor-b")
+    assert harness.submit("doctor-a", merge("anna", "carl")).code == "patient.other_hospital"
+    assert harness.submit("doctor-a", merge("anna", "nobody")).code == "patient.unknown"
 
 
-def test_links_are_limited(world: World) -> None:
+def test_links_are_limited(harness: Harness) -> None:
     for number in range(LINKS_MAX + 1):
-        world.register(f"patient {number}")
-        outcome = world.submit("doctor-a", merge(f"patient {number}", "anna"))
+        harness.register(f"patient {number}")
+        outcome = harness.submit("doctor-a", merge(f"patient {number}", "anna"))
         expected = OK if number < LINKS_MAX else "patient.too_many_links"
         assert outcome.code == expected
 
 
-def may_read(world: World, patient: str) -> str:
+def may_read(harness: Harness, patient: str) -> str:
     """What is decided about hospital B's doctor, for the general category of `patient`."""
     target = Target(person(patient), GENERAL, organization_owner("hospital-a"), None, None)
     actor = Actor(person("doctor-b"), "hospital-b")
-    state = DecodedState(world.state)
-    return decide(state, actor, target, "TREAT", world.timestamp_ms).why
+    state = DecodedState(harness.state)
+    return decide(state, actor, target, "TREAT", harness.timestamp_ms).why
 
 
-def test_after_a_merge_a_consent_covers_what_it_did_and_a_denial_everything(world: World) -> None:
-    assert world.submit("anna", grant(consent_of("anna", "hospital-b"))).code == OK
-    assert world.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert may_read(world, "anna") == "consent.permits"
-    assert may_read(world, "bert") == "nothing_permits"
-    assert world.submit("nurse-a", rotation(1)).code == OK
+def test_after_a_merge_a_consent_covers_what_it_did_and_a_denial_everything(
+    harness: Harness,
+) -> None:
+    assert harness.submit("anna", grant(consent_of("anna", "hospital-b"))).code == OK
+    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert may_read(harness, "anna") == "consent.permits"
+    assert may_read(harness, "bert") == "nothing_permits"
+    assert harness.submit("nurse-a", rotation(1)).code == OK
     denial = grant(consent_of("bert", "doctor-b"), "deny")
-    assert world.submit("bert", denial).code == OK
+    assert harness.submit("bert", denial).code == OK
     assert (
-        world.submit("nurse-a", put(record_of("anna", "new"))).code == "category.epoch_not_current"
+        harness.submit("nurse-a", put(record_of("anna", "new"))).code
+        == "category.epoch_not_current"
     )
-    assert may_read(world, "anna") == "consent.denies"
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert may_read(world, "anna") == "consent.permits"
+    assert may_read(harness, "anna") == "consent.denies"
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert may_read(harness, "anna") == "consent.permits"
 
 
-def test_a_separation_ends_the_epochs_of_both(world: World) -> None:
-    assert world.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
+def test_a_separation_ends_the_epochs_of_both(harness: Harness) -> None:
+    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
     for patient in ("anna", "bert"):
         record = record_of(patient, "later")
-        assert world.submit("nurse-a", put(record)).code == "category.epoch_not_current"
-        assert world.submit("nurse-a", rotation(1, person(patient))).code == OK
+        assert harness.submit("nurse-a", put(record)).code == "category.epoch_not_current"
+        assert harness.submit("nurse-a", rotation(1, person(patient))).code == OK
 
 
-def moving(world: World) -> RecordMove:
+def moving(harness: Harness) -> RecordMove:
     """A record of Anna's with two versions, which stands as Bert's too."""
     old, new = record_of("anna", "x-ray"), record_of("bert", "x-ray")
     for record, name in ((old, "old"), (new, "new")):
-        assert world.submit("nurse-a", put(record, name)).code == OK
+        assert harness.submit("nurse-a", put(record, name)).code == OK
         again = RecordAmend(record, 2, GENERAL, 0, digest(f"{name} 2"), digest("commitment"))
-        assert world.submit("nurse-a", again).code == OK
+        assert harness.submit("nurse-a", again).code == OK
     return RecordMove(old, 2, new)
 
 
-def test_a_record_is_moved_with_all_its_versions_and_erased_where_it_was(world: World) -> None:
-    move = moving(world)
-    assert world.submit("nurse-a", move).code == "record.not_separated"
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert world.submit("nurse-b", move).code == "record.not_author"
-    assert world.submit("auditor-a", move).code == "record.not_mover"
-    assert world.submit("nurse-a", RecordMove(move.record, 1, move.to)).code == "record.not_copied"
-    assert world.submit("nurse-a", move).code == OK
-    state = DecodedState(world.state)
+def test_a_record_is_moved_with_all_its_versions_and_erased_where_it_was(harness: Harness) -> None:
+    move = moving(harness)
+    assert harness.submit("nurse-a", move).code == "record.not_separated"
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert harness.submit("nurse-b", move).code == "record.not_author"
+    assert harness.submit("auditor-a", move).code == "record.not_mover"
+    assert (
+        harness.submit("nurse-a", RecordMove(move.record, 1, move.to)).code == "record.not_copied"
+    )
+    assert harness.submit("nurse-a", move).code == OK
+    state = DecodedState(harness.state)
     assert is_record_erased(state, move.record)
     assert not is_record_erased(state, move.to)
-    assert world.submit("nurse-a", move).code == "scope.erased"
-    assert world.submit("nurse-a", RecordRetract(move.record, 3)).code == "scope.erased"
+    assert harness.submit("nurse-a", move).code == "scope.erased"
+    assert harness.submit("nurse-a", RecordRetract(move.record, 3)).code == "scope.erased"
     back = RecordMove(move.to, 2, move.record)
-    assert world.submit("nurse-a", back).code == "scope.erased"
+    assert harness.submit("nurse-a", back).code == "scope.erased"
 
 
-def test_one_copy_replaces_one_record(world: World) -> None:
-    move = moving(world)
+def test_one_copy_replaces_one_record(harness: Harness) -> None:
+    move = moving(harness)
     other = record_of("anna", "another")
-    assert world.submit("nurse-a", put(other, "another")).code == OK
+    assert harness.submit("nurse-a", put(other, "another")).code == OK
     again = RecordAmend(other, 2, GENERAL, 0, digest("another 2"), digest("commitment"))
-    assert world.submit("nurse-a", again).code == OK
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert world.submit("nurse-a", move).code == OK
-    assert world.submit("nurse-a", RecordMove(other, 2, move.to)).code == "record.not_copied"
+    assert harness.submit("nurse-a", again).code == OK
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert harness.submit("nurse-a", move).code == OK
+    assert harness.submit("nurse-a", RecordMove(other, 2, move.to)).code == "record.not_copied"
 
 
-def test_a_legal_hold_keeps_a_record_where_it_is(world: World) -> None:
-    move = moving(world)
-    assert world.submit("admin-a", hold()).code == OK
-    assert world.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert world.submit("nurse-a", move).code == "erasure.on_hold"
+def test_a_legal_hold_keeps_a_record_where_it_is(harness: Harness) -> None:
+    move = moving(harness)
+    assert harness.submit("admin-a", hold()).code == OK
+    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert harness.submit("nurse-a", move).code == "erasure.on_hold"

@@ -23,7 +23,7 @@ from ledger import queries
 from ledger.actions import kind_of
 from ledger.codes import REJECTIONS
 from ledger.execute import Execution
-from ledger.governance.queries import proposal as proposal_of
+from ledger.governance.governance_queries import proposal as proposal_of
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
 from ledger.versions import RULE_SETS
@@ -31,7 +31,7 @@ from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from storage.memory import memory_store
-from tests.ledger.edge_cases.harness import OddWorld, Step, by, members
+from tests.ledger.edge_cases.harness import EdgeCaseHarness, Step, by, members
 from tests.ledger.edge_cases.scenarios import STORIES, Telling, founding, rekey
 from tests.ledger.edge_cases.trials import Case
 from tests.ledger.edge_cases.values import odd_values, spots_of
@@ -72,7 +72,7 @@ class Chain:
         return executed
 
 
-class Recorder(OddWorld):
+class Recorder(EdgeCaseHarness):
     """Also builds a real block of everything that it commits."""
 
     def __init__(self) -> None:
@@ -98,7 +98,7 @@ class Recorder(OddWorld):
 
     def tell_all(self) -> None:
         self.enact(self.tell(founding(self)))
-        # A new key of an organisation ends all epochs, which the other stories do not expect.
+        # A new key of an organization ends all epochs, which the other stories do not expect.
         for run, story in enumerate(sorted(STORIES, key=lambda each: each is rekey), 1):
             step = self.tell(story(self, str(run)))
             self._commit_rejected(variants(story, step))
@@ -134,24 +134,24 @@ def variants(story: Telling, step: Step) -> Iterator[Step]:
 
 
 def record(version: int) -> Recording:
-    world = Recorder()
+    harness = Recorder()
     if version == 1:
-        world.tell_all()
-        world.decide(joining("in", card_of("clinic")))
-        world.decide(change("terms", term_blocks=7))
+        harness.tell_all()
+        harness.decide(joining("in", card_of("clinic")))
+        harness.decide(change("terms", term_blocks=7))
     shown = [
         sign_readiness(
-            Readiness(each.member, each.public_key, world.height, world.timestamp_ms, 2),
+            Readiness(each.member, each.public_key, harness.height, harness.timestamp_ms, 2),
             key(f"{each.member} votes"),
-            world.genesis_hash,
+            harness.genesis_hash,
         )
-        for each in queries.validators(world.state)
+        for each in queries.validators(harness.state)
     ]
-    world.decide(activation("two", 2, after=2), shown)
-    world.commit()
+    harness.decide(activation("two", 2, after=2), shown)
+    harness.commit()
     if version == 2:
-        world.enact(by("hospital-a-admin", next_release.NoticePost(digest("notice"))))
-    return world.recording
+        harness.enact(by("hospital-a-admin", next_release.NoticePost(digest("notice"))))
+    return harness.recording
 
 
 @pytest.fixture(scope="module", autouse=True)

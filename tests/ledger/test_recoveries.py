@@ -24,7 +24,7 @@ from tests.ledger.consent_harness import ANNA, access, appointment, erasure, log
 from tests.ledger.harness import (
     BLOCK_MS,
     GENERAL,
-    World,
+    Harness,
     digest,
     key,
     person,
@@ -42,50 +42,50 @@ KEYLESS = replace(registration("anna"), signing_key=None, encryption_key=None)
 
 
 @pytest.fixture
-def waiting(world: World) -> World:
-    world.register("anna")
-    assert world.submit("doctor-a", OPEN, approvals=SIGNS).ok
-    return world
+def waiting(harness: Harness) -> Harness:
+    harness.register("anna")
+    assert harness.submit("doctor-a", OPEN, approvals=SIGNS).ok
+    return harness
 
 
-def keys(world: World) -> tuple[bytes, ...]:
-    return queries.sender_keys(world.state, ANNA, world.next_block.timestamp_ms)
+def keys(harness: Harness) -> tuple[bytes, ...]:
+    return queries.sender_keys(harness.state, ANNA, harness.next_block.timestamp_ms)
 
 
-def due(world: World) -> int:
-    return len(recoveries.due(world.state, "hospital-a", world.next_block.timestamp_ms, 10))
+def due(harness: Harness) -> int:
+    return len(recoveries.due(harness.state, "hospital-a", harness.next_block.timestamp_ms, 10))
 
 
-def epoch_ended(world: World, patient: str = "anna") -> bool:
-    code = world.submit("doctor-a", put(record_of(patient, str(world.height)))).code
+def epoch_ended(harness: Harness, patient: str = "anna") -> bool:
+    code = harness.submit("doctor-a", put(record_of(patient, str(harness.height)))).code
     assert code in {"ok", "category.epoch_not_current"}
     return code != "ok"
 
 
-def test_a_patient_without_keys_has_records_and_gets_keys_once(world: World) -> None:
+def test_a_patient_without_keys_has_records_and_gets_keys_once(harness: Harness) -> None:
     half = replace(KEYLESS, encryption_key=NEXT)
-    assert world.submit("doctor-a", half).code == "patient.incomplete_keys"
-    assert world.submit("doctor-a", KEYLESS).ok
-    assert (keys(world), epoch_ended(world)) == ((), False)
-    assert world.submit("doctor-a", OPEN, approvals=SIGNS).code == "patient.has_no_keys"
-    assert world.submit("doctor-a", ACTIVATE).code == "approval.missing"
-    assert world.submit("doctor-a", ACTIVATE, approvals=SIGNS).ok
-    assert (keys(world), epoch_ended(world)) == ((NEW.public,), True)
-    assert world.submit("doctor-a", ACTIVATE, approvals=SIGNS).code == "patient.has_keys"
+    assert harness.submit("doctor-a", half).code == "patient.incomplete_keys"
+    assert harness.submit("doctor-a", KEYLESS).ok
+    assert (keys(harness), epoch_ended(harness)) == ((), False)
+    assert harness.submit("doctor-a", OPEN, approvals=SIGNS).code == "patient.has_no_keys"
+    assert harness.submit("doctor-a", ACTIVATE).code == "approval.missing"
+    assert harness.submit("doctor-a", ACTIVATE, approvals=SIGNS).ok
+    assert (keys(harness), epoch_ended(harness)) == ((NEW.public,), True)
+    assert harness.submit("doctor-a", ACTIVATE, approvals=SIGNS).code == "patient.has_keys"
 
 
-def test_a_patient_with_keys_is_not_merged_into_one_without(world: World) -> None:
-    world.register("bert")
+def test_a_patient_with_keys_is_not_merged_into_one_without(harness: Harness) -> None:
+    harness.register("bert")
     bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
-    assert world.submit("doctor-a", KEYLESS, replace(KEYLESS, patient=carl)).ok
-    refused = world.submit("doctor-a", PatientMerge(bert, ANNA, doctor))
+    assert harness.submit("doctor-a", KEYLESS, replace(KEYLESS, patient=carl)).ok
+    refused = harness.submit("doctor-a", PatientMerge(bert, ANNA, doctor))
     assert refused.code == "patient.merge_loses_keys"
-    assert world.submit("doctor-a", PatientMerge(carl, ANNA, doctor)).ok
-    assert world.submit("doctor-a", PatientMerge(ANNA, bert, doctor)).ok
+    assert harness.submit("doctor-a", PatientMerge(carl, ANNA, doctor)).ok
+    assert harness.submit("doctor-a", PatientMerge(ANNA, bert, doctor)).ok
 
 
 @pytest.mark.parametrize("sender", ["doctor-b", "admin-r", "auditor-a", "sensor-a", "bert"])
-def test_only_the_patients_hospital_gives_keys(waiting: World, sender: str) -> None:
+def test_only_the_patients_hospital_gives_keys(waiting: Harness, sender: str) -> None:
     waiting.register("bert")
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     for action in (ACTIVATE, OPEN, COMPLETE):
@@ -93,7 +93,7 @@ def test_only_the_patients_hospital_gives_keys(waiting: World, sender: str) -> N
     assert waiting.submit(sender, CANCEL).code == "recovery.not_party"
 
 
-def test_new_keys_count_after_the_waiting_time_and_not_before(waiting: World) -> None:
+def test_new_keys_count_after_the_waiting_time_and_not_before(waiting: Harness) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms - 2 * BLOCK_MS)
     assert due(waiting) == 0
     assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
@@ -102,7 +102,7 @@ def test_new_keys_count_after_the_waiting_time_and_not_before(waiting: World) ->
     assert (keys(waiting), due(waiting), epoch_ended(waiting)) == ((NEW.public,), 0, True)
 
 
-def test_other_keys_need_their_proof_and_a_waiting_time_of_their_own(waiting: World) -> None:
+def test_other_keys_need_their_proof_and_a_waiting_time_of_their_own(waiting: Harness) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     other = replace(OPEN, signing_key=key("other").public)
     assert waiting.submit("doctor-a", other, approvals=SIGNS).code == "approval.missing"
@@ -112,14 +112,14 @@ def test_other_keys_need_their_proof_and_a_waiting_time_of_their_own(waiting: Wo
 
 
 @pytest.mark.parametrize("sender", ["anna", "nurse-a"])
-def test_a_cancelled_recovery_never_completes(waiting: World, sender: str) -> None:
+def test_a_cancelled_recovery_never_completes(waiting: Harness, sender: str) -> None:
     assert waiting.submit(sender, CANCEL).ok
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     assert due(waiting) == 0
     assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_waiting"
 
 
-def test_of_proxies_only_a_present_guardian_objects(waiting: World) -> None:
+def test_of_proxies_only_a_present_guardian_objects(waiting: Harness) -> None:
     signs, guardian = [("carol", key("carol"))], replace(appointment("carol"), guardian=True)
     assert waiting.submit("anna", appointment("carol", new=True), approvals=signs).ok
     assert waiting.submit("carol", CANCEL).code == "recovery.not_party"
@@ -129,7 +129,7 @@ def test_of_proxies_only_a_present_guardian_objects(waiting: World) -> None:
     assert waiting.submit("carol", CANCEL).ok
 
 
-def test_a_thiefs_objection_is_overruled_from_outside(waiting: World) -> None:
+def test_a_thiefs_objection_is_overruled_from_outside(waiting: Harness) -> None:
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
     assert waiting.submit("anna", CANCEL).ok
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
@@ -142,20 +142,20 @@ def test_a_thiefs_objection_is_overruled_from_outside(waiting: World) -> None:
     assert waiting.submit("gateway-a", COMPLETE).ok
 
 
-def test_the_hospital_withdraws_an_impostors_keys_after_an_objection(waiting: World) -> None:
+def test_the_hospital_withdraws_an_impostors_keys_after_an_objection(waiting: Harness) -> None:
     assert waiting.submit("anna", CANCEL).ok
     assert waiting.submit("anna", CANCEL).code == "recovery.not_waiting"
     assert waiting.submit("nurse-a", CANCEL).ok
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
 
 
-def test_an_objection_becomes_final_after_thirty_days(waiting: World) -> None:
+def test_an_objection_becomes_final_after_thirty_days(waiting: Harness) -> None:
     assert waiting.submit("anna", CANCEL).ok
     waiting.pass_time(30 * 24 * 3_600_000)
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.objection_final"
 
 
-def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: World) -> None:
+def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: Harness) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     back = KeyRotate(ANNA, key("thief").public, None, 0)
     stolen = waiting.prepared("anna", back, approvals=[("anna", key("thief"))])
@@ -163,35 +163,38 @@ def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: World) -> N
     assert [each.code for each in done.results] == ["ok", "key.just_replaced"]
 
 
-def test_an_epoch_is_resealed_once_for_each_key_and_all_seals_are_erased(world: World) -> None:
-    world.register("anna")
+def test_an_epoch_is_resealed_once_for_each_key_and_all_seals_are_erased(harness: Harness) -> None:
+    harness.register("anna")
     reseal = KeyReseal(ANNA, 0, GENERAL, 0, digest("none"))
-    assert world.submit("gateway-a", reseal).code == "key.not_present"
+    assert harness.submit("gateway-a", reseal).code == "key.not_present"
     for sealed in ("first", "second"):
-        assert world.submit("anna", KeyRotate(ANNA, None, NEXT, 0)).ok
-        late, reseal = reseal, replace(reseal, changed_ms=world.timestamp_ms, sealed=digest(sealed))
-        assert world.submit("gateway-a", late).code == "key.not_present"
-        assert world.submit("gateway-b", reseal).code == "key.unknown_epoch"
-        assert world.submit("sensor-a", reseal).code == "key.not_author"
-        assert world.submit("gateway-a", reseal).ok
-        assert world.submit("gateway-a", reseal).code == "key.released_already"
-    assert world.submit("anna", erasure()).ok
-    assert world.submit("admin-a", ErasureApprove(erasure().erasure)).ok
-    assert all(patient_queries.is_erased(world.state, digest(it)) for it in ("first", "second"))
+        assert harness.submit("anna", KeyRotate(ANNA, None, NEXT, 0)).ok
+        late, reseal = (
+            reseal,
+            replace(reseal, changed_ms=harness.timestamp_ms, sealed=digest(sealed)),
+        )
+        assert harness.submit("gateway-a", late).code == "key.not_present"
+        assert harness.submit("gateway-b", reseal).code == "key.unknown_epoch"
+        assert harness.submit("sensor-a", reseal).code == "key.not_author"
+        assert harness.submit("gateway-a", reseal).ok
+        assert harness.submit("gateway-a", reseal).code == "key.released_already"
+    assert harness.submit("anna", erasure()).ok
+    assert harness.submit("admin-a", ErasureApprove(erasure().erasure)).ok
+    assert all(patient_queries.is_erased(harness.state, digest(it)) for it in ("first", "second"))
 
 
-def test_a_proxys_new_key_ends_the_epochs_of_however_many_patients(world: World) -> None:
+def test_a_proxys_new_key_ends_the_epochs_of_however_many_patients(harness: Harness) -> None:
     patients = [f"patient {number}" for number in range(HELD_PATIENTS_MAX + 1)]
     for patient in patients:
-        world.register(patient)
+        harness.register(patient)
         appointed = appointment("carol", new=patient == patients[0])
-        assert world.submit(patient, appointed, approvals=[("carol", key("carol"))]).ok
+        assert harness.submit(patient, appointed, approvals=[("carol", key("carol"))]).ok
         read = access("read", actor="carol", patient=patient, basis="proxy")
-        assert world.submit("carol", read).ok
-        released = release(logged(world, read))
-        assert world.submit("gateway-a", released).ok
-    assert world.submit("gateway-a", released).code == "key.released_already"
-    assert not epoch_ended(world, patients[1])
-    assert world.submit("carol", KeyRotate(person("carol"), None, NEXT, 0)).ok
-    assert all(epoch_ended(world, each) for each in patients)
-    assert world.submit("gateway-a", released).ok
+        assert harness.submit("carol", read).ok
+        released = release(logged(harness, read))
+        assert harness.submit("gateway-a", released).ok
+    assert harness.submit("gateway-a", released).code == "key.released_already"
+    assert not epoch_ended(harness, patients[1])
+    assert harness.submit("carol", KeyRotate(person("carol"), None, NEXT, 0)).ok
+    assert all(epoch_ended(harness, each) for each in patients)
+    assert harness.submit("gateway-a", released).ok

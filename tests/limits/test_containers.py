@@ -321,11 +321,11 @@ def growing(path: Path) -> set[str]:
 
 
 def reported() -> set[str]:
-    """The names in all functions called `occupancy`."""
+    """The names in all functions called `usage`."""
     names: set[str] = set()
     for path in modules():
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
-            if isinstance(node, ast.FunctionDef) and node.name == "occupancy":
+            if isinstance(node, ast.FunctionDef) and node.name == "usage":
                 body = node.body[1:]  # without what it says of itself
                 names |= {
                     each.value
@@ -338,7 +338,7 @@ def reported() -> set[str]:
 
 def test_everything_that_grows_is_reported_or_cannot_be_filled_by_others() -> None:
     """A new attribute that can grow needs a row above. Where others can fill it, it needs a limit,
-    a share for each of them, and a row in its owner's `occupancy`."""
+    a share for each of them, and a row in its owner's `usage`."""
     found = {path.relative_to(ROOT).as_posix(): growing(path) for path in modules()}
     assert {path: set(rows) for path, rows in GROWING.items()} == {
         path: names for path, names in found.items() if names

@@ -51,7 +51,7 @@ T = TypeVar("T")
 
 @dataclass
 class Gateways:
-    """`ask` speaks FHIR at a node as one of `staff`, or as its organisation's service."""
+    """`ask` speaks FHIR at a node as one of `staff`, or as its organization's service."""
 
     network: Testnet
     staff: dict[str, Wallet] = field(default_factory=dict)
@@ -249,7 +249,7 @@ class Gateways:
 
 
 class Stolen:
-    """Everything that an organisation has: a copy of its node's directory, with its keys, opened by
+    """Everything that an organization has: a copy of its node's directory, with its keys, opened by
     somebody who cares for no rule."""
 
     def __init__(self, network: Testnet, node: str, folder: Path) -> None:

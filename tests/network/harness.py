@@ -181,7 +181,7 @@ class Testnet:
     async def api(
         self, node: str, wallet: str | None = None, deadline_s: float = WAIT_S
     ) -> AsyncIterator[Api]:
-        """The node's API as somebody; as its own organisation's service where nobody is named."""
+        """The node's API as somebody; as its own organization's service where nobody is named."""
         identity = self.wallet(wallet or node)
         retry_policy = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
         async with connect(

@@ -180,7 +180,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
 
 
 def everything_of(directory: Path) -> bytes:
-    """Every byte that a node keeps, but for its keys and the organisation's wallets."""
+    """Every byte that a node keeps, but for its keys and the organization's wallets."""
     while True:
         with suppress(FileNotFoundError):  # LevelDB has merged a file into another: read again.
             return b"".join(

@@ -30,41 +30,41 @@ async def order(network: Testnet, command: str, *arguments: str) -> None:
     await asyncio.to_thread(network.testnet, command, *arguments)
 
 
-async def kill_the_primary(seen: Register, chance: random.Random) -> None:
+async def kill_the_primary(seen: Register, rng: random.Random) -> None:
     """SIGKILL; it comes back once the others have gone on."""
-    primary = str((await seen.network.ask(chance.choice(NODES)))["primary"])
+    primary = str((await seen.network.ask(rng.choice(NODES)))["primary"])
     await order(seen.network, "kill", primary)
     await progress(seen)
     await order(seen.network, "restart", primary)
 
 
-async def pause_the_primary(seen: Register, chance: random.Random) -> None:
+async def pause_the_primary(seen: Register, rng: random.Random) -> None:
     """SIGSTOP: its links stay open, and it wakes up in the belief that no time has passed."""
-    primary = str((await seen.network.ask(chance.choice(NODES)))["primary"])
+    primary = str((await seen.network.ask(rng.choice(NODES)))["primary"])
     await order(seen.network, "pause", primary)
     await progress(seen)
     await order(seen.network, "resume", primary)
 
 
-async def pause_a_backup(seen: Register, chance: random.Random) -> None:
-    primary = (await seen.network.ask(chance.choice(NODES)))["primary"]
-    backup = chance.choice([name for name in NODES if name != primary])
+async def pause_a_backup(seen: Register, rng: random.Random) -> None:
+    primary = (await seen.network.ask(rng.choice(NODES)))["primary"]
+    backup = rng.choice([name for name in NODES if name != primary])
     await order(seen.network, "pause", backup)
     await progress(seen)
     await order(seen.network, "resume", backup)
 
 
-async def isolate_one(seen: Register, chance: random.Random) -> None:
-    alone = chance.choice(NODES)
+async def isolate_one(seen: Register, rng: random.Random) -> None:
+    alone = rng.choice(NODES)
     others = ",".join(name for name in NODES if name != alone)
     await order(seen.network, "partition", f"{alone}/{others}")
     await progress(seen)
     await order(seen.network, "heal")
 
 
-async def cut_in_halves(seen: Register, chance: random.Random) -> None:
+async def cut_in_halves(seen: Register, rng: random.Random) -> None:
     """No quorum anywhere, until both sides have given their primary up."""
-    names = chance.sample(NODES, len(NODES))
+    names = rng.sample(NODES, len(NODES))
     await order(seen.network, "partition", f"{','.join(names[:2])}/{','.join(names[2:])}")
 
     async def given_up() -> bool:
@@ -91,12 +91,12 @@ FAULTS: tuple[Fault, ...] = (
 
 
 async def test_a_register_stays_linearizable_through_faults(whole: Testnet) -> None:
-    chance = random.Random(campaign.seed())
+    rng = random.Random(campaign.seed())
     async with register(whole) as seen:
         for _ in range(campaign.rounds(1)):
-            for fault in chance.sample(FAULTS, len(FAULTS)):
+            for fault in rng.sample(FAULTS, len(FAULTS)):
                 await progress(seen)
-                await fault(seen, chance)
+                await fault(seen, rng)
         await progress(seen)
     await seen.check()
     assert {each.node for each in seen.history.reads} == set(NODES)

@@ -32,7 +32,7 @@ from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnrol
 from ledger.schema.record import CategoryOpen, CategoryRotate
 from ledger.schema.succession import HandoverAccept, HandoverOffer
-from tests.ledger.edge_cases.harness import A_LITTLE_MS, KINDS, ROLES, OddWorld, Step, Story
+from tests.ledger.edge_cases.harness import A_LITTLE_MS, KINDS, ROLES, EdgeCaseHarness, Step, Story
 from tests.ledger.edge_cases.scenarios import (
     change_of_mind,
     founding,
@@ -81,8 +81,8 @@ class Teller:
     refuse a step for want of the one before."""
 
     def __init__(self, network: Testnet, apis: list[Api]) -> None:
-        self.world = OddWorld()
-        self.world.genesis_hash = network.network.genesis_hash
+        self.harness = EdgeCaseHarness()
+        self.harness.genesis_hash = network.network.genesis_hash
         self._network = network
         self._apis = cycle(apis)
         self._attachments = 0
@@ -107,7 +107,7 @@ class Teller:
         """Commits what all stories need."""
         api = next(self._apis)
         self._pass_time()
-        step = await self._until_example(api, founding(self.world))
+        step = await self._until_example(api, founding(self.harness))
         assert (await self._enact(api, step))[0] == "ok"
 
     async def tell(self, case: Case, run: str) -> str:
@@ -116,7 +116,7 @@ class Teller:
         chained = case.story is log_access_to_a_category
         async with self._log if chained else self._places:
             self._pass_time()
-            step = await self._until_example(api, case.story(self.world, run))
+            step = await self._until_example(api, case.story(self.harness, run))
             code, _ = await self._enact(api, case.change(step))
             for afterwards in change_of_mind(run):
                 await self._enact(api, afterwards)
@@ -125,7 +125,7 @@ class Teller:
     async def replace_key(self, case: Case, member: str) -> str:
         """The same for a new key of `member`: each can have only one in an hour."""
         self._pass_time()
-        step = case.change(next(rekey(self.world, "")))._replace(sender=f"{member}-admin")
+        step = case.change(next(rekey(self.harness, "")))._replace(sender=f"{member}-admin")
         return (await self._enact(next(self._apis), step))[0]
 
     async def _until_example(self, api: Api, story: Story) -> Step:
@@ -154,7 +154,7 @@ class Teller:
                 hashed = sha256(content).digest()
                 if isinstance(action, HandoverOffer):
                     self._offered[action.sealed] = hashed
-                self.world.contents[hashed] = content
+                self.harness.contents[hashed] = content
                 action = replaced(action, spot.steps, hashed)
         return action
 
@@ -174,17 +174,17 @@ class Teller:
         return seal_category_key(key, self._network.network.chain_id, [recipient]).raw
 
     def _pass_time(self, block_ms: int = 0) -> None:
-        """Stories take the time from their world: now, and after the block before."""
-        self.world.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * A_LITTLE_MS)
+        """Stories take the time from their harness: now, and after the block before."""
+        self.harness.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * A_LITTLE_MS)
 
     async def _enact(self, api: Api, step: Step) -> tuple[str, int]:
         """The result, and the time of the block."""
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
-        raw = self.world.signed(step._replace(actions=actions))
+        raw = self.harness.signed(step._replace(actions=actions))
         contents = []
         with suppress(InvalidMessage):  # It is for the node to refuse what cannot be decoded.
             named = BODY.decode(SIGNED.decode(raw).body).attachments
-            contents = [self.world.contents.get(each.hash, b"?") for each in named]
+            contents = [self.harness.contents.get(each.hash, b"?") for each in named]
         try:
             done = await api.submit(raw, contents)
         except ApiError as refusal:
@@ -193,7 +193,7 @@ class Teller:
         assert done.receipt is not None
         match ACTION.decode(BODY.decode(SIGNED.decode(raw).body).actions[-1]):
             case AccessLog(deferred=Deferred(head=head)) if done.result.ok:
-                self.world.local_head = head
+                self.harness.local_head = head
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
 
 

@@ -53,7 +53,7 @@ class OperatorShell(Shell):
 
 
 async def _status(directory: Directory) -> dict[str, Any] | None:
-    """None for a node that is starting, or whose organisation is no member."""
+    """None for a node that is starting, or whose organization is no member."""
     config = directory.load_config({}, {}).config
     async with own_address(directory, config, 1).connect(directory.load_wallet(config)) as (api, _):
         try:

@@ -72,7 +72,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
 
     await until(knows_it)
     logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
-    assert "a vote has released this organisation" in logs
+    assert "a vote has released this organization" in logs
     assert A not in (await network.ask(B))["peers"]
     with pytest.raises(ApiError):
         async with network.api(B, A) as api:

@@ -1,4 +1,4 @@
-"""One validator of four, alone in a simulated world: a test plays the other three."""
+"""One validator of four, alone in a simulated simulation: a test plays the other three."""
 
 from collections.abc import Coroutine
 from contextlib import AbstractContextManager
@@ -23,7 +23,7 @@ from p2p.wire import BlockRange, CertifiedBlock, TransactionBatch, TransactionIt
 from simulator.checks.observers import Observer
 from simulator.consortium import VALID_MS
 from simulator.runtime.machine import Machine
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 OTHERS: Final = ("a", "b", "c")
 """A quorum; the first is the primary of the first view."""
@@ -46,9 +46,9 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         blame = _Blame()
         self.punished = blame.found
         # The invariants would blame the node for punishing those whose words a test forges.
-        self.world = World(4, invariants=(), observers=(blame,))
-        self.world.start("d")
-        process = self.world.machines["d"].process
+        self.simulation = Simulation(4, invariants=(), observers=(blame,))
+        self.simulation.start("d")
+        process = self.simulation.machines["d"].process
         assert process is not None
         self._process = process
         self.node = process.node
@@ -59,7 +59,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self.world.close()
+        self.simulation.close()
 
     @property
     def now_ms(self) -> int:
@@ -68,17 +68,17 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
 
     def result(self, work: Coroutine[Any, Any, T]) -> T:
         """Of `work`, for which the node takes the time that it needs."""
-        task = self.world.loop.create_task(work, context=self._process.context)
-        self.world.until(task.done)
+        task = self.simulation.loop.create_task(work, context=self._process.context)
+        self.simulation.until(task.done)
         return task.result()
 
     def transaction(self, valid_ms: int = VALID_MS) -> bytes:
         """One that enrols somebody, and is valid for that long from now."""
-        return self.world.consortium.transaction("a", self.now_ms + valid_ms - VALID_MS)
+        return self.simulation.consortium.transaction("a", self.now_ms + valid_ms - VALID_MS)
 
     def naming(self, content: bytes) -> bytes:
         """A transaction that names `content` as its attachment."""
-        consortium, digest = self.world.consortium, sha256(content).digest()
+        consortium, digest = self.simulation.consortium, sha256(content).digest()
         nonce = consortium._next_nonce()
         opening = CategoryOpen(organization_owner("a"), nonce, digest)
         named = (AttachmentRef(digest, len(content)),)
@@ -111,8 +111,8 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
     def certificate(self, block: Block) -> Certificate:
         """By all others."""
         height, block_hash = block.header.height, block.header.hash
-        word, genesis = COMMIT.encode(Commit(height, 0, block_hash)), self.world.genesis.hash
-        keys = [(each, self.world.consortium.keys[each].newest) for each in OTHERS]
+        word, genesis = COMMIT.encode(Commit(height, 0, block_hash)), self.simulation.genesis.hash
+        keys = [(each, self.simulation.consortium.keys[each].newest) for each in OTHERS]
         seals = [Seal(each, key.sign(genesis, Domain.COMMIT, word)) for each, key in keys]
         return Certificate(height, 0, block_hash, tuple(seals))
 
@@ -129,4 +129,4 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
 
     def settle(self) -> None:
         """The node deals with what it has heard."""
-        self.world.advance(0.005)
+        self.simulation.advance(0.005)

@@ -28,7 +28,7 @@ def refusal(outcome: Outcome) -> tuple[str, str]:
 def test_a_client_hears_at_once_what_the_ledger_would_reject() -> None:
     with LoneValidator() as one:
         first, second = (
-            one.world.consortium.transaction("a", one.now_ms, _enrolment(bytes(16)))
+            one.simulation.consortium.transaction("a", one.now_ms, _enrolment(bytes(16)))
             for _ in range(2)
         )
         one.decide(one.executed(first).block)
@@ -65,7 +65,7 @@ def test_only_what_a_transaction_names_comes_along_and_not_too_much_of_it(strict
 
 def test_an_attachment_has_the_size_that_its_transaction_names() -> None:
     with LoneValidator() as one:
-        digest, consortium = sha256(b"sealed").digest(), one.world.consortium
+        digest, consortium = sha256(b"sealed").digest(), one.simulation.consortium
         opening = CategoryOpen(organization_owner("a"), bytes(16), digest)
         named = (AttachmentRef(digest, 1),)
         raw = consortium._signed("a", bytes(16), one.now_ms + 60_000, (opening,), named)
@@ -76,7 +76,7 @@ def test_what_has_expired_is_refused_unless_it_is_on_the_chain() -> None:
     with LoneValidator() as one:
         kept, late = one.transaction(valid_ms=1_000), one.transaction(valid_ms=1_000)
         one.decide(one.executed(kept).block)
-        one.world.advance(1)
+        one.simulation.advance(1)
         one.decide(one.executed(one.transaction()).block)
         one.node.parts.store.remember_recent(0)
         assert not one.node.parts.store.is_recent(SIGNED.decode(kept).id)

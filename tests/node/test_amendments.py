@@ -27,7 +27,7 @@ from p2p.mesh import Channel, PeerView
 from p2p.versions import Release
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, _enrolment
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
 from tests.support import next_release
@@ -42,17 +42,17 @@ class Voted(LoneValidator):
     """The other three decide proposals."""
 
     def signed(self, *actions: Action, sender: str = "a", valid_ms: int = VALID_MS) -> bytes:
-        consortium = self.world.consortium
+        consortium = self.simulation.consortium
         at_ms = self.now_ms + valid_ms - VALID_MS
         return consortium._signed(sender, consortium._next_nonce(), at_ms, actions, ())
 
     def enact(self, subject: Subject) -> None:
-        proposal, consortium = self.world.consortium._next_nonce(), self.world.consortium
+        proposal, consortium = self.simulation.consortium._next_nonce(), self.simulation.consortium
         shown = []
         for member in OTHERS if isinstance(subject, RulesActivate) else ():
             signing = consortium.keys[member].newest
             said = Readiness(member, signing.public, 0, self.now_ms, 2)
-            shown.append(sign_readiness(said, signing, self.world.genesis.hash))
+            shown.append(sign_readiness(said, signing, self.simulation.genesis.hash))
         vote = ProposalVote(proposal, "for", tuple(shown))
         votes = [self.signed(vote, sender=each) for each in OTHERS]
         executed = self.executed(self.signed(ProposalOpen(proposal, subject)), *votes)
@@ -72,7 +72,7 @@ class Voted(LoneValidator):
         """Submits a transaction; the task of the client that waits for it."""
         backend = NodeBackend(self.node)
         waiting = backend.committed(self.result(backend.submit(raw, ())), 60)
-        task = self.world.loop.create_task(waiting, context=self._process.context)
+        task = self.simulation.loop.create_task(waiting, context=self._process.context)
         self.settle()
         return task
 
@@ -92,7 +92,7 @@ def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:
     replica = one.node.engine.replica
     assert (replica.height, replica.primary) == (2, "b"), "the term of the first primary is over"
     one.pool(one.transaction())
-    one.world.advance(4)
+    one.simulation.advance(4)
     assert replica.view == 0, "it would have left the view after a second"
     assert one.node._censorship.patience_s == 9
 
@@ -204,8 +204,8 @@ def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rule
 def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(one: Voted) -> None:
     raw = one.transaction()
     client = one.awaited(raw)
-    draining = one.world.loop.create_task(one.node.drain(), context=one._process.context)
-    one.world.advance(0.5)
+    draining = one.simulation.loop.create_task(one.node.drain(), context=one._process.context)
+    one.simulation.advance(0.5)
     assert not draining.done()
     with pytest.raises(Busy, match=r"node\.stopping"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
@@ -215,14 +215,14 @@ def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(on
 
 
 def test_a_list_of_members_that_claims_any_height_counts_only_until_the_node_is_level() -> None:
-    with World(4) as world:
-        world.start()
-        node = world.machines["d"].process.node
+    with Simulation(4) as simulation:
+        simulation.start()
+        node = simulation.machines["d"].process.node
         others = tuple(each for each in members(node.parts.store.state) if each.id != "c")
         node._later_members = MemberList(2**50, others)
         node.follow_members()
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b"]
-        world.advance(10)
+        simulation.advance(10)
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from node.blocks.execution import InvalidBlock
 from node.member import MemberNode
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 LIMIT_MS = 10_000
 HOUR_MS = 3_600_000
@@ -16,9 +16,9 @@ HOUR_MS = 3_600_000
 
 @pytest.fixture(scope="module")
 def member() -> Iterator[MemberNode]:
-    with World(1) as world:
-        world.start()
-        process = world.machines["a"].process
+    with Simulation(1) as simulation:
+        simulation.start()
+        process = simulation.machines["a"].process
         assert process is not None
         assert process.node.parameters.timestamp_drift_ms_max == LIMIT_MS
         yield process.node

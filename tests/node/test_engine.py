@@ -40,7 +40,7 @@ def test_who_has_no_seat_is_heard_over_its_own_connection_only(
     with LoneValidator() as one:
         status = Status(10, 0, "new", Certificate(9, 0, bytes(32), ()), (), 1)
         key = SigningKey(b"e".ljust(32, b"."))
-        signature = key.sign(one.world.genesis.hash, Domain.STATUS, MESSAGE.encode(status))
+        signature = key.sign(one.simulation.genesis.hash, Domain.STATUS, MESSAGE.encode(status))
         one.node.engine.receive(
             told_by, PACKET.encode(Packet(Signed("e", status, signature), None))
         )
@@ -88,7 +88,7 @@ def test_a_certified_block_that_gives_other_roots_here_ends_the_node() -> None:
 def test_nothing_is_proposed_where_all_that_waits_has_expired() -> None:
     with LoneValidator() as one:
         one.pool(one.transaction(valid_ms=1_000))
-        one.world.advance(1)
+        one.simulation.advance(1)
         assert one.result(one.node.build(empty_allowed=False)) is None
         empty = one.result(one.node.build(empty_allowed=True))
         assert empty is not None

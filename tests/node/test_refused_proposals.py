@@ -195,7 +195,7 @@ def an_attachment_that_nobody_has(one: LoneValidator, faulty: bool) -> Executed:
     if not faulty:
         one.hold(b"sealed")
     block = one.executed(one.naming(b"sealed")).block
-    one.world.loop.call_later(1, one.node.replication.decided)
+    one.simulation.loop.call_later(1, one.node.replication.decided)
     return judged(one, block)
 
 

@@ -292,7 +292,7 @@ async def test_a_peer_that_announces_without_end_is_not_listened_to_and_punished
             node.replication.announced("hospital-a", AttachmentHave(hashes))
         assert ("wholesaler", "hospital-a", "attachment.flood") in four.board.punished
         assert node.replication.holders(honest, NAMES) == 1
-        assert all(table.held <= table.limit for table in node.replication.occupancy())
+        assert all(table.held <= table.limit for table in node.replication.usage())
 
 
 async def test_a_vote_waits_for_an_attachment_until_its_height_is_decided(tmp_path: Path) -> None:

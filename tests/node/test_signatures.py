@@ -124,7 +124,7 @@ class Peers:
 
     def __init__(self, one: LoneValidator) -> None:
         self.one = one
-        self.genesis_hash = one.world.genesis.hash
+        self.genesis_hash = one.simulation.genesis.hash
         self.forgery = Forgery(0)
         self.block = one.executed(one.transaction()).block
         self.block_hash = self.block.header.hash

@@ -123,4 +123,4 @@ async def test_each_author_has_a_share_of_what_is_kept(tmp_path: Path) -> None:
             tell(four, "hospital-a", twice(four, view=view))
         assert len(witness) == EVIDENCE_AUTHOR_MAX
         assert len(four.nodes["hospital-a"].node.parts.store.evidence()) == EVIDENCE_AUTHOR_MAX
-        assert all(table.held <= table.limit for table in witness.occupancy())
+        assert all(table.held <= table.limit for table in witness.usage())

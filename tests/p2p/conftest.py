@@ -124,7 +124,7 @@ class Node:
         return [payload for _, _, _, payload in self.events.frames]
 
 
-class World:
+class Harness:
     """Creates nodes, and stops them at the end of the test."""
 
     def __init__(self) -> None:
@@ -273,8 +273,8 @@ def pytest_asyncio_loop_factories() -> dict[str, Callable[[], asyncio.AbstractEv
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[World]:
-    made = World()
+async def harness() -> AsyncIterator[Harness]:
+    made = Harness()
     yield made
     await made.close()
 

@@ -40,10 +40,10 @@ GARBAGE = {
 
 
 @pytest.mark.parametrize("what", GARBAGE)
-async def test_garbage_costs_points_and_the_connection(world, wait_until, what):
+async def test_garbage_costs_points_and_the_connection(harness, wait_until, what):
     raw, code = GARBAGE[what]
-    node = await world.node_that_knows("mallory", limits=SMALL)
-    peer = await world.raw_peer(node)
+    node = await harness.node_that_knows("mallory", limits=SMALL)
+    peer = await harness.raw_peer(node)
     await peer.greet()
     peer.message(raw)
     await peer.hung_up()
@@ -87,9 +87,9 @@ async def _offend(peer, how: str) -> None:
         "a compressed frame",
     ],
 )
-async def test_a_breach_of_websocket_costs_points_and_the_connection(world, wait_until, how):
-    node = await world.node_that_knows("mallory", limits=SMALL)
-    peer = await world.raw_peer(node)
+async def test_a_breach_of_websocket_costs_points_and_the_connection(harness, wait_until, how):
+    node = await harness.node_that_knows("mallory", limits=SMALL)
+    peer = await harness.raw_peer(node)
     await peer.greet()
     await _offend(peer, how)
     await peer.hung_up()
@@ -99,14 +99,14 @@ async def test_a_breach_of_websocket_costs_points_and_the_connection(world, wait
     assert node.events.frames == []
 
 
-async def test_what_the_node_finds_invalid_is_its_senders_fault(world, wait_until):
-    node = await world.node_that_knows("mallory", clock="fake")
+async def test_what_the_node_finds_invalid_is_its_senders_fault(harness, wait_until):
+    node = await harness.node_that_knows("mallory", clock="fake")
 
     def refuse(kind, payload):
         raise InvalidMessage("announce.malformed", "ids")
 
     node.events.answer = refuse
-    peer = await world.raw_peer(node)
+    peer = await harness.raw_peer(node)
     await peer.greet()
     peer.message(b"\x01\x20anything")
     await peer.hung_up()
@@ -114,9 +114,9 @@ async def test_what_the_node_finds_invalid_is_its_senders_fault(world, wait_unti
     assert "announce.malformed" in node.view("mallory").last_error
 
 
-async def test_a_ban_ends_both_connections_and_ends_itself_by_the_clock(world, wait_until):
-    node = await world.node_that_knows("mallory", clock="fake", limits={"ban_s": 60.0})
-    both = [await world.raw_peer(node) for _ in Channel]
+async def test_a_ban_ends_both_connections_and_ends_itself_by_the_clock(harness, wait_until):
+    node = await harness.node_that_knows("mallory", clock="fake", limits={"ban_s": 60.0})
+    both = [await harness.raw_peer(node) for _ in Channel]
     for peer, channel in zip(both, Channel, strict=True):
         await peer.greet(channel)
     await wait_until(lambda: len(node.sees("mallory")) == 2)
@@ -128,18 +128,18 @@ async def test_a_ban_ends_both_connections_and_ends_itself_by_the_clock(world, w
     for peer in both:
         await peer.hung_up()
     node.now_s = 59.9
-    refused = await world.raw_peer(node)
+    refused = await harness.raw_peer(node)
     assert (await refused.greet()).code == "hello.banned"
     node.now_s = 60.0
-    forgiven = await world.raw_peer(node)
+    forgiven = await harness.raw_peer(node)
     assert isinstance(await forgiven.greet(), Hello)
     assert node.view("mallory").banned_until is None
 
 
-async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(world, wait_until):
-    alice = await world.node("alice", clock="fake")
-    bob = await world.node("bob")
-    world.introduce([alice, bob])
+async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(harness, wait_until):
+    alice = await harness.node("alice", clock="fake")
+    bob = await harness.node("bob")
+    harness.introduce([alice, bob])
     await wait_until(lambda: len(alice.sees("bob")) == 2)
     alice.network.punish("bob", 100, "a reason")
     await wait_until(lambda: "hello.banned" in (bob.view("alice").last_error or ""))
@@ -147,9 +147,9 @@ async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(world, wait_u
     await wait_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
 
 
-async def test_a_full_consensus_queue_ends_the_connection(world, wait_until):
-    node = await world.node_that_knows("mallory", limits={"consensus_queue_bytes_max": 1 << 20})
-    peer = await world.raw_peer(node)
+async def test_a_full_consensus_queue_ends_the_connection(harness, wait_until):
+    node = await harness.node_that_knows("mallory", limits={"consensus_queue_bytes_max": 1 << 20})
+    peer = await harness.raw_peer(node)
     await peer.greet(Channel.CONSENSUS)
     await wait_until(lambda: node.sees("mallory"))
     peer.writer.transport.pause_reading()
@@ -165,9 +165,9 @@ async def test_a_full_consensus_queue_ends_the_connection(world, wait_until):
     assert node.view("mallory").score == 0
 
 
-async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(world, wait_until):
-    node = await world.node_that_knows("mallory", limits={"bulk_queue_bytes_max": 1 << 20})
-    peer = await world.raw_peer(node)
+async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(harness, wait_until):
+    node = await harness.node_that_knows("mallory", limits={"bulk_queue_bytes_max": 1 << 20})
+    peer = await harness.raw_peer(node)
     await peer.greet()
     await wait_until(lambda: node.sees("mallory"))
     peer.writer.transport.pause_reading()
@@ -186,9 +186,9 @@ async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(world, wait_
     assert node.send("mallory", payload)
 
 
-async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(world, wait_until):
-    node = await world.node_that_knows("mallory", clock="fake")
-    stuck = await world.raw_peer(node)
+async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(harness, wait_until):
+    node = await harness.node_that_knows("mallory", clock="fake")
+    stuck = await harness.raw_peer(node)
     await stuck.greet()
     await wait_until(lambda: node.sees("mallory"))
     stuck.writer.transport.pause_reading()
@@ -201,7 +201,7 @@ async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(world, wait
         await wait_until(lambda n=seen: len(node.payloads) > n or not node.sees("mallory"))
     assert node.view("mallory").last_error == "takes no bytes"
 
-    mute = await world.raw_peer(node)
+    mute = await harness.raw_peer(node)
     await mute.greet()
     await wait_until(lambda: node.sees("mallory"))
     node.now_s += 10.1
@@ -209,10 +209,10 @@ async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(world, wait
     assert node.view("mallory").last_error == "silent"
 
 
-async def test_reading_is_slowed_down_to_the_rate_limit(world, wait_until):
+async def test_reading_is_slowed_down_to_the_rate_limit(harness, wait_until):
     loop = asyncio.get_running_loop()
-    node = await world.node_that_knows("mallory", limits={"bulk_receive_bytes_per_s": 1_000_000})
-    peer = await world.raw_peer(node)
+    node = await harness.node_that_knows("mallory", limits={"bulk_receive_bytes_per_s": 1_000_000})
+    peer = await harness.raw_peer(node)
     await peer.greet()
     began = loop.time()
     for _ in range(15):
@@ -222,11 +222,11 @@ async def test_reading_is_slowed_down_to_the_rate_limit(world, wait_until):
     assert node.view("mallory").score == 0
 
 
-async def test_frames_that_take_long_leave_the_event_loop_to_others(world, wait_until):
+async def test_frames_that_take_long_leave_the_event_loop_to_others(harness, wait_until):
     """However few bytes they have."""
-    node = await world.node_that_knows("mallory", limits={"work_share": 0.2})
+    node = await harness.node_that_knows("mallory", limits={"work_share": 0.2})
     node.events.answer = lambda kind, payload: time.sleep(0.01)
-    peer = await world.raw_peer(node)
+    peer = await harness.raw_peer(node)
     await peer.greet()
     began_s, turns = time.monotonic(), 0
     peer.message(batch(*[(32, b"")] * 50))

@@ -10,8 +10,8 @@ from p2p.mesh import Channel, PeerAddress
 BOTH = (Channel.CONSENSUS, Channel.BULK)
 
 
-async def test_three_nodes_connect_and_exchange_frames_in_order(world, wait_until):
-    alice, bob, carol = await world.mesh("alice", "bob", "carol")
+async def test_three_nodes_connect_and_exchange_frames_in_order(harness, wait_until):
+    alice, bob, carol = await harness.mesh("alice", "bob", "carol")
     sent = [b"%d" % number for number in range(500)]
     for payload in sent:
         assert alice.send("bob", payload, Channel.CONSENSUS)
@@ -22,8 +22,8 @@ async def test_three_nodes_connect_and_exchange_frames_in_order(world, wait_unti
     assert alice.events.frames == [("carol", Channel.BULK, 40, b"to all")]
 
 
-async def test_many_small_frames_share_a_message(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_many_small_frames_share_a_message(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     before = alice.view("bob").bytes_out
     for _ in range(100):
         assert alice.send("bob", b"x" * 10)
@@ -31,8 +31,8 @@ async def test_many_small_frames_share_a_message(world, wait_until):
     assert alice.view("bob").bytes_out - before <= 100 * 15 + 2
 
 
-async def test_frames_of_the_limit_arrive_whole(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob", limits={"bulk_frame_bytes_max": 1 << 20})
+async def test_frames_of_the_limit_arrive_whole(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob", limits={"bulk_frame_bytes_max": 1 << 20})
     assert alice.send("bob", bytes((1 << 20) - 2))
     await wait_until(lambda: bob.payloads)
     assert len(bob.payloads[0]) == (1 << 20) - 2
@@ -40,7 +40,7 @@ async def test_frames_of_the_limit_arrive_whole(world, wait_until):
         alice.send("bob", bytes((1 << 20) - 1))
 
 
-async def test_of_two_crossing_dials_both_sides_keep_the_same(world, wait_until):
+async def test_of_two_crossing_dials_both_sides_keep_the_same(harness, wait_until):
     def diallers(node, other):
         links = node.network._peers[other].links.values()
         return {link.connection.dialler for link in links if link.connection}
@@ -55,8 +55,8 @@ async def test_of_two_crossing_dials_both_sides_keep_the_same(world, wait_until)
 
         await wait_until(heard)
 
-    alice, bob = await world.node("alice"), await world.node("bob")
-    world.introduce([alice, bob])
+    alice, bob = await harness.node("alice"), await harness.node("bob")
+    harness.introduce([alice, bob])
     await wait_until(lambda: alice.sees("bob") == bob.sees("alice") == BOTH)
     crossed = 0
     for round_ in range(8):
@@ -77,64 +77,64 @@ async def test_of_two_crossing_dials_both_sides_keep_the_same(world, wait_until)
         assert node.view(other.name).score == 0
 
 
-async def test_a_settled_connection_refuses_the_larger_ids_second_dial(world, wait_until):
+async def test_a_settled_connection_refuses_the_larger_ids_second_dial(harness, wait_until):
     """The smaller id dialled. A later dial by the other, from the same instance, is refused as a
     duplicate."""
-    node = await world.node_that_knows("mallory")
-    first = await world.raw_peer(node)
+    node = await harness.node_that_knows("mallory")
+    first = await harness.raw_peer(node)
     await first.greet(instance=b"1" * 16)
     await wait_until(lambda: node.sees("mallory"))
     link = node.network._peers["mallory"].links[Channel.BULK]
     link.connection.dialler = "hospital"
-    second = await world.raw_peer(node)
+    second = await harness.raw_peer(node)
     answer = await second.greet(instance=b"1" * 16)
     assert answer.code == "hello.duplicate"
-    restarted = await world.raw_peer(node)
+    restarted = await harness.raw_peer(node)
     await restarted.greet(instance=b"2" * 16)
     await first.hung_up()
     assert node.sees("mallory") == (Channel.BULK,)
 
 
-async def test_a_dead_connection_gives_way_soon_after_its_peer_dials_again(world, wait_until):
-    node = await world.node_that_knows("mallory", limits={"probe_s": 0.1, "silence_s": 60.0})
-    dead = await world.raw_peer(node)
+async def test_a_dead_connection_gives_way_soon_after_its_peer_dials_again(harness, wait_until):
+    node = await harness.node_that_knows("mallory", limits={"probe_s": 0.1, "silence_s": 60.0})
+    dead = await harness.raw_peer(node)
     await dead.greet(instance=b"1" * 16)
     await wait_until(lambda: node.sees("mallory"))
     node.network._peers["mallory"].links[Channel.BULK].connection.dialler = "hospital"
-    again = await world.raw_peer(node)
+    again = await harness.raw_peer(node)
     assert (await again.greet(instance=b"1" * 16)).code == "hello.duplicate"
     await wait_until(lambda: not node.sees("mallory"))
     assert node.view("mallory").last_error == "silent when asked"
 
 
-async def test_a_restarted_peer_is_connected_again(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_a_restarted_peer_is_connected_again(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     port = bob.port
     await bob.stop()
     await wait_until(lambda: alice.sees("bob") == ())
     assert not alice.send("bob", b"nobody there")
     assert alice.view("bob").last_error
-    again = await world.node("bob", port=port)
-    world.introduce([alice, again])
+    again = await harness.node("bob", port=port)
+    harness.introduce([alice, again])
     await wait_until(lambda: alice.sees("bob") == BOTH and again.sees("alice") == BOTH)
     assert alice.send("bob", b"hello again")
     await wait_until(lambda: again.payloads == [b"hello again"])
 
 
-async def test_a_peer_that_comes_up_late_is_found_without_its_dialling(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_a_peer_that_comes_up_late_is_found_without_its_dialling(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     card, port = bob.card, bob.port
     await bob.stop()
     await wait_until(lambda: alice.view("bob").last_error.startswith("cannot reach"))
-    late = await world.node("bob", port=port)
+    late = await harness.node("bob", port=port)
     late.network.set_members([replace(alice.card, addresses=())])
     alice.network.set_members([card])
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_a_cut_drops_and_refuses_until_healed_on_both_sides(world, wait_until):
-    alice, bob, carol = await world.mesh("alice", "bob", "carol")
-    world.introduce([alice, bob, carol])
+async def test_a_cut_drops_and_refuses_until_healed_on_both_sides(harness, wait_until):
+    alice, bob, carol = await harness.mesh("alice", "bob", "carol")
+    harness.introduce([alice, bob, carol])
     alice.network.cut({"bob"})
     assert alice.sees("bob") == ()
     assert alice.view("bob").cut
@@ -147,9 +147,9 @@ async def test_a_cut_drops_and_refuses_until_healed_on_both_sides(world, wait_un
     assert not alice.view("bob").cut
 
 
-async def test_a_member_that_left_is_disconnected_and_trusted_no_more(world, wait_until):
-    alice, bob, carol = await world.mesh("alice", "bob", "carol")
-    world.introduce([alice, bob, carol])
+async def test_a_member_that_left_is_disconnected_and_trusted_no_more(harness, wait_until):
+    alice, bob, carol = await harness.mesh("alice", "bob", "carol")
+    harness.introduce([alice, bob, carol])
     alice.network.set_members([alice.card, carol.card])
     assert [peer.member for peer in alice.network.peers()] == ["carol"]
     refused = alice.network.refused_count
@@ -160,11 +160,11 @@ async def test_a_member_that_left_is_disconnected_and_trusted_no_more(world, wai
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_a_changed_certificate_counts_at_once(world, wait_until, identity):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_a_changed_certificate_counts_at_once(harness, wait_until, identity):
+    alice, bob = await harness.mesh("alice", "bob")
     fresh = identity("the next of bob")
     await bob.stop()
-    renewed = await world.node("bob", identity=fresh, port=0)
+    renewed = await harness.node("bob", identity=fresh, port=0)
     renewed.network.set_members([alice.card])
     await wait_until(lambda: renewed.view("alice").last_error is not None)
     assert alice.sees("bob") == ()
@@ -174,8 +174,8 @@ async def test_a_changed_certificate_counts_at_once(world, wait_until, identity)
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_a_member_with_an_impossible_certificate_harms_nobody_else(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_a_member_with_an_impossible_certificate_harms_nobody_else(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     broken = PeerAddress("carol", b"no certificate", ("127.0.0.1:1",))
     alice.network.set_members([bob.card, broken, replace(alice.card, member="dora")])
     assert alice.view("carol").last_error == "the certificate is refused: certificate.malformed"
@@ -188,8 +188,8 @@ async def test_a_member_with_an_impossible_certificate_harms_nobody_else(world, 
 ODD_ADDRESSES = ("3\0\0", "", ":", "a:b", "[::1:7", "\u202e:1", "x" * 70 + ":1", "%00:1", "/?#@:1")
 
 
-async def test_a_member_with_an_impossible_address_harms_nobody_else(world, wait_until, identity):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_a_member_with_an_impossible_address_harms_nobody_else(harness, wait_until, identity):
+    alice, bob = await harness.mesh("alice", "bob")
     odd = [
         PeerAddress(f"odd-{number}", identity(f"odd {number}").certificate_der, (address,))
         for number, address in enumerate(ODD_ADDRESSES)
@@ -203,16 +203,16 @@ async def test_a_member_with_an_impossible_address_harms_nobody_else(world, wait
     await wait_until(lambda: bob.payloads)
 
 
-async def test_addresses_are_tried_in_turn(world, wait_until):
-    alice, bob = await world.node("alice"), await world.node("bob")
+async def test_addresses_are_tried_in_turn(harness, wait_until):
+    alice, bob = await harness.node("alice"), await harness.node("bob")
     bad = ("127.0.0.1:1", "not an address", "127.0.0.1:99999")
     alice.network.set_members([replace(bob.card, addresses=(*bad, *bob.card.addresses))])
     bob.network.set_members([replace(alice.card, addresses=())])
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_pings_measure_the_round_trip_and_keep_a_quiet_connection(world, wait_until):
-    alice, _bob = await world.mesh("alice", "bob", limits={"ping_s": 0.05, "silence_s": 1.0})
+async def test_pings_measure_the_round_trip_and_keep_a_quiet_connection(harness, wait_until):
+    alice, _bob = await harness.mesh("alice", "bob", limits={"ping_s": 0.05, "silence_s": 1.0})
     await wait_until(lambda: alice.view("bob").rtt_s is not None)
     since = alice.view("bob").since
     heard = alice.view("bob").last_heard
@@ -221,17 +221,17 @@ async def test_pings_measure_the_round_trip_and_keep_a_quiet_connection(world, w
     assert 0 < alice.view("bob").rtt_s < 1
 
 
-async def test_pongs_tell_how_far_the_clocks_are_apart(world, wait_until):
-    ahead = await world.node("ahead", ahead_ms=3_600_000, limits={"ping_s": 0.05})
-    right = await world.node("right", limits={"ping_s": 0.05})
-    world.introduce([ahead, right])
+async def test_pongs_tell_how_far_the_clocks_are_apart(harness, wait_until):
+    ahead = await harness.node("ahead", ahead_ms=3_600_000, limits={"ping_s": 0.05})
+    right = await harness.node("right", limits={"ping_s": 0.05})
+    harness.introduce([ahead, right])
     await wait_until(lambda: ahead.network.clock_offsets_ms() and right.network.clock_offsets_ms())
     assert abs(right.network.clock_offsets_ms()["ahead"] - 3_600_000) < 1_000
     assert abs(ahead.network.clock_offsets_ms()["right"] + 3_600_000) < 1_000
 
 
-async def test_latency_delays_frames_and_keeps_their_order(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_latency_delays_frames_and_keeps_their_order(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     loop = asyncio.get_running_loop()
     alice.network.latency_s = 0.15
     began = loop.time()
@@ -241,8 +241,8 @@ async def test_latency_delays_frames_and_keeps_their_order(world, wait_until):
     assert loop.time() - began >= 0.15
 
 
-async def test_reading_waits_for_what_the_node_returns(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_reading_waits_for_what_the_node_returns(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     gate = asyncio.Event()
 
     async def opened() -> None:
@@ -258,8 +258,8 @@ async def test_reading_waits_for_what_the_node_returns(world, wait_until):
     await wait_until(lambda: b"next" in bob.payloads)
 
 
-async def test_a_fault_of_ours_ends_the_network_with_its_cause(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_a_fault_of_ours_ends_the_network_with_its_cause(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
 
     def broken(kind, payload):
         raise ZeroDivisionError
@@ -272,8 +272,8 @@ async def test_a_fault_of_ours_ends_the_network_with_its_cause(world, wait_until
     assert caught.group_contains(ZeroDivisionError)
 
 
-async def test_cancelling_run_closes_every_connection(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_cancelling_run_closes_every_connection(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     bob.task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await bob.task
@@ -283,10 +283,10 @@ async def test_cancelling_run_closes_every_connection(world, wait_until):
 
 
 async def test_cancelled_in_the_step_in_which_its_peer_hangs_up_a_network_still_stops(
-    world, wait_until
+    harness, wait_until
 ):
     """The connection ends in the same step in which its task is cancelled; both must be handled."""
-    alice, _bob = await world.mesh("alice", "bob")
+    alice, _bob = await harness.mesh("alice", "bob")
     for link in alice.network._peers["bob"].links.values():
         link.connection.close("lost")
     await asyncio.sleep(0)
@@ -297,8 +297,8 @@ async def test_cancelled_in_the_step_in_which_its_peer_hangs_up_a_network_still_
     alice.task = None
 
 
-async def test_stopping_twice_and_before_running_is_harmless(world, wait_until):
-    alice, bob = await world.mesh("alice", "bob")
+async def test_stopping_twice_and_before_running_is_harmless(harness, wait_until):
+    alice, bob = await harness.mesh("alice", "bob")
     await asyncio.gather(alice.network.stop(), alice.network.stop())
     await alice.network.stop()
     await alice.task

@@ -21,10 +21,10 @@ from p2p.tls import Identity
 from p2p.versions import Release
 
 
-async def test_another_genesis_is_refused_by_name_and_without_points(world, wait_until):
-    alice = await world.node("alice")
-    bob = await world.node("bob", genesis=b"h" * 32)
-    world.introduce([alice, bob])
+async def test_another_genesis_is_refused_by_name_and_without_points(harness, wait_until):
+    alice = await harness.node("alice")
+    bob = await harness.node("bob", genesis=b"h" * 32)
+    harness.introduce([alice, bob])
     await wait_until(lambda: "other_genesis" in (alice.view("bob").last_error or ""))
     await wait_until(lambda: "other_genesis" in (bob.view("alice").last_error or ""))
     assert alice.events.ups == bob.events.ups == []
@@ -32,9 +32,9 @@ async def test_another_genesis_is_refused_by_name_and_without_points(world, wait
     assert alice.view("bob").genesis_hash == b"h" * 32
 
 
-async def test_an_unknown_certificate_fails_inside_the_tls_handshake(world, wait_until, identity):
-    node = await world.node_that_knows("bob")
-    peer = await world.raw_peer(node)
+async def test_an_unknown_certificate_fails_inside_the_tls_handshake(harness, wait_until, identity):
+    node = await harness.node_that_knows("bob")
+    peer = await harness.raw_peer(node)
     with pytest.raises((OSError, asyncio.IncompleteReadError)):
         await peer.upgrade()
     await wait_until(lambda: node.network.refused_count == 1)
@@ -42,15 +42,15 @@ async def test_an_unknown_certificate_fails_inside_the_tls_handshake(world, wait
     assert node.events.ups == []
 
 
-async def test_a_node_that_trusts_nobody_lets_nobody_in(world, wait_until):
-    node = await world.node("hospital")
-    peer = await world.raw_peer(node)
+async def test_a_node_that_trusts_nobody_lets_nobody_in(harness, wait_until):
+    node = await harness.node("hospital")
+    peer = await harness.raw_peer(node)
     with pytest.raises((OSError, asyncio.IncompleteReadError)):
         await peer.upgrade()
 
 
-async def test_a_client_without_a_certificate_fails_in_the_handshake(world, wait_until):
-    node = await world.node_that_knows("mallory")
+async def test_a_client_without_a_certificate_fails_in_the_handshake(harness, wait_until):
+    node = await harness.node_that_knows("mallory")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -65,18 +65,18 @@ async def test_a_client_without_a_certificate_fails_in_the_handshake(world, wait
     assert node.network._listener._web.requests_count == 0, "TLS let it through to HTTP"
 
 
-async def test_tls_1_2_is_refused_even_from_a_member(world, wait_until):
-    node = await world.node_that_knows("mallory")
+async def test_tls_1_2_is_refused_even_from_a_member(harness, wait_until):
+    node = await harness.node_that_knows("mallory")
     with pytest.raises(OSError):
-        await world.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_2)
-    modern = await world.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_3)
+        await harness.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_2)
+    modern = await harness.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_3)
     assert isinstance(await modern.greet(), Hello)
 
 
 async def test_a_dialler_refuses_an_address_where_somebody_else_answers(
-    world, wait_until, identity
+    harness, wait_until, identity
 ):
-    alice, bob, carol = [await world.node(name) for name in ("alice", "bob", "carol")]
+    alice, bob, carol = [await harness.node(name) for name in ("alice", "bob", "carol")]
     alice.network.set_members([replace(bob.card, addresses=carol.card.addresses), carol.card])
     for node in (bob, carol):
         node.network.set_members([replace(alice.card, addresses=())])
@@ -103,9 +103,9 @@ def issued_by(identity: Identity, member: str) -> Identity:
     return forged
 
 
-async def test_what_a_member_issued_for_somebody_else_leads_nowhere(world, wait_until, identity):
-    node = await world.node_that_knows("mallory")
-    peer = await world.raw_peer(node, issued_by(identity("mallory"), "mallory"))
+async def test_what_a_member_issued_for_somebody_else_leads_nowhere(harness, wait_until, identity):
+    node = await harness.node_that_knows("mallory")
+    peer = await harness.raw_peer(node, issued_by(identity("mallory"), "mallory"))
     with pytest.raises((OSError, asyncio.IncompleteReadError, AssertionError)):
         await peer.greet()
     await wait_until(lambda: node.network.refused_count == 1)
@@ -129,10 +129,10 @@ HELLOS = {
 
 
 @pytest.mark.parametrize("what", HELLOS)
-async def test_a_false_hello_is_answered_with_its_code_and_points(world, wait_until, what):
+async def test_a_false_hello_is_answered_with_its_code_and_points(harness, wait_until, what):
     hello, code = HELLOS[what]
-    node = await world.node_that_knows("mallory", "bob")
-    peer = await world.raw_peer(node)
+    node = await harness.node_that_knows("mallory", "bob")
+    peer = await harness.raw_peer(node)
     await peer.upgrade()
     answer = await peer.say(hello)
     assert isinstance(answer, Refusal)
@@ -142,9 +142,9 @@ async def test_a_false_hello_is_answered_with_its_code_and_points(world, wait_un
     assert node.events.ups == []
 
 
-async def test_a_newer_format_is_refused_with_what_to_upgrade_and_no_points(world, wait_until):
-    node = await world.node_that_knows("mallory")
-    peer = await world.raw_peer(node)
+async def test_a_newer_format_is_refused_with_what_to_upgrade_and_no_points(harness, wait_until):
+    node = await harness.node_that_knows("mallory")
+    peer = await harness.raw_peer(node)
     await peer.upgrade()
     answer = await peer.say(b"\x02\x90")
     assert answer.code == "codec.version_unsupported"
@@ -152,9 +152,9 @@ async def test_a_newer_format_is_refused_with_what_to_upgrade_and_no_points(worl
     assert node.view("mallory").score == 0
 
 
-async def test_text_instead_of_a_hello_is_refused(world, wait_until):
-    node = await world.node_that_knows("mallory")
-    peer = await world.raw_peer(node)
+async def test_text_instead_of_a_hello_is_refused(harness, wait_until):
+    node = await harness.node_that_knows("mallory")
+    peer = await harness.raw_peer(node)
     await peer.upgrade()
     peer.message(b"hello", opcode=1)
     assert GREETING.decode(await peer.read_message()).code == "hello.expected"
@@ -162,9 +162,9 @@ async def test_text_instead_of_a_hello_is_refused(world, wait_until):
 
 
 @pytest.mark.parametrize("request_", [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\0\1\2\r\n\r\n"])
-async def test_http_that_asks_for_no_peer_channel_gets_nothing(world, wait_until, request_):
-    node = await world.node_that_knows("mallory", limits={"handshake_s": 0.2})
-    peer = await world.raw_peer(node)
+async def test_http_that_asks_for_no_peer_channel_gets_nothing(harness, wait_until, request_):
+    node = await harness.node_that_knows("mallory", limits={"handshake_s": 0.2})
+    peer = await harness.raw_peer(node)
     peer.write(request_)
     await peer.hung_up()
     await wait_until(lambda: node.network.refused_count == 1)
@@ -175,9 +175,9 @@ class TestSlowLoris:
     """Each stage before the accepted Hello has a deadline, and none blocks other connections."""
 
     @pytest.fixture
-    async def node(self, world):
+    async def node(self, harness):
         # The stages before the one under test must fit in, also on a busy machine.
-        return await world.node_that_knows("mallory", limits={"handshake_s": 1.0})
+        return await harness.node_that_knows("mallory", limits={"handshake_s": 1.0})
 
     async def test_a_socket_that_says_nothing_is_dropped(self, node, wait_until):
         reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
@@ -185,43 +185,45 @@ class TestSlowLoris:
         writer.close()
         await wait_until(lambda: node.network.refused_count == 1)
 
-    async def test_half_a_request_is_dropped(self, world, node):
-        peer = await world.raw_peer(node)
+    async def test_half_a_request_is_dropped(self, harness, node):
+        peer = await harness.raw_peer(node)
         peer.write(b"GET /medlock/peer/bulk HTTP/1.1\r\nHost:")
         await peer.hung_up()
 
-    async def test_an_upgrade_without_a_hello_is_dropped(self, world, node):
-        peer = await world.raw_peer(node)
+    async def test_an_upgrade_without_a_hello_is_dropped(self, harness, node):
+        peer = await harness.raw_peer(node)
         await peer.upgrade()
         await peer.hung_up()
 
-    async def test_half_a_hello_is_dropped(self, world, node):
-        peer = await world.raw_peer(node)
+    async def test_half_a_hello_is_dropped(self, harness, node):
+        peer = await harness.raw_peer(node)
         await peer.upgrade()
         peer.write(b"\x82\xa0\0\0\0\0\1")
         await peer.hung_up()
 
     async def test_too_many_at_once_push_out_the_oldest_and_not_the_members(
-        self, world, wait_until
+        self, harness, wait_until
     ):
         crowd_limits = {"handshakes_max": 4, "handshake_s": 30.0}
-        node = await world.node_that_knows("mallory", limits=crowd_limits)
+        node = await harness.node_that_knows("mallory", limits=crowd_limits)
         crowd = [await asyncio.open_connection("127.0.0.1", node.port) for _ in range(12)]
-        member = await world.raw_peer(node)
+        member = await harness.raw_peer(node)
         assert isinstance(await member.greet(), Hello)
         assert await crowd[0][0].read() == b""
         assert node.sees("mallory") == (Channel.BULK,)
         for _, writer in crowd:
             writer.close()
 
-    async def test_a_dialled_host_that_says_nothing_is_given_up(self, world, wait_until, identity):
+    async def test_a_dialled_host_that_says_nothing_is_given_up(
+        self, harness, wait_until, identity
+    ):
         async def silent(reader, writer):
             await reader.read()
             writer.close()
 
         server = await asyncio.start_server(silent, "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
-        node = await world.node("hospital", limits={"handshake_s": 0.1})
+        node = await harness.node("hospital", limits={"handshake_s": 0.1})
         node.network.set_members(
             [PeerAddress("bob", identity("bob").certificate_der, (f"127.0.0.1:{port}",))]
         )
@@ -231,11 +233,11 @@ class TestSlowLoris:
         await server.wait_closed()
 
     @pytest.mark.long
-    async def test_stopping_in_the_middle_of_a_rush_leaks_no_socket(self, world, wait_until):
+    async def test_stopping_in_the_middle_of_a_rush_leaks_no_socket(self, harness, wait_until):
         """Sockets that are accepted in the same step in which the network is cancelled are
         closed."""
         for _ in range(5):
-            node = await world.node_that_knows("mallory", limits={"handshakes_max": 2})
+            node = await harness.node_that_knows("mallory", limits={"handshakes_max": 2})
             rush = [await asyncio.open_connection("127.0.0.1", node.port) for _ in range(8)]
             await node.stop()
             for reader, writer in rush:

@@ -17,11 +17,11 @@ _, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
     ("releases", "version"), [((OLD, OLD), 1), ((OLD, NEW), 1), ((NEW, OLD), 1), ((NEW, NEW), 2)]
 )
 async def test_two_nodes_speak_the_highest_version_that_both_have(
-    world, wait_until, releases, version
+    harness, wait_until, releases, version
 ):
     with next_release.installed():
-        alice = await world.node("alice", release=releases[0])
-        bob = await world.node("bob", release=releases[1])
+        alice = await harness.node("alice", release=releases[0])
+        bob = await harness.node("bob", release=releases[1])
         alice.network.set_members([bob.card])
         bob.network.set_members([type(alice.card)("alice", alice.card.certificate_der, ())])
         await wait_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
@@ -32,9 +32,9 @@ async def test_two_nodes_speak_the_highest_version_that_both_have(
         assert (alice.view("bob").release, bob.view("alice").release) == releases[::-1]
 
 
-async def test_releases_too_far_apart_do_not_connect_and_both_know_why(world, wait_until):
+async def test_releases_too_far_apart_do_not_connect_and_both_know_why(harness, wait_until):
     later = Release("0.3.0", 3, 2, 3)
-    alice, bob = await world.node("alice", release=OLD), await world.node("bob", release=later)
+    alice, bob = await harness.node("alice", release=OLD), await harness.node("bob", release=later)
     alice.network.set_members([bob.card])
     bob.network.set_members([type(alice.card)("alice", alice.card.certificate_der, ())])
     for node, peer in ((alice, "bob"), (bob, "alice")):
@@ -44,9 +44,9 @@ async def test_releases_too_far_apart_do_not_connect_and_both_know_why(world, wa
     assert (alice.view("bob").release, bob.view("alice").release) == (later, OLD)
 
 
-async def test_a_hello_with_fields_of_a_later_release_is_understood(world, wait_until):
-    node = await world.node_that_knows("mallory")
-    peer = await world.raw_peer(node)
+async def test_a_hello_with_fields_of_a_later_release_is_understood(harness, wait_until):
+    node = await harness.node_that_knows("mallory")
+    peer = await harness.raw_peer(node)
     await peer.upgrade()
     known = GREETING.encode(Hello(b"g" * 32, "mallory", "bulk", b"i" * 16, NEW))
     longer = known[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(known[1:]), ["more"]])

@@ -8,7 +8,7 @@ from simulator.checks.coverage_goals import GoalWatch
 from simulator.faults.byzantine import Adversary
 from simulator.faults.filters import Filter
 from simulator.run import VALID_MS, DecisionViews, demand_clean_end, demand_liveness
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from storage import keyspace
 from storage.keyspace import at_height
 from tests.simulator.seeded_bugs.scripts import HOUR_MS, begun, have_sent, lose
@@ -17,63 +17,65 @@ from tests.simulator.seeded_bugs.scripts import HOUR_MS, begun, have_sent, lose
 def test_a_wrong_clock_does_not_condemn_a_block_for_ever() -> None:
     """A node whose clock was an hour ahead took the transactions of a prepared block for expired,
     refused the block, and held to that when its clock was right again and its vote was needed."""
-    with World() as world:
-        world.start()
-        world.advance(1)
-        world.shift_clock("d", HOUR_MS)
+    with Simulation() as simulation:
+        simulation.start()
+        simulation.advance(1)
+        simulation.shift_clock("d", HOUR_MS)
 
         def is_lost(frame, packet):  # type: ignore[no-untyped-def]
             if packet is None:
-                return frame.target == "d" and "transactions" in world.network.describe(frame)
-            return world.network.describe(frame)[0] == "commit" and packet.signed.message.view < 2
+                return frame.target == "d" and "transactions" in simulation.network.describe(frame)
+            return (
+                simulation.network.describe(frame)[0] == "commit" and packet.signed.message.view < 2
+            )
 
-        world.drop(is_lost)
-        submission = world.submit("b")
-        world.until(lambda: world.view("d") == 1)
-        world.advance(1)
-        world.shift_clock("d", 0)
-        world.crash("a")
-        world.until(lambda: submission.state == "acknowledged", within_s=60)
+        simulation.drop(is_lost)
+        submission = simulation.submit("b")
+        simulation.until(lambda: simulation.view("d") == 1)
+        simulation.advance(1)
+        simulation.shift_clock("d", 0)
+        simulation.crash("a")
+        simulation.until(lambda: submission.state == "acknowledged", within_s=60)
 
 
 def test_a_vote_is_said_again_by_who_lost_the_attachments_and_kept_the_vote() -> None:
     """Found by seed 5557, and the checker's fault: a node whose database had rotted, and that began
     anew, repeated the Prepare of its vote record and was taken to vote without attachments."""
-    with World(seed=1) as world:
-        world.start()
-        world.advance(1)
-        submission = world.submit("b", attachment_bytes=1_000)
-        world.until(lambda: submission.state == "acknowledged")
-        world.until(lambda: world.heights() == dict.fromkeys(world.names, 1))
-        world.crash("c")
-        world.wipe("c", "data")
+    with Simulation(seed=1) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        submission = simulation.submit("b", attachment_bytes=1_000)
+        simulation.until(lambda: submission.state == "acknowledged")
+        simulation.until(lambda: simulation.heights() == dict.fromkeys(simulation.names, 1))
+        simulation.crash("c")
+        simulation.wipe("c", "data")
         repeated: list[str] = []
 
         def listens(frame, packet):  # type: ignore[no-untyped-def]
             if packet is not None and frame.source == "c":
-                repeated.append(world.network.describe(frame)[0])
+                repeated.append(simulation.network.describe(frame)[0])
             return False
 
-        world.drop(listens)
-        world.start("c")
-        world.until(lambda: world.height("c") == 1)
+        simulation.drop(listens)
+        simulation.start("c")
+        simulation.until(lambda: simulation.height("c") == 1)
         assert "prepare" in repeated
 
 
 def test_a_client_may_meet_the_rotten_database_of_its_node() -> None:
     """Found by seed 12553, and the simulator's fault: what the API answers with status 500, the
     simulated client took for the end of its node, unless it met it while it handed over."""
-    with World() as world:
-        world.start()
-        world.advance(1)
-        first = world.submit("a")
-        world.until(lambda: first.state == "acknowledged")
-        world.machines["a"].ledger.rotten.add(at_height(keyspace.RESULTS, 1))
-        again = world.submit("a", raw=first.raw)
-        world.advance(1)
+    with Simulation() as simulation:
+        simulation.start()
+        simulation.advance(1)
+        first = simulation.submit("a")
+        simulation.until(lambda: first.state == "acknowledged")
+        simulation.machines["a"].ledger.rotten.add(at_height(keyspace.RESULTS, 1))
+        again = simulation.submit("a", raw=first.raw)
+        simulation.advance(1)
         assert again.state == "unknown"
         assert "rotted" in again.refusal
-        assert "a" in world.running
+        assert "a" in simulation.running
 
 
 def test_a_chain_ahead_of_its_members_goes_on() -> None:
@@ -81,48 +83,50 @@ def test_a_chain_ahead_of_its_members_goes_on() -> None:
     them. When the clocks were right again a block after it was refused as too far ahead of
     everybody's clock, and what clients signed had expired."""
     goals = GoalWatch()
-    with World(spares=1, observers=[goals]) as world:
-        world.start()
-        world.advance(1)
+    with Simulation(spares=1, observers=[goals]) as simulation:
+        simulation.start()
+        simulation.advance(1)
         for name in "abc":
-            world.shift_clock(name, HOUR_MS)
+            simulation.shift_clock(name, HOUR_MS)
         # Its client's clock as well: by that of the others it could never be committed.
-        raw = world.consortium.transaction("a", world.now_ms + HOUR_MS)
-        submission = world.submit("a", raw=raw)
-        world.until(lambda: submission.state == "acknowledged")
-        begun_ms = world.signing_ms("a")
+        raw = simulation.consortium.transaction("a", simulation.now_ms + HOUR_MS)
+        submission = simulation.submit("a", raw=raw)
+        simulation.until(lambda: submission.state == "acknowledged")
+        begun_ms = simulation.signing_ms("a")
         for name in "abc":
-            world.shift_clock(name, 0)
+            simulation.shift_clock(name, 0)
         for name in "abcd":
-            fresh = world.submit(name)
-            world.until(lambda fresh=fresh: fresh.state == "acknowledged", within_s=20)  # type: ignore[misc]
+            fresh = simulation.submit(name)
+            simulation.until(lambda fresh=fresh: fresh.state == "acknowledged", within_s=20)  # type: ignore[misc]
         assert "chain ahead" in goals.reached
 
         # Votes on members carry what somebody says at some time, and that has to be recent.
-        world.membership.announce("e")
-        world.until(lambda: not world.membership.pending)
-        world.membership.admit("e")
-        world.until(lambda: "e" in world.validators.present, within_s=20)
-        passed_ms = world.signing_ms("a") - begun_ms
-        assert passed_ms == world.height("a") - 1, "a millisecond a block"
+        simulation.membership.announce("e")
+        simulation.until(lambda: not simulation.membership.pending)
+        simulation.membership.admit("e")
+        simulation.until(lambda: "e" in simulation.validators.present, within_s=20)
+        passed_ms = simulation.signing_ms("a") - begun_ms
+        assert passed_ms == simulation.height("a") - 1, "a millisecond a block"
 
 
 def test_a_client_signs_again_whose_transaction_a_block_of_another_hour_overtook() -> None:
     """The checker's fault: a block was prepared while clocks were an hour ahead, and decided after
     they were right again; what the healed core had been given just before had expired by then."""
     views = DecisionViews()
-    with World(observers=[views]) as world:
-        begun(world)
-        for name in world.names:
-            world.shift_clock(name, HOUR_MS)
-        lose(world, Commit, view=0)
-        world.submit("d", raw=world.consortium.transaction("d", world.now_ms + HOUR_MS))
-        world.until(lambda: have_sent(world, Commit, 0, "abcd"))
-        for name in world.names:
-            world.shift_clock(name, 0)
-        world.heal()
-        demand_liveness(world, ["a", "b", "c"], views)
-        first, overtaken, again = world.submissions
+    with Simulation(observers=[views]) as simulation:
+        begun(simulation)
+        for name in simulation.names:
+            simulation.shift_clock(name, HOUR_MS)
+        lose(simulation, Commit, view=0)
+        simulation.submit(
+            "d", raw=simulation.consortium.transaction("d", simulation.now_ms + HOUR_MS)
+        )
+        simulation.until(lambda: have_sent(simulation, Commit, 0, "abcd"))
+        for name in simulation.names:
+            simulation.shift_clock(name, 0)
+        simulation.heal()
+        demand_liveness(simulation, ["a", "b", "c"], views)
+        first, overtaken, again = simulation.submissions
         assert [each.state for each in (first, overtaken, again)] == [
             "acknowledged",
             "pending",
@@ -140,52 +144,52 @@ def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> Non
     """Found by seed 205, and the checker's fault: a liar that goes on learnt only then of a height
     that the core had decided before, in a late view."""
     views = DecisionViews()
-    with World(byzantine={"d": Staying()}, observers=[views]) as world:
-        begun(world)
-        world.isolate("d", abrupt=True)
+    with Simulation(byzantine={"d": Staying()}, observers=[views]) as simulation:
+        begun(simulation)
+        simulation.isolate("d", abrupt=True)
         for view in range(4):
-            lose(world, Commit, view=view)
-        submission = world.submit("a")
-        world.until(lambda: submission.state == "acknowledged")
-        world.until(lambda: [world.height(name) for name in "abcd"] == [1, 1, 1, 0])
-        world.heal()
-        lose(world, PrePrepare, view=0)  # the core is slower than the liar
-        demand_liveness(world, ["a", "b", "c"], views)
+            lose(simulation, Commit, view=view)
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged")
+        simulation.until(lambda: [simulation.height(name) for name in "abcd"] == [1, 1, 1, 0])
+        simulation.heal()
+        lose(simulation, PrePrepare, view=0)  # the core is slower than the liar
+        demand_liveness(simulation, ["a", "b", "c"], views)
         assert views.highest[1] >= 4
 
 
 def test_what_a_fast_clock_signed_is_committed_once_it_is_valid() -> None:
     """Until then the other nodes refuse it, which the check of liveness took for a stall."""
-    with World() as world:
-        world.start()
-        world.advance(1)
-        world.shift_clock("d", HOUR_MS - VALID_MS + 60_000)
-        submission = world.submit("d", by_node_clock=True)
-        world.advance(1)
-        world.shift_clock("d", 0)
-        world.advance(50)
-        assert not world.has_transaction("a", submission.id)
-        world.until(lambda: world.has_transaction("a", submission.id), 120)
+    with Simulation() as simulation:
+        simulation.start()
+        simulation.advance(1)
+        simulation.shift_clock("d", HOUR_MS - VALID_MS + 60_000)
+        submission = simulation.submit("d", by_node_clock=True)
+        simulation.advance(1)
+        simulation.shift_clock("d", 0)
+        simulation.advance(50)
+        assert not simulation.has_transaction("a", submission.id)
+        simulation.until(lambda: simulation.has_transaction("a", submission.id), 120)
 
 
 def test_a_transaction_whose_attachment_the_core_lacks_is_not_owed() -> None:
     """Its node lost the upload with its power, and got the transaction back from a peer."""
     views = DecisionViews()
-    with World(observers=[views]) as world:
-        world.start()
-        world.advance(1)
-        world.drop(Filter({"message": "attachment-chunk"}))
-        submission = world.submit("b", attachment_bytes=300_000)
-        world.advance(0.5)
-        world.crash("b", "lost")
-        world.heal()
-        world.start("b")
-        process = world.machines["b"].process
+    with Simulation(observers=[views]) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        simulation.drop(Filter({"message": "attachment-chunk"}))
+        submission = simulation.submit("b", attachment_bytes=300_000)
+        simulation.advance(0.5)
+        simulation.crash("b", "lost")
+        simulation.heal()
+        simulation.start("b")
+        process = simulation.machines["b"].process
         assert process is not None
-        world.until(lambda: process.node.parts.mempool.find(submission.raw) is not None)
+        simulation.until(lambda: process.node.parts.mempool.find(submission.raw) is not None)
 
-        demand_liveness(world, ["a", "b", "c"], views)
-        assert not world.has_transaction("b", submission.id)
+        demand_liveness(simulation, ["a", "b", "c"], views)
+        assert not simulation.has_transaction("b", submission.id)
 
 
 def test_a_cancelled_task_that_still_closes_a_file_is_no_leak() -> None:
@@ -195,11 +199,11 @@ def test_a_cancelled_task_that_still_closes_a_file_is_no_leak() -> None:
         finally:
             await asyncio.sleep(0.002)
 
-    with World(1) as world:
-        begun(world)
-        process = world.machines["a"].process
+    with Simulation(1) as simulation:
+        begun(simulation)
+        process = simulation.machines["a"].process
         assert process is not None
-        process.tasks.append(world.loop.create_task(fetch(), context=process.context))
-        world.advance(0.1)
+        process.tasks.append(simulation.loop.create_task(fetch(), context=process.context))
+        simulation.advance(0.1)
 
-        demand_clean_end(world)
+        demand_clean_end(simulation)

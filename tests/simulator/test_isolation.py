@@ -19,7 +19,7 @@ import pytest
 from node.blocks.engine import BlockValidated, Certified, Engine, Input
 from node.blocks.execution import InvalidBlock
 from simulator.run import run_seed
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 _BOOKKEEPING = ("prometheus_client", "logging")
 """They stamp what nobody in a simulation reads."""
@@ -55,36 +55,36 @@ def refused(engine: Engine) -> NoReturn:
     raise InvalidBlock("block.test", str(engine.replica.height))
 
 
-def refusal(engine: Engine, world: World) -> Input:
+def refusal(engine: Engine, simulation: Simulation) -> Input:
     """As it comes from where the engine validates: with the frames that it went through."""
-    del world
+    del simulation
     try:
         refused(engine)
     except InvalidBlock as outcome:
         return BlockValidated(b"", outcome)
 
 
-def proof(engine: Engine, world: World) -> Input:
+def proof(engine: Engine, simulation: Simulation) -> Input:
     """As it comes from the synchronisation, which waits until the engine is through with it."""
     del engine
     done = asyncio.Event()
-    done._loop = world.loop  # type: ignore[attr-defined]
+    done._loop = simulation.loop  # type: ignore[attr-defined]
     return Certified((), "b", done)
 
 
 @pytest.mark.parametrize("late", [refusal, proof])
-def test_a_world_that_ends_in_the_midst_of_things_is_garbage(
-    late: Callable[[Engine, World], Input],
+def test_a_simulation_that_ends_in_the_midst_of_things_is_garbage(
+    late: Callable[[Engine, Simulation], Input],
 ) -> None:
     """A worker of a campaign has thousands of them, one after the other."""
-    with World() as world:
-        world.start()
-        world.advance(1)
-        process = world.machines["a"].process
+    with Simulation() as simulation:
+        simulation.start()
+        simulation.advance(1)
+        process = simulation.machines["a"].process
         assert process is not None
         engine = process.node.engine
-    engine.offer(late(engine, world))  # nobody takes it any more
+    engine.offer(late(engine, simulation))  # nobody takes it any more
     left = weakref.ref(engine)
-    del world, process, engine
+    del simulation, process, engine
     gc.collect()
     assert left() is None

@@ -1,4 +1,4 @@
-"""Who votes changes while a simulated network runs: what the world makes of it."""
+"""Who votes changes while a simulated network runs: what the simulation makes of it."""
 
 from collections.abc import Callable
 from typing import Any
@@ -22,34 +22,34 @@ from simulator.run import (
     heal_core,
 )
 from simulator.runtime.network import Frame
-from simulator.simulation import NotReached, World
+from simulator.simulation import NotReached, Simulation
 
 SHARE_SEEDS = 600
 
 
-def settled(world: World) -> bool:
-    return not world.membership.pending
+def settled(simulation: Simulation) -> bool:
+    return not simulation.membership.pending
 
 
-def decided(world: World, *names: str) -> bool:
+def decided(simulation: Simulation, *names: str) -> bool:
     """All of `names` hold what the furthest one does."""
-    return {world.height(name) for name in names} == {max(world.heights().values())}
+    return {simulation.height(name) for name in names} == {max(simulation.heights().values())}
 
 
-def lost_seat(world: World, name: str) -> Any:
-    process = world.machines[name].process
+def lost_seat(simulation: Simulation, name: str) -> Any:
+    process = simulation.machines[name].process
     assert process is not None
     return process.backend.status()["lost_seat"]
 
 
 def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> None:
     """Of two validators, b has decided its own removal, and a lacks the vote of b for it."""
-    with World(2, spares=2) as world:
-        world.start()
-        world.advance(1)
-        assert lost_seat(world, "b") is None
-        world.membership.remove("b", forced=True)
-        replica = world.machines["b"].process.node.engine.replica
+    with Simulation(2, spares=2) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        assert lost_seat(simulation, "b") is None
+        simulation.membership.remove("b", forced=True)
+        replica = simulation.machines["b"].process.node.engine.replica
 
         def is_lost(frame: Frame, packet: Packet | None) -> bool:
             """Its Commit for the removal, and all that it says once it has decided that."""
@@ -60,142 +60,144 @@ def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> Non
             header = None if block is None else block.header
             return header is not None and header.validators_hash != header.next_validators_hash
 
-        world.drop(is_lost)
-        world.until(lambda: lost_seat(world, "b") is not None)
-        world.advance(5)
-        height = world.height("b")
-        assert world.height("a") == height - 1
-        assert lost_seat(world, "b") == {"height": height, "safe_to_stop": False}
-        world.heal()
-        world.until(lambda: lost_seat(world, "b")["safe_to_stop"])
-        world.crash("b")
-        submission = world.submit("a")
-        world.until(lambda: submission.state == "acknowledged")
+        simulation.drop(is_lost)
+        simulation.until(lambda: lost_seat(simulation, "b") is not None)
+        simulation.advance(5)
+        height = simulation.height("b")
+        assert simulation.height("a") == height - 1
+        assert lost_seat(simulation, "b") == {"height": height, "safe_to_stop": False}
+        simulation.heal()
+        simulation.until(lambda: lost_seat(simulation, "b")["safe_to_stop"])
+        simulation.crash("b")
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged")
 
 
-def just_acknowledged(world: World) -> Submission:
+def just_acknowledged(simulation: Simulation) -> Submission:
     """By a, this very moment: the others have not decided its block yet."""
-    world.start()
-    world.advance(1)
-    submission = world.submit("a")
-    world.until(lambda: submission.state == "acknowledged")
-    assert min(world.heights().values()) < world.height("a")
+    simulation.start()
+    simulation.advance(1)
+    submission = simulation.submit("a")
+    simulation.until(lambda: submission.state == "acknowledged")
+    assert min(simulation.heights().values()) < simulation.height("a")
     return submission
 
 
-def admitted(world: World, *spares: str) -> None:
+def admitted(simulation: Simulation, *spares: str) -> None:
     """All are up, and `spares` vote."""
-    world.start()
-    world.advance(1)
+    simulation.start()
+    simulation.advance(1)
     for name in spares:
-        world.membership.announce(name)
-        world.until(lambda: settled(world))
-        world.membership.admit(name)
-        world.until(lambda: settled(world))
+        simulation.membership.announce(name)
+        simulation.until(lambda: settled(simulation))
+        simulation.membership.admit(name)
+        simulation.until(lambda: settled(simulation))
 
 
 def test_a_newcomer_is_unknown_then_follows_then_votes() -> None:
     goals = GoalWatch()
-    with World(spares=1, observers=[goals]) as world:
-        world.start()
-        world.submit("a")
-        world.until(lambda: decided(world, *"abcd"))
-        world.advance(5)
-        assert world.height("e") == 0
-        assert not world.network.is_linked("a", "e")
+    with Simulation(spares=1, observers=[goals]) as simulation:
+        simulation.start()
+        simulation.submit("a")
+        simulation.until(lambda: decided(simulation, *"abcd"))
+        simulation.advance(5)
+        assert simulation.height("e") == 0
+        assert not simulation.network.is_linked("a", "e")
 
-        world.membership.announce("e")
-        world.until(lambda: decided(world, *"abcde") and world.network.is_linked("a", "e"))
-        assert "e" not in world.validators.present
+        simulation.membership.announce("e")
+        simulation.until(
+            lambda: decided(simulation, *"abcde") and simulation.network.is_linked("a", "e")
+        )
+        assert "e" not in simulation.validators.present
 
-        world.membership.admit("e")
-        world.until(lambda: "e" in world.validators.present)
-        world.crash("d")
-        submission = world.submit("e")
-        world.until(lambda: submission.state == "acknowledged")
-        world.advance(0.1)
+        simulation.membership.admit("e")
+        simulation.until(lambda: "e" in simulation.validators.present)
+        simulation.crash("d")
+        submission = simulation.submit("e")
+        simulation.until(lambda: submission.state == "acknowledged")
+        simulation.advance(0.1)
         assert "newcomer" in goals.reached
 
 
 def test_a_removed_member_follows_and_its_word_is_not_needed() -> None:
     goals = GoalWatch()
-    with World(spares=1, observers=[goals]) as world:
-        admitted(world)
-        world.membership.remove("d")
-        world.until(lambda: "d" not in world.validators.present)
-        world.crash("c")
-        submission = world.submit("d")
-        world.until(lambda: submission.state == "acknowledged" and decided(world, *"abd"))
+    with Simulation(spares=1, observers=[goals]) as simulation:
+        admitted(simulation)
+        simulation.membership.remove("d")
+        simulation.until(lambda: "d" not in simulation.validators.present)
+        simulation.crash("c")
+        submission = simulation.submit("d")
+        simulation.until(lambda: submission.state == "acknowledged" and decided(simulation, *"abd"))
         assert "removed" in goals.reached
 
 
 def test_a_new_key_votes_from_the_block_after_it_on_also_after_a_restart() -> None:
     goals = GoalWatch()
-    with World(observers=[goals]) as world:
-        admitted(world)
-        before = world.validators.present.key("b")
-        world.membership.rotate("b")
-        world.until(lambda: settled(world))
-        assert world.validators.present.key("b") not in {None, before}
-        world.crash("b")
-        world.wipe("b", "data")
-        world.start("b")
-        world.crash("d")
-        submission = world.submit("a")
-        world.until(lambda: submission.state == "acknowledged" and decided(world, *"abc"))
+    with Simulation(observers=[goals]) as simulation:
+        admitted(simulation)
+        before = simulation.validators.present.key("b")
+        simulation.membership.rotate("b")
+        simulation.until(lambda: settled(simulation))
+        assert simulation.validators.present.key("b") not in {None, before}
+        simulation.crash("b")
+        simulation.wipe("b", "data")
+        simulation.start("b")
+        simulation.crash("d")
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged" and decided(simulation, *"abc"))
         assert "rotated" in goals.reached
 
 
 def test_a_newcomer_that_is_down_is_not_admitted() -> None:
     """Of two, both are needed: with a dead newcomer nothing would be decided any more."""
-    with World(1, spares=2) as world:
-        world.start()
-        world.advance(1)
-        world.membership.announce("b")
-        world.until(lambda: settled(world))
-        world.crash("b")
-        world.membership.admit("b")
+    with Simulation(1, spares=2) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        simulation.membership.announce("b")
+        simulation.until(lambda: settled(simulation))
+        simulation.crash("b")
+        simulation.membership.admit("b")
         with pytest.raises(NotReached):
-            world.until(lambda: settled(world), within_s=20)
-        submission = world.submit("a")
-        world.until(lambda: submission.state == "acknowledged")
-        world.start("b")
-        world.until(lambda: settled(world))
+            simulation.until(lambda: settled(simulation), within_s=20)
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged")
+        simulation.start("b")
+        simulation.until(lambda: settled(simulation))
 
 
 def test_the_core_continues_from_a_change_that_one_machine_alone_has_decided() -> None:
     """Four are left of five; three of them are a quorum of the four, but those who have not heard
     of the removal need a fourth to decide it: the one that was removed."""
-    with World(spares=1) as world:
+    with Simulation(spares=1) as simulation:
         views = DecisionViews()
-        views.attach(world)
-        admitted(world, "e")
-        world.drop(
+        views.attach(simulation)
+        admitted(simulation, "e")
+        simulation.drop(
             lambda frame, packet: (
                 frame.target != "a"
-                and (packet is None or world.network.describe(frame).what == "commit")
+                and (packet is None or simulation.network.describe(frame).what == "commit")
             )
         )
-        world.membership.remove("e", forced=True)
-        world.until(lambda: "e" not in world.validators.present)
-        world.advance(0.1)
-        assert world.height("a") > max(world.height(name) for name in "bcde")
+        simulation.membership.remove("e", forced=True)
+        simulation.until(lambda: "e" not in simulation.validators.present)
+        simulation.advance(0.1)
+        assert simulation.height("a") > max(simulation.height(name) for name in "bcde")
 
-        world.streams["healing"].sample = lambda names, count: list(names)[-count:]  # type: ignore[method-assign]
-        core = heal_core(world)
+        simulation.streams["healing"].sample = lambda names, count: list(names)[-count:]  # type: ignore[method-assign]
+        core = heal_core(simulation)
         assert "a" in core or {"b", "c", "d", "e"} <= set(core)
-        submission = world.submit("b")
-        world.until(lambda: submission.state == "acknowledged", within_s=60)
+        submission = simulation.submit("b")
+        simulation.until(lambda: submission.state == "acknowledged", within_s=60)
 
 
 def test_the_core_is_a_quorum_of_whatever_a_change_under_way_may_make() -> None:
-    with World(spares=1) as world:
-        admitted(world)
-        world.membership.announce("e")
-        world.until(lambda: settled(world))
-        world.isolate(*world.names)
-        world.membership.admit("e")
-        core = heal_core(world)
+    with Simulation(spares=1) as simulation:
+        admitted(simulation)
+        simulation.membership.announce("e")
+        simulation.until(lambda: settled(simulation))
+        simulation.isolate(*simulation.names)
+        simulation.membership.admit("e")
+        core = heal_core(simulation)
         assert len({"a", "b", "c", "d", "e"}.intersection(core)) >= 4
 
 
@@ -203,15 +205,15 @@ def test_no_more_fail_than_any_set_on_the_way_allows() -> None:
     """Whatever becomes of what is under way."""
     knobs = Knobs(4, chaos_s=8, spares=2, membership=400, byzantine={"a": "stale", "e": "stale"})
     sizes = set()
-    with World(knobs.n, 1, spares=knobs.spares) as world:
-        chaos = Chaos(world, knobs)
+    with Simulation(knobs.n, 1, spares=knobs.spares) as simulation:
+        chaos = Chaos(simulation, knobs)
         chaos.prepare()
-        world.start()
+        simulation.start()
         chaos.run()
-        for voters in world.validators.past:
+        for voters in simulation.validators.past:
             sizes.add(voters.n)
             assert sum(name in voters for name in knobs.byzantine) <= faults_max(voters.n)
-        for names in world.membership.reachable():
+        for names in simulation.membership.reachable():
             assert len({"a", "e"} & names) <= faults_max(len(names))
     assert len(sizes) > 1
 
@@ -229,10 +231,10 @@ def test_a_third_of_the_seeds_changes_its_members_and_no_seed_has_too_many() -> 
 
 
 def test_liars_among_those_who_wait_are_admitted_where_one_may_lie() -> None:
-    with World(spares=1, byzantine={"e": ADVERSARIES["double-voter"]()}) as world:
-        admitted(world, "e")
-        submissions = [world.submit("a") for _ in range(5)]
-        world.until(lambda: all(each.state == "acknowledged" for each in submissions))
+    with Simulation(spares=1, byzantine={"e": ADVERSARIES["double-voter"]()}) as simulation:
+        admitted(simulation, "e")
+        submissions = [simulation.submit("a") for _ in range(5)]
+        simulation.until(lambda: all(each.state == "acknowledged" for each in submissions))
 
 
 @pytest.mark.parametrize(
@@ -243,45 +245,45 @@ def test_liars_among_those_who_wait_are_admitted_where_one_may_lie() -> None:
     ],
 )
 def test_what_one_decided_this_very_moment_the_others_are_about_to(
-    demand: Callable[[World, list[str]], None], broken: str
+    demand: Callable[[Simulation, list[str]], None], broken: str
 ) -> None:
     """Found by seeds 528 and 4807: others were a block behind, and the block not lost."""
-    with World() as world:
-        submission = just_acknowledged(world)
-        demand(world, list(world.names))
-        assert decided(world, *world.names)
+    with Simulation() as simulation:
+        submission = just_acknowledged(simulation)
+        demand(simulation, list(simulation.names))
+        assert decided(simulation, *simulation.names)
 
         submission.id = bytes(32)
         with pytest.raises(Violation, match=broken):
-            demand(world, list(world.names))
+            demand(simulation, list(simulation.names))
 
 
 @pytest.mark.parametrize("liar", ["d", "f"])
 def test_a_liar_that_claims_to_be_ahead_cannot_hinder_a_change(liar: str) -> None:
     """Whoever believes it is catching up for ever, and says of itself that it is not ready."""
     boaster = {liar: ADVERSARIES["boaster"]()}
-    with World(spares=2, byzantine=boaster) as world:
-        admitted(world, "f", "e")
-        world.membership.remove("a")
-        world.until(lambda: settled(world), within_s=30)
-        world.membership.rotate("b")
-        world.until(lambda: settled(world), within_s=30)
+    with Simulation(spares=2, byzantine=boaster) as simulation:
+        admitted(simulation, "f", "e")
+        simulation.membership.remove("a")
+        simulation.until(lambda: settled(simulation), within_s=30)
+        simulation.membership.rotate("b")
+        simulation.until(lambda: settled(simulation), within_s=30)
 
 
 def test_changes_in_a_later_view_and_in_a_network_that_is_cut_are_goals() -> None:
     goals = GoalWatch()
-    with World(5, observers=[goals]) as world:
-        admitted(world)
-        world.isolate("e", abrupt=True)
-        world.membership.rotate("b")
-        world.until(lambda: settled(world))
-        world.advance(0.1)
+    with Simulation(5, observers=[goals]) as simulation:
+        admitted(simulation)
+        simulation.isolate("e", abrupt=True)
+        simulation.membership.rotate("b")
+        simulation.until(lambda: settled(simulation))
+        simulation.advance(0.1)
         assert "parted change" in goals.reached
         assert "late change" not in goals.reached
 
-        world.heal()
-        world.crash("a")
-        world.membership.rotate("c")
-        world.until(lambda: settled(world))
+        simulation.heal()
+        simulation.crash("a")
+        simulation.membership.rotate("c")
+        simulation.until(lambda: settled(simulation))
         assert "late change" in goals.reached
     assert goals.reached <= set(GOALS)

@@ -14,7 +14,7 @@ from node.blocks.mempool import MempoolLimits
 from simulator.consortium import PARAMETERS
 from simulator.runtime import machine
 from simulator.runtime.network import Network
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 
@@ -24,7 +24,7 @@ TRANSACTIONS = 256
 
 
 class Meter:
-    """What all nodes of a world did: transactions judged or executed, and bytes sent."""
+    """What all nodes of a simulation did: transactions judged or executed, and bytes sent."""
 
     def __init__(self) -> None:
         self.work = 0
@@ -97,17 +97,17 @@ def load(block_s: float, n: int = 4) -> Cost:
     Processor.work_s = block_s / BLOCK_TRANSACTIONS
     Processor.meter = meter = Meter()
     parameters = replace(PARAMETERS, block_transactions_max=BLOCK_TRANSACTIONS)
-    with World(n, parameters=parameters) as world:
-        world.start()
-        world.advance(1)
+    with Simulation(n, parameters=parameters) as simulation:
+        simulation.start()
+        simulation.advance(1)
         meter.work = meter.sent_bytes = 0
-        submissions = [world.submit("b", attachment_bytes=2_000) for _ in range(TRANSACTIONS)]
-        world.until(lambda: all(each.state == "acknowledged" for each in submissions), 1_000)
+        submissions = [simulation.submit("b", attachment_bytes=2_000) for _ in range(TRANSACTIONS)]
+        simulation.until(lambda: all(each.state == "acknowledged" for each in submissions), 1_000)
         return Cost(
             meter.work / TRANSACTIONS,
             meter.sent_bytes / TRANSACTIONS,
-            world.views_seen,
-            world.now_s - 1,
+            simulation.views_seen,
+            simulation.now_s - 1,
         )
 
 

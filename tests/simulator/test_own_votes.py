@@ -3,35 +3,35 @@ lets it vote again only when that is safe."""
 
 import pytest
 
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_node_that_runs_on_an_old_copy_of_its_disk_abstains(seed: int) -> None:
-    with World(seed=seed) as world:
-        world.start()
-        _commit(world, 1)
-        world.back_up("d")
-        world.crash("c")  # so that every certificate needs the vote of d
-        _commit(world, 4)
-        world.crash("d")
-        world.restore_backup("d", "image")
-        world.start("c", "d")
-        world.until(lambda: world.is_abstaining("d"), 10)
-        process = world.machines["d"].process
+    with Simulation(seed=seed) as simulation:
+        simulation.start()
+        _commit(simulation, 1)
+        simulation.back_up("d")
+        simulation.crash("c")  # so that every certificate needs the vote of d
+        _commit(simulation, 4)
+        simulation.crash("d")
+        simulation.restore_backup("d", "image")
+        simulation.start("c", "d")
+        simulation.until(lambda: simulation.is_abstaining("d"), 10)
+        process = simulation.machines["d"].process
         assert process is not None
         assert process.backend.reasons()[0].code == "votes.unknown"
-        world.crash("d")
-        world.start("d")
-        assert world.is_abstaining("d"), "a restart does not forget it"
+        simulation.crash("d")
+        simulation.start("d")
+        assert simulation.is_abstaining("d"), "a restart does not forget it"
         for _ in range(3):
-            world.advance(4)
-            _commit(world, 1)
-        world.until(lambda: not world.is_abstaining("d"))
+            simulation.advance(4)
+            _commit(simulation, 1)
+        simulation.until(lambda: not simulation.is_abstaining("d"))
 
 
-def _commit(world: World, count: int) -> None:
+def _commit(simulation: Simulation, count: int) -> None:
     for _ in range(count):
-        submission = world.submit("a")
-        world.until(lambda s=submission: s.state == "acknowledged")
-        world.advance(0.5)
+        submission = simulation.submit("a")
+        simulation.until(lambda s=submission: s.state == "acknowledged")
+        simulation.advance(0.5)

@@ -5,7 +5,7 @@ import pytest
 from chain.genesis import PARAMETER_RANGES
 from simulator.consortium import PARAMETERS
 from simulator.runtime.network import Weather
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from tests.simulator.upgrades import AMENDED_S, amended
 
 LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}
@@ -34,25 +34,25 @@ def other_than(name: str, value: int) -> int:
     return first if first != value else (LOWEST[name] + HIGHEST[name]) // 2
 
 
-def decides(world: World) -> None:
-    node = world.running[-1]
-    submissions = [world.submit(node), world.submit(node, attachment_bytes=1_000)]
-    world.until(lambda: all(each.state != "pending" for each in submissions), AMENDED_S)
+def decides(simulation: Simulation) -> None:
+    node = simulation.running[-1]
+    submissions = [simulation.submit(node), simulation.submit(node, attachment_bytes=1_000)]
+    simulation.until(lambda: all(each.state != "pending" for each in submissions), AMENDED_S)
     assert [(each.state, each.refusal) for each in submissions] == [("acknowledged", "")] * 2
 
 
 def survives(values: dict[str, int]) -> None:
     """The network decides with `values`, loses its primary, decides, and votes them back."""
     others = {name: other_than(name, value) for name, value in values.items()}
-    with World(4, weather=DISTANT) as world:
-        world.start()
-        amended(world, **others)
-        amended(world, **values)
-        decides(world)
-        world.crash(world.primary())
-        decides(world)
-        amended(world, **others)
-        decides(world)
+    with Simulation(4, weather=DISTANT) as simulation:
+        simulation.start()
+        amended(simulation, **others)
+        amended(simulation, **values)
+        decides(simulation)
+        simulation.crash(simulation.primary())
+        decides(simulation)
+        amended(simulation, **others)
+        decides(simulation)
 
 
 @pytest.mark.long

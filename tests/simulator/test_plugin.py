@@ -83,7 +83,7 @@ def test_a_project_that_does_not_use_it_loads_nothing(pytester: pytest.Pytester)
             assert request.config.pluginmanager.hasplugin("medlock")
             ours = ("chain", "consensus", "ledger", "p2p", "storage", "client")
             assert not [name for name in sys.modules if name.split(".")[0] in ours]
-            assert not [name for name in sys.modules if name.endswith(".world")]
+            assert not [name for name in sys.modules if name.endswith(".simulation")]
         """,
     )
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
@@ -160,7 +160,7 @@ def test_the_same_seed_is_the_same_run(pytester: pytest.Pytester) -> None:
         async def test_it(medlock_network, seed, time):
             await medlock_network.crash("d", "torn")
             await medlock_network.acknowledged(await medlock_network.submit("a"))
-            hashes.setdefault(medlock_network.seed, set()).add(medlock_network.world.trace.hash)
+            hashes.setdefault(medlock_network.seed, set()).add(medlock_network.simulation.trace.hash)
 
         def test_hashes():
             assert [len(each) for each in hashes.values()] == [1, 1]

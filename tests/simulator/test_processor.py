@@ -9,59 +9,59 @@ from p2p.wire import AttachmentHave, Kind, encode
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame, costly
 from simulator.runtime.processor import handle_bytes
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 MEGABYTE = 1_000_000
 
 
-def taken_s(world: World, size: int) -> float:
+def taken_s(simulation: Simulation, size: int) -> float:
     """How long a frame of `size` from `a` to `b` takes until `b` has handled it."""
     handled: list[float] = []
-    machine = world.machines["b"]
+    machine = simulation.machines["b"]
     assert machine.process is not None
 
     def frame(_: str, __: Channel, ___: int, payload: bytes) -> None:
         if len(payload) == size:
-            handled.append(world.now_s)
+            handled.append(simulation.now_s)
 
     machine.process.events.frame = frame  # type: ignore[method-assign]
-    source = world.machines["a"].process
+    source = simulation.machines["a"].process
     assert source is not None
-    begun_s = world.now_s
+    begun_s = simulation.now_s
     assert source.mesh.send("b", Channel.BULK, Kind.ANNOUNCE, bytes(size))
-    world.until(lambda: bool(handled), 100)
+    simulation.until(lambda: bool(handled), 100)
     return handled[0] - begun_s
 
 
 def test_a_link_takes_time_for_each_byte() -> None:
-    with World(2, weather=costly(link_ms_per_mb=80, work_ms_per_mb=0)) as world:
-        world.start()
-        world.advance(1)
-        assert 0.8 <= taken_s(world, 10 * MEGABYTE) <= 0.81
+    with Simulation(2, weather=costly(link_ms_per_mb=80, work_ms_per_mb=0)) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        assert 0.8 <= taken_s(simulation, 10 * MEGABYTE) <= 0.81
 
 
 def test_work_takes_time_for_each_byte_and_more_on_a_slow_machine() -> None:
-    with World(1, weather=costly(work_ms_per_mb=20)) as world:
-        world.start()
-        world.advance(1)
-        process = world.machines["a"].process
+    with Simulation(1, weather=costly(work_ms_per_mb=20)) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        process = simulation.machines["a"].process
         assert process is not None
         workers = process.node.parts.workers
         took_s = []
         for factor in (1, 10):
-            world.slow("a", factor)
+            simulation.slow("a", factor)
             work = workers.run(lambda: handle_bytes(MEGABYTE))
-            begun_s = world.now_s
-            task = world.loop.create_task(work, context=process.context)
-            world.until(task.done)
-            took_s.append(round(world.now_s - begun_s, 3))
+            begun_s = simulation.now_s
+            task = simulation.loop.create_task(work, context=process.context)
+            simulation.until(task.done)
+            took_s.append(round(simulation.now_s - begun_s, 3))
         assert took_s == [0.02, 0.2]
 
 
 def test_who_waits_for_much_does_not_delay_who_waits_for_little() -> None:
-    with World(1, weather=costly(work_ms_per_mb=20)) as world:
-        world.start()
-        process = world.machines["a"].process
+    with Simulation(1, weather=costly(work_ms_per_mb=20)) as simulation:
+        simulation.start()
+        process = simulation.machines["a"].process
         assert process is not None
         done: list[str] = []
 
@@ -72,7 +72,7 @@ def test_who_waits_for_much_does_not_delay_who_waits_for_little() -> None:
                 )
 
         process.context.run(begin)
-        world.until(lambda: "c" in done)
+        simulation.until(lambda: "c" in done)
         assert done == ["b", "b", "c"], "one was being done, one more had its turn"
 
 
@@ -80,15 +80,15 @@ def test_what_work_raises_reaches_who_waits_for_it() -> None:
     def refuse() -> None:
         raise InvalidMessage("test.refused", "test")
 
-    with World(1, weather=costly()) as world:
-        world.start()
-        world.advance(1)
-        process = world.machines["a"].process
+    with Simulation(1, weather=costly()) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        process = simulation.machines["a"].process
         assert process is not None
-        task = world.loop.create_task(
+        task = simulation.loop.create_task(
             process.node.parts.workers.run(refuse), context=process.context
         )
-        world.until(task.done)
+        simulation.until(task.done)
         assert isinstance(task.exception(), InvalidMessage)
 
 
@@ -99,41 +99,41 @@ class Talker(Adversary):
         process = self.machine.process
         if process is None or not process.alive:
             return
-        kind, payload = encode(AttachmentHave(tuple(map(self.chance.randbytes, [32] * 4_000))))
+        kind, payload = encode(AttachmentHave(tuple(map(self.rng.randbytes, [32] * 4_000))))
         for target in self.others():
             frame = Frame(self.machine.name, target, Channel.BULK, kind, payload)
-            self.world.network.inject(process.endpoint, frame)
-        self.world.loop.call_later(0.01, self.begin)
+            self.simulation.network.inject(process.endpoint, frame)
+        self.simulation.loop.call_later(0.01, self.begin)
 
 
-def deciding_s(world: World) -> float:
+def deciding_s(simulation: Simulation) -> float:
     """How long twenty transactions take, one after the other."""
-    world.start()
-    world.advance(3)
-    begun_s = world.now_s
+    simulation.start()
+    simulation.advance(3)
+    begun_s = simulation.now_s
     for _ in range(20):
-        submission = world.submit("b")
-        world.until(lambda submission=submission: submission.state == "acknowledged")  # type: ignore[misc]
-    return world.now_s - begun_s
+        submission = simulation.submit("b")
+        simulation.until(lambda submission=submission: submission.state == "acknowledged")  # type: ignore[misc]
+    return simulation.now_s - begun_s
 
 
 def test_one_member_that_fills_its_links_delays_the_others_little() -> None:
     """Its frames wait behind each other, and those of others take turns with them."""
-    with World(4, weather=costly()) as world:
-        usual_s = deciding_s(world)
-    with World(4, weather=costly(), byzantine={"d": Talker()}) as world:
-        assert deciding_s(world) <= 2 * usual_s
+    with Simulation(4, weather=costly()) as simulation:
+        usual_s = deciding_s(simulation)
+    with Simulation(4, weather=costly(), byzantine={"d": Talker()}) as simulation:
+        assert deciding_s(simulation) <= 2 * usual_s
 
 
 def test_a_full_link_takes_nothing_more_and_for_votes_begins_anew() -> None:
-    with World(2, weather=costly(link_ms_per_mb=10_000)) as world:
-        world.start()
-        world.advance(1)
-        source = world.machines["a"].process
+    with Simulation(2, weather=costly(link_ms_per_mb=10_000)) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        source = simulation.machines["a"].process
         assert source is not None
         limits, piece = Limits(), bytes(MEGABYTE)
         for channel in (Channel.BULK, Channel.CONSENSUS):
             most = limits.queue_bytes_max(channel) // MEGABYTE
             took = [source.mesh.send("b", channel, Kind.PACKET, piece) for _ in range(most + 1)]
             assert took == [True] * most + [False]
-            assert world.network.is_linked("a", "b") is (channel is Channel.BULK)
+            assert simulation.network.is_linked("a", "b") is (channel is Channel.BULK)

@@ -21,7 +21,7 @@ from p2p.wire import BlockRange, BlockRequest, Kind, decode, encode
 from simulator.clients import Submission
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 
@@ -29,25 +29,27 @@ OWNER = "d"
 COUNT = 60
 
 
-def lose(world: World, *kinds: Kind) -> None:
+def lose(simulation: Simulation, *kinds: Kind) -> None:
     """No such frame of the owner arrives until `heal`."""
 
     def is_lost(frame: Frame, _: Packet | None) -> bool:
         return frame.source == OWNER and frame.channel is Channel.BULK and frame.kind in kinds
 
-    world.drop(is_lost)
+    simulation.drop(is_lost)
 
 
-def begun(n: int) -> World:
-    world = World(n)
-    world.start()
-    first = world.submit("a")
-    world.until(lambda: first.state == "acknowledged", 10)
-    return world
+def begun(n: int) -> Simulation:
+    simulation = Simulation(n)
+    simulation.start()
+    first = simulation.submit("a")
+    simulation.until(lambda: first.state == "acknowledged", 10)
+    return simulation
 
 
-def until_acknowledged(world: World, submissions: list[Submission], within_s: float) -> None:
-    world.until(lambda: all(each.state == "acknowledged" for each in submissions), within_s)
+def until_acknowledged(
+    simulation: Simulation, submissions: list[Submission], within_s: float
+) -> None:
+    simulation.until(lambda: all(each.state == "acknowledged" for each in submissions), within_s)
 
 
 @pytest.mark.parametrize("n", [4, 10, 13])
@@ -57,37 +59,37 @@ def until_acknowledged(world: World, submissions: list[Submission], within_s: fl
 def test_what_one_node_alone_holds_is_offered_again(n: int, lost: tuple[Kind, ...]) -> None:
     """The owner has given up the primary, alone, and no timer of its replica runs; nobody else
     knows that there is anything to do."""
-    with begun(n) as world:
-        lose(world, *lost)
-        submissions = [world.submit(OWNER) for _ in range(COUNT)]
-        world.advance(20)
-        world.heal()
-        until_acknowledged(world, submissions, 15)
+    with begun(n) as simulation:
+        lose(simulation, *lost)
+        submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
+        simulation.advance(20)
+        simulation.heal()
+        until_acknowledged(simulation, submissions, 15)
 
 
 @pytest.mark.parametrize("n", [4, 10])
 def test_what_found_a_full_mempool_comes_again(n: int) -> None:
-    with begun(n) as world:
+    with begun(n) as simulation:
         pools = [
             process.node.parts.mempool
-            for name in world.running
-            if name != OWNER and (process := world.machines[name].process) is not None
+            for name in simulation.running
+            if name != OWNER and (process := simulation.machines[name].process) is not None
         ]
         before = pools[0].limits
         for pool in pools:
             pool.limits = MempoolLimits(transactions_max=1)
-        submissions = [world.submit(OWNER) for _ in range(COUNT)]
-        world.advance(20)
+        submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
+        simulation.advance(20)
         for pool in pools:
             pool.limits = before
-        until_acknowledged(world, submissions, 15)
+        until_acknowledged(simulation, submissions, 15)
 
 
 def test_more_ids_than_are_asked_for_at_once_arrive_all(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gossip, "LIMITS", GossipLimits(asked_ids_max=COUNT // 4))
-    with begun(10) as world:
-        submissions = [world.submit(OWNER) for _ in range(COUNT)]
-        until_acknowledged(world, submissions, 40)
+    with begun(10) as simulation:
+        submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
+        until_acknowledged(simulation, submissions, 40)
 
 
 class SlowSource(Adversary):
@@ -103,7 +105,7 @@ class SlowSource(Adversary):
         process = self.machine.process
         assert process is not None
         late = replace(frame, payload=payload)
-        self.world.loop.call_later(4.9, self.world.network.inject, process.endpoint, late)
+        self.simulation.loop.call_later(4.9, self.simulation.network.inject, process.endpoint, late)
         return ()
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
@@ -116,16 +118,16 @@ class SlowSource(Adversary):
 
 
 def catching_up_s(byzantine: dict[str, Adversary]) -> float:
-    with World(4, byzantine=byzantine) as world:
-        world.start("a", "b", "c")
-        while world.height("b") < 150:
-            submission = world.submit("b")
-            world.until(lambda submission=submission: submission.state == "acknowledged", 20)
-        world.slow("d", 10)
-        begun_s = world.now_s
-        world.start("d")
-        world.until(lambda: world.height("d") >= 150, 600)
-        return world.now_s - begun_s
+    with Simulation(4, byzantine=byzantine) as simulation:
+        simulation.start("a", "b", "c")
+        while simulation.height("b") < 150:
+            submission = simulation.submit("b")
+            simulation.until(lambda submission=submission: submission.state == "acknowledged", 20)
+        simulation.slow("d", 10)
+        begun_s = simulation.now_s
+        simulation.start("d")
+        simulation.until(lambda: simulation.height("d") >= 150, 600)
+        return simulation.now_s - begun_s
 
 
 @pytest.mark.parametrize("slow", ["a", "b", "c"])
@@ -144,28 +146,28 @@ class Inquisitive(Adversary):
         for number in range(1, 21):
             kind, payload = encode(BlockRequest(number, 1, 128))
             frame = Frame(self.machine.name, "a", Channel.BULK, kind, payload)
-            self.world.network.inject(process.endpoint, frame)
-        self.world.loop.call_later(0.01, self.begin)
+            self.simulation.network.inject(process.endpoint, frame)
+        self.simulation.loop.call_later(0.01, self.begin)
 
 
 def answering_s(byzantine: dict[str, Adversary]) -> list[float]:
     """How long `a`, which is slow, takes for each of twelve questions of `b`."""
-    with World(4, byzantine=byzantine) as world:
-        world.start()
-        submission = world.submit("a")
-        world.until(lambda: submission.state == "acknowledged", 10)
-        world.slow("a", 10)
-        world.advance(2)
-        process = world.machines["b"].process
+    with Simulation(4, byzantine=byzantine) as simulation:
+        simulation.start()
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged", 10)
+        simulation.slow("a", 10)
+        simulation.advance(2)
+        process = simulation.machines["b"].process
         assert process is not None
         requests, took_s = process.node.requests, []
         for _ in range(12):
             question = requests.ask("a", BlockRequest(requests.number(), 1, 1))
-            task = world.loop.create_task(question, context=process.context)
-            begun_s = world.now_s
-            world.until(task.done, 10)
+            task = simulation.loop.create_task(question, context=process.context)
+            begun_s = simulation.now_s
+            simulation.until(task.done, 10)
             assert task.result() is not None, "no answer"
-            took_s.append(world.now_s - begun_s)
+            took_s.append(simulation.now_s - begun_s)
         return took_s
 
 
@@ -189,18 +191,18 @@ class Talkative(Adversary):
         new_view = NewView(height, 1, (nested,) * 12, bytes(32), signature)
         for _ in range(30):
             self.say(new_view)
-        self.world.loop.call_later(0.01, self.begin)
+        self.simulation.loop.call_later(0.01, self.begin)
 
 
 def deciding_s(byzantine: dict[str, Adversary]) -> float:
-    with World(4, byzantine=byzantine) as world:
-        world.start()
-        world.advance(3)
-        begun_s = world.now_s
+    with Simulation(4, byzantine=byzantine) as simulation:
+        simulation.start()
+        simulation.advance(3)
+        begun_s = simulation.now_s
         for _ in range(20):
-            submission = world.submit("b")
-            world.until(lambda submission=submission: submission.state == "acknowledged", 60)
-        return world.now_s - begun_s
+            submission = simulation.submit("b")
+            simulation.until(lambda submission=submission: submission.state == "acknowledged", 60)
+        return simulation.now_s - begun_s
 
 
 def test_votes_do_not_wait_behind_all_that_one_member_says() -> None:
@@ -211,10 +213,10 @@ def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_
     """Handed over at once: the simulated processor serves links in turn, so that by way of the
     network no backlog reaches the engine."""
     faulty = Adversary()
-    with World(4, byzantine={"d": faulty}) as world:
-        world.start()
-        world.advance(1)
-        process = world.machines["a"].process
+    with Simulation(4, byzantine={"d": faulty}) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        process = simulation.machines["a"].process
         assert process is not None
         engine = process.node.engine
         raw = faulty.frame("a", faulty.sign(ViewChange(1, 1, None))).payload
@@ -226,11 +228,11 @@ def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_
 
 
 def test_of_the_blocks_that_one_member_sends_unasked_one_waits_at_a_time() -> None:
-    with begun(4) as world:
-        world.isolate("d", abrupt=True)
-        submission = world.submit("b")
-        world.until(lambda: submission.state == "acknowledged", 20)
-        sender, receiver = world.machines["b"].process, world.machines["d"].process
+    with begun(4) as simulation:
+        simulation.isolate("d", abrupt=True)
+        submission = simulation.submit("b")
+        simulation.until(lambda: submission.state == "acknowledged", 20)
+        sender, receiver = simulation.machines["b"].process, simulation.machines["d"].process
         assert sender is not None
         assert receiver is not None
         height = receiver.node.engine.replica.height
@@ -239,5 +241,5 @@ def test_of_the_blocks_that_one_member_sends_unasked_one_waits_at_a_time() -> No
         for member in "bbbbbccccc":
             receiver.node.sync.told(member, told)
         assert receiver.node.engine.waiting_inputs == 2
-        world.until(lambda: world.height("d") >= height, 5)
+        simulation.until(lambda: simulation.height("d") >= height, 5)
         assert receiver.node.engine.waiting_inputs == 0

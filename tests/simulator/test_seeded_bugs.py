@@ -11,7 +11,7 @@ import pytest
 from simulator.checks.invariants import OneBlockAHeight
 from simulator.run import Outcome
 from simulator.runtime.network import Weather
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from tests.simulator.seeded_bugs.agreement import small_quorum
 from tests.simulator.seeded_bugs.bug import SEEDS_MAX, SEEDS_NEAR, Bug, Play, search
 from tests.simulator.seeded_bugs.catalog import BUGS, CHECKERS
@@ -20,7 +20,7 @@ from tests.simulator.seeded_bugs.hardship import CHECKED_AGAIN
 from tests.simulator.seeded_bugs.scripts import slowed
 
 _sound: dict[tuple[Play, int], Outcome] = {}
-"""What the shipped code makes of a world and a seed: several bugs share them."""
+"""What the shipped code makes of a simulation and a seed: several bugs share them."""
 
 
 def shipped(play: Play, seed: int) -> Outcome:
@@ -68,12 +68,14 @@ def test_a_quorum_of_2f_plus_1_really_decides_twice(monkeypatch: pytest.MonkeyPa
 
 
 def commits_a_large_record(weather: Weather) -> bool:
-    with World(4, weather=weather) as world:
-        world.start()
-        world.advance(1)
-        submission = world.submit("b", attachment_bytes=300_000)
-        end_s = world.now_s + 120
-        world.until(lambda: submission.state == "acknowledged" or world.now_s >= end_s, 130)
+    with Simulation(4, weather=weather) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        submission = simulation.submit("b", attachment_bytes=300_000)
+        end_s = simulation.now_s + 120
+        simulation.until(
+            lambda: submission.state == "acknowledged" or simulation.now_s >= end_s, 130
+        )
         return submission.state == "acknowledged"
 
 

@@ -27,7 +27,7 @@ from consensus.messages import (
 from ledger.actions import ACTION
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
-from limits.occupancy import Filler
+from limits.usage import Filler
 from p2p.mesh import Channel
 from p2p.wire import (
     ANNOUNCED_IDS_MAX,
@@ -47,7 +47,7 @@ from simulator import consortium as parameters
 from simulator.consortium import _enrolment
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame, costly
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 
@@ -67,7 +67,7 @@ class FillingMember(Adversary, ABC):
         process = self.machine.process
         if process is not None and process.alive:
             self.fill()
-            self.world.loop.call_later(self.every_s, self.go_on)
+            self.simulation.loop.call_later(self.every_s, self.go_on)
 
     @abstractmethod
     def fill(self) -> None:
@@ -86,10 +86,10 @@ class FillingMember(Adversary, ABC):
         kind, payload = encode(message)
         for target in self.others():
             frame = Frame(self.machine.name, target, Channel.BULK, kind, payload)
-            self.world.network.inject(process.endpoint, frame)
+            self.simulation.network.inject(process.endpoint, frame)
 
     def hashes(self, count: int) -> tuple[bytes, ...]:
-        return tuple(self.chance.randbytes(32) for _ in range(count))
+        return tuple(self.rng.randbytes(32) for _ in range(count))
 
 
 class Packets(FillingMember):
@@ -107,7 +107,7 @@ class Contradictions(FillingMember):
     def fill(self) -> None:
         for view in range(20):
             for _ in range(2):
-                self.say(Prepare(self.height, view, self.chance.randbytes(32)))
+                self.say(Prepare(self.height, view, self.rng.randbytes(32)))
 
 
 class Votes(FillingMember):
@@ -120,7 +120,7 @@ class Votes(FillingMember):
         for height in range(self.height, self.height + 12):
             asked = ViewChange(height, self.view, None)
             nested = SignedViewChange(self.me, asked, self.sign(asked).signature)
-            proposal = PrePrepare(height, self.view, self.chance.randbytes(32))
+            proposal = PrePrepare(height, self.view, self.rng.randbytes(32))
             signature, name = self.sign(proposal).signature, proposal.block_hash
             for vote in (
                 proposal,
@@ -152,11 +152,11 @@ class Questions(FillingMember):
     def begin(self) -> None:
         process = self.machine.process
         assert process is not None
-        self.content = self.chance.randbytes(250_000)
+        self.content = self.rng.randbytes(250_000)
         self.digest = sha256(self.content).digest()
         process.node.parts.attachments.put(self.digest, self.content)
-        self.world.loop.call_later(0.5, self.offer)
-        self.world.loop.call_later(1.5, self.go_on)
+        self.simulation.loop.call_later(0.5, self.offer)
+        self.simulation.loop.call_later(1.5, self.go_on)
 
     def offer(self) -> None:
         self.tell(AttachmentOffer(self.digest, len(self.content)))
@@ -199,13 +199,15 @@ class Crowd(FillingMember):
     count = 40
 
     def begin(self) -> None:
-        consortium = self.world.consortium
+        consortium = self.simulation.consortium
         self.names = [consortium._next_nonce() for _ in range(self.principals)]
         enrolments = [_enrolment(name) for name in self.names]
         raw = consortium.transaction(self.me, self.machine.clock.wall_ms(), *enrolments)
         self.turns = cycle(self.names)
-        self.world.loop.call_later(0.5, self.tell, TransactionBatch((TransactionItem(raw, ()),)))
-        self.world.loop.call_later(1, self.go_on)
+        self.simulation.loop.call_later(
+            0.5, self.tell, TransactionBatch((TransactionItem(raw, ()),))
+        )
+        self.simulation.loop.call_later(1, self.go_on)
 
     def fill(self) -> None:
         self.tell(TransactionBatch(tuple(self.item() for _ in range(self.count))))
@@ -216,7 +218,7 @@ class Crowd(FillingMember):
     def signed(self, contents: tuple[bytes, ...], invented: int = 0) -> TransactionItem:
         """A transaction of the next principal that names `contents`, which come along, and as many
         attachments that do not exist."""
-        consortium, sender = self.world.consortium, next(self.turns)
+        consortium, sender = self.simulation.consortium, next(self.turns)
         nonce, owner = consortium._next_nonce(), organization_owner(self.me)
         named = [(sha256(each).digest(), len(each)) for each in contents]
         named += [(digest, 1_000) for digest in self.hashes(invented)]
@@ -230,7 +232,7 @@ class Crowd(FillingMember):
             (),
         )
         key = SigningKey(sender.ljust(32, b"p"))
-        raw = SIGNED.encode(sign_transaction(transaction, key, self.world.genesis.hash))
+        raw = SIGNED.encode(sign_transaction(transaction, key, self.simulation.genesis.hash))
         consortium.signed.add(raw)
         return TransactionItem(raw, contents)
 
@@ -244,7 +246,7 @@ class Hoarders(Crowd):
     count = 10
 
     def item(self) -> TransactionItem:
-        return self.signed((self.chance.randbytes(10_000),), 20)
+        return self.signed((self.rng.randbytes(10_000),), 20)
 
 
 LOWER = {
@@ -281,43 +283,43 @@ FILLERS: dict[str, Callable[[], FillingMember]] = {
 }
 
 
-def fullness(world: World, table: str) -> float:
+def fullness(simulation: Simulation, table: str) -> float:
     """How much of one member's share the fullest table of that name holds."""
     shares = [0.0]
-    for name in world.running:
-        process = world.machines[name].process
+    for name in simulation.running:
+        process = simulation.machines[name].process
         if process is not None and name != FAULTY:
-            tables = process.node.occupancy()
+            tables = process.node.usage()
             shares += [each.held / each.share for each in tables if each.name == table]
     return max(shares)
 
 
-def begun(faulty: Adversary | None = None) -> World:
+def begun(faulty: Adversary | None = None) -> Simulation:
     byzantine = {} if faulty is None else {FAULTY: faulty}
-    world = World(4, weather=costly(), parameters=PARAMETERS, byzantine=byzantine)
-    world.start()
-    for machine in world.machines.values():
+    simulation = Simulation(4, weather=costly(), parameters=PARAMETERS, byzantine=byzantine)
+    simulation.start()
+    for machine in simulation.machines.values():
         assert machine.process is not None
         parts = machine.process.node.parts
         parts.attachments._pending.room.total = UPLOADS_BYTES_MAX
         parts.mempool.room.total = MEMPOOL_BYTES_MAX
-    return world
+    return simulation
 
 
-def deciding_s(world: World) -> float:
+def deciding_s(simulation: Simulation) -> float:
     """How long transactions take, one after the other."""
-    begun_s = world.now_s
+    begun_s = simulation.now_s
     for _ in range(TRANSACTIONS):
-        submission = world.submit("b")
-        world.until(lambda submission=submission: submission.state == "acknowledged")  # type: ignore[misc]
-    return world.now_s - begun_s
+        submission = simulation.submit("b")
+        simulation.until(lambda submission=submission: submission.state == "acknowledged")  # type: ignore[misc]
+    return simulation.now_s - begun_s
 
 
 @lru_cache
 def usual_s() -> float:
-    with begun() as world:
-        world.advance(3)
-        return deciding_s(world)
+    with begun() as simulation:
+        simulation.advance(3)
+        return deciding_s(simulation)
 
 
 @pytest.mark.slow
@@ -327,18 +329,16 @@ def test_one_member_that_fills_a_table_delays_the_others_little(
 ) -> None:
     for name, value in LOWER.get(table, {}).items():
         monkeypatch.setattr(name, value)
-    with begun(FILLERS[table]()) as world:
-        world.until(lambda: fullness(world, table) >= FULL, 60)
-        assert deciding_s(world) <= 2 * usual_s()
+    with begun(FILLERS[table]()) as simulation:
+        simulation.until(lambda: fullness(simulation, table) >= FULL, 60)
+        assert deciding_s(simulation) <= 2 * usual_s()
 
 
 def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
-    with begun() as world:
-        process = world.machines["a"].process
+    with begun() as simulation:
+        process = simulation.machines["a"].process
         assert process is not None
-        tables = {
-            each.name for each in process.node.occupancy() if Filler.MEMBERS in each.filled_by
-        }
+        tables = {each.name for each in process.node.usage() if Filler.MEMBERS in each.filled_by}
     assert tables == set(FILLERS)
 
 
@@ -358,9 +358,9 @@ def test_what_a_member_has_left_in_a_table_expires(
     monkeypatch.setattr(Crowd, "valid_ms", 10_000)
     monkeypatch.setattr("node.network.replication.OFFERS_MEMBER_MAX", 64)
     faulty = FILLERS[table]()
-    with begun(faulty) as world:
-        world.until(lambda: fullness(world, table) > FULL / 2, 60)
+    with begun(faulty) as simulation:
+        simulation.until(lambda: fullness(simulation, table) > FULL / 2, 60)
         monkeypatch.setattr(faulty, "go_on", lambda: None)
-        world.advance(15)
-        deciding_s(world)  # Votes and transactions expire by the height and time of the chain.
-        world.until(lambda: fullness(world, table) == 0, 1_200)
+        simulation.advance(15)
+        deciding_s(simulation)  # Votes and transactions expire by the height and time of the chain.
+        simulation.until(lambda: fullness(simulation, table) == 0, 1_200)

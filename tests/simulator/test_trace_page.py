@@ -14,7 +14,7 @@ from simulator.reports.page import ARRIVED, COPY, DROPPED, LATE, NEVER, PageInfo
 from simulator.reports.trace import Event, EventKind
 from simulator.reports.trace_writer import TraceWriter
 from simulator.run import Outcome
-from simulator.simulation import World
+from simulator.simulation import Simulation
 
 CAST = PageInfo("a run", {"a": True, "b": True, "c": False})
 
@@ -194,15 +194,15 @@ def test_an_empty_run_is_a_page_too() -> None:
 
 def test_a_run_is_told_from_its_start_to_its_violation(tmp_path: Path) -> None:
     telling = TraceWriter()
-    with World(4, seed=3, keep_trace=True) as world:
-        world.start()
-        world.advance(1)
-        submission = world.submit("a")
-        world.until(lambda: submission.state == "acknowledged")
-        world.partition({"a", "b"}, {"c", "d"})
-        world.advance(1)
-        world.crash("d", "torn")
-        telling(world)
+    with Simulation(4, seed=3, keep_trace=True) as simulation:
+        simulation.start()
+        simulation.advance(1)
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged")
+        simulation.partition({"a", "b"}, {"c", "d"})
+        simulation.advance(1)
+        simulation.crash("d", "torn")
+        telling(simulation)
     file = tmp_path / "run.html"
     outcome = Outcome(3, 4, "S1", "S1 at a, height 1: two blocks", last=["1.0 commit a"])
     telling.write(file, outcome, "abc")

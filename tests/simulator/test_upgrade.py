@@ -10,7 +10,7 @@ from p2p.wire import Kind
 from simulator.checks.invariants import INVARIANTS
 from simulator.faults.filters import Filter
 from simulator.faults.swarm import Knobs
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from simulator.upgrade.goals import UPGRADE_GOALS, UpgradeGoalWatch
 from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Samples
@@ -29,31 +29,31 @@ class Stage:
         self.samples = Samples(RELEASES)
         self.goals = UpgradeGoalWatch(self.samples)
         invariants = (*INVARIANTS, *upgrade_invariants(self.samples))
-        self.world = World(spares=1, invariants=invariants, observers=[self.goals])
-        self.world.install("d", OLD)
-        self.world.start()
-        self.world.advance(1)
+        self.simulation = Simulation(spares=1, invariants=invariants, observers=[self.goals])
+        self.simulation.install("d", OLD)
+        self.simulation.start()
+        self.simulation.advance(1)
 
     def answer(self, node: str, release: Release) -> str:
         """What becomes of a transaction that only the rules of `release` take."""
-        submission = self.samples.submit(self.world, node, release)
-        self.world.until(lambda: submission.state != "pending")
+        submission = self.samples.submit(self.simulation, node, release)
+        self.simulation.until(lambda: submission.state != "pending")
         return submission.refusal or submission.state
 
     def force_activation(self, after_blocks: int) -> int:
         """Returns the height of the first block of the new rules."""
-        world = self.world
-        world.amendments.activate(RELEASES.activation(after_blocks, forced=True))
-        world.until(lambda: not world.amendments.pending)
-        assert world.parameters.activation is not None
-        return world.parameters.activation.height
+        simulation = self.simulation
+        simulation.amendments.activate(RELEASES.activation(after_blocks, forced=True))
+        simulation.until(lambda: not simulation.amendments.pending)
+        assert simulation.parameters.activation is not None
+        return simulation.parameters.activation.height
 
 
 @pytest.fixture
 def stage() -> Iterator[Stage]:
     with installed():
         made = Stage()
-        with made.world:
+        with made.simulation:
             yield made
 
 
@@ -99,59 +99,59 @@ def test_only_connections_of_two_new_nodes_translate(
 
 
 def test_releases_without_a_common_version_of_the_wire_do_not_connect(stage: Stage) -> None:
-    world = stage.world
-    world.install("a", Release("0.3.0", 2, 2, 2))
-    world.advance(1)
-    assert world.network.is_linked("a", "b")
-    assert not world.network.is_linked("a", "d")
+    simulation = stage.simulation
+    simulation.install("a", Release("0.3.0", 2, 2, 2))
+    simulation.advance(1)
+    assert simulation.network.is_linked("a", "b")
+    assert not simulation.network.is_linked("a", "d")
 
 
 def test_a_plain_activation_waits_for_the_last_validator(stage: Stage) -> None:
-    world = stage.world
-    world.amendments.activate(RELEASES.activation(1, forced=False))
-    world.advance(5)
-    assert world.amendments.pending
+    simulation = stage.simulation
+    simulation.amendments.activate(RELEASES.activation(1, forced=False))
+    simulation.advance(5)
+    assert simulation.amendments.pending
     assert "too early" in stage.goals.reached()
     assert stage.answer("a", NEW) == stage.answer("d", NEW) != "acknowledged"
 
-    world.install("d", NEW)
-    world.until(lambda: not world.amendments.pending)
-    world.advance(1)
+    simulation.install("d", NEW)
+    simulation.until(lambda: not simulation.amendments.pending)
+    simulation.advance(1)
     assert stage.answer("d", NEW) == "acknowledged"
     assert stage.answer("d", OLD) == STRICTER
 
 
 def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(stage: Stage) -> None:
-    world = stage.world
+    simulation = stage.simulation
     first = stage.force_activation(1)
-    world.until(lambda: world.machines["d"].outdated)
-    world.advance(1)
+    simulation.until(lambda: simulation.machines["d"].outdated)
+    simulation.advance(1)
     assert stage.answer("a", NEW) == "acknowledged"
-    world.start("d")
-    assert "d" not in world.running
-    assert world.height("d") == first - 1
+    simulation.start("d")
+    assert "d" not in simulation.running
+    assert simulation.height("d") == first - 1
 
-    world.install("d", NEW)
-    world.start("d")
-    world.until(lambda: world.height("d") >= first)
+    simulation.install("d", NEW)
+    simulation.start("d")
+    simulation.until(lambda: simulation.height("d") >= first)
     assert {"old node stops", "old node refuses", "continues"} <= stage.goals.reached()
 
 
 def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(stage: Stage) -> None:
-    world = stage.world
+    simulation = stage.simulation
     first = stage.force_activation(12)
-    joins(world, "e")
-    while world.height("a") < first - 1:
+    joins(simulation, "e")
+    while simulation.height("a") < first - 1:
         assert stage.answer("a", OLD) == "acknowledged"
     assert stage.answer("e", NEW) == "acknowledged"
     assert "new seats" in stage.goals.reached()
 
 
 def test_what_waits_is_refused_when_a_limit_is_lowered(stage: Stage) -> None:
-    world = stage.world
-    world.drop(Filter({"message": "transactions", "source": ["d"]}))
-    waiting = world.submit("d", raw=world.consortium.bundle("d", world.now_ms, 65))
-    amended(world, actions_max=64)
-    world.until(lambda: waiting.state != "pending")
+    simulation = stage.simulation
+    simulation.drop(Filter({"message": "transactions", "source": ["d"]}))
+    waiting = simulation.submit("d", raw=simulation.consortium.bundle("d", simulation.now_ms, 65))
+    amended(simulation, actions_max=64)
+    simulation.until(lambda: waiting.state != "pending")
     assert waiting.refusal == "transaction.too_many_actions"
     assert "limits refuse" in stage.goals.reached()

@@ -19,7 +19,7 @@ from simulator.campaign import Run, guarded, prepare_worker
 from simulator.checks.coverage_goals import SEEDS_FOR_GOALS
 from simulator.faults.swarm import Knobs
 from simulator.run import Outcome, known_and_honest
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from simulator.upgrade.goals import UPGRADE_GOALS
 from simulator.upgrade.releases import Releases
 from simulator.upgrade.run import run_upgrade
@@ -46,12 +46,14 @@ def upgrade(seed: int, knobs: Knobs | None = None) -> Outcome:
         return run_upgrade(seed, RELEASES, knobs=knobs)
 
 
-def amended(world: World, **values: int) -> None:
+def amended(simulation: Simulation, **values: int) -> None:
     """The members vote for these parameters, and all nodes that follow the chain have them."""
-    world.amendments.change(**values)
-    world.until(lambda: not world.amendments.pending, AMENDED_S)
-    decided = world.validators.decided
-    world.until(lambda: all(world.height(name) >= decided for name in known_and_honest(world)))
+    simulation.amendments.change(**values)
+    simulation.until(lambda: not simulation.amendments.pending, AMENDED_S)
+    decided = simulation.validators.decided
+    simulation.until(
+        lambda: all(simulation.height(name) >= decided for name in known_and_honest(simulation))
+    )
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -32,7 +32,7 @@ def name(raw: bytes) -> bytes:
     return sha256(raw).digest()
 
 
-class World:
+class Harness:
     """An attachment store that can be stopped, crashed and started again, with a clock."""
 
     def __init__(self, directory: Path, pairs: MemoryKeyValues | None) -> None:
@@ -76,8 +76,8 @@ class World:
 
 
 @pytest.fixture(params=["leveldb", "memory"])
-def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
-    made = World(tmp_path / "a", MemoryKeyValues() if request.param == "memory" else None)
+def harness(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Harness]:
+    made = Harness(tmp_path / "a", MemoryKeyValues() if request.param == "memory" else None)
     yield made
     made.store._files.close()
     made.store._index.close()
@@ -89,451 +89,455 @@ def raw(request: pytest.FixtureRequest) -> bytes:
     return content
 
 
-def test_what_was_put_can_be_read(world: World, raw: bytes) -> None:
-    digest = world.put(raw)
+def test_what_was_put_can_be_read(harness: Harness, raw: bytes) -> None:
+    digest = harness.put(raw)
     for _ in range(2):
-        assert world.store.has(digest)
-        assert world.store.size(digest) == len(raw)
-        assert world.store.read(digest) == raw
-        assert b"".join(world.store.stream(digest, 1000)) == raw
-        assert world.store.read_range(digest, 5, 7) == raw[5:12]
-        assert world.store.read_range(digest, len(raw), 7) == b""
-        world.store.sync()
-        world.restart()
+        assert harness.store.has(digest)
+        assert harness.store.size(digest) == len(raw)
+        assert harness.store.read(digest) == raw
+        assert b"".join(harness.store.stream(digest, 1000)) == raw
+        assert harness.store.read_range(digest, 5, 7) == raw[5:12]
+        assert harness.store.read_range(digest, len(raw), 7) == b""
+        harness.store.sync()
+        harness.restart()
 
 
-def test_many_are_put_at_once_and_again(world: World) -> None:
+def test_many_are_put_at_once_and_again(harness: Harness) -> None:
     items = [(name(raw), raw) for raw in (b"1", LARGE, b"3")]
-    world.store.put_many(items)
-    world.store.sync()
-    size = world.pack().stat().st_size
-    world.store.put_many([*items, (name(b"4"), b"4"), (name(b"4"), b"4")])
-    assert world.pack().stat().st_size == size + (size - 2) // 2 + 1, "one new record"
-    assert [world.store.read(digest) for digest, _ in items] == [b"1", LARGE, b"3"]
+    harness.store.put_many(items)
+    harness.store.sync()
+    size = harness.pack().stat().st_size
+    harness.store.put_many([*items, (name(b"4"), b"4"), (name(b"4"), b"4")])
+    assert harness.pack().stat().st_size == size + (size - 2) // 2 + 1, "one new record"
+    assert [harness.store.read(digest) for digest, _ in items] == [b"1", LARGE, b"3"]
 
 
-def test_what_is_not_there_is_missing(world: World) -> None:
-    for ask in (world.store.read, world.store.size, lambda d: list(world.store.stream(d))):
+def test_what_is_not_there_is_missing(harness: Harness) -> None:
+    for ask in (harness.store.read, harness.store.size, lambda d: list(harness.store.stream(d))):
         with pytest.raises(AttachmentMissing):
             ask(bytes(32))
-    assert not world.store.has(bytes(32))
+    assert not harness.store.has(bytes(32))
 
 
-def test_a_stream_is_kept_only_whole(world: World, raw: bytes) -> None:
+def test_a_stream_is_kept_only_whole(harness: Harness, raw: bytes) -> None:
     digest = name(raw)
-    short = world.store.writer(digest, len(raw) + 1)
+    short = harness.store.writer(digest, len(raw) + 1)
     short.write(raw)
     with pytest.raises(AttachmentMismatch):
         short.finish()
     short.close()
-    long = world.store.writer(digest, len(raw))
+    long = harness.store.writer(digest, len(raw))
     with pytest.raises(AttachmentMismatch):
         long.write(raw + b"x")
     long.close()
-    other = world.store.writer(name(b"other"), len(raw))
+    other = harness.store.writer(name(b"other"), len(raw))
     other.write(raw)
     with pytest.raises(AttachmentMismatch):
         other.finish()
     other.close()
-    assert not world.store.has(digest)
-    assert world.store.pending_bytes == 0
-    right = world.store.writer(digest, len(raw))
+    assert not harness.store.has(digest)
+    assert harness.store.pending_bytes == 0
+    right = harness.store.writer(digest, len(raw))
     for start in range(0, len(raw), 100_000):
         right.write(raw[start : start + 100_000])
     right.finish()
     right.close()
-    assert world.store.read(digest) == raw
-    assert not list((world.directory / "incoming").iterdir())
+    assert harness.store.read(digest) == raw
+    assert not list((harness.directory / "incoming").iterdir())
 
 
-def test_two_streams_of_one_attachment_meet(world: World) -> None:
-    writers = [world.store.writer(name(LARGE), len(LARGE)) for _ in range(2)]
+def test_two_streams_of_one_attachment_meet(harness: Harness) -> None:
+    writers = [harness.store.writer(name(LARGE), len(LARGE)) for _ in range(2)]
     for writer in writers:
         writer.write(LARGE)
     for writer in writers:
         writer.finish()
         writer.close()
-    assert world.store.read(name(LARGE)) == LARGE
-    assert world.store.pending_bytes == len(LARGE)
+    assert harness.store.read(name(LARGE)) == LARGE
+    assert harness.store.pending_bytes == len(LARGE)
 
 
-def test_pending_ones_count_until_a_block_names_them(world: World) -> None:
-    first = world.put(SMALL)
-    world.now_ms = 2_000
-    second = world.put(LARGE)
+def test_pending_ones_count_until_a_block_names_them(harness: Harness) -> None:
+    first = harness.put(SMALL)
+    harness.now_ms = 2_000
+    second = harness.put(LARGE)
     for _ in range(2):
-        assert world.store.pending() == [
+        assert harness.store.pending() == [
             PendingAttachment(first, len(SMALL), 1_000, NOBODY),
             PendingAttachment(second, len(LARGE), 2_000, NOBODY),
         ]
-        world.restart()
-    world.store.mark_committed([first])
-    world.crash()
-    assert [each.hash for each in world.store.pending()] == [second]
-    assert world.store.pending_bytes == len(LARGE)
+        harness.restart()
+    harness.store.mark_committed([first])
+    harness.crash()
+    assert [each.hash for each in harness.store.pending()] == [second]
+    assert harness.store.pending_bytes == len(LARGE)
 
 
-def test_a_mark_tells_what_is_not_here(world: World) -> None:
-    here, erased = world.put(SMALL), name(b"erased")
-    world.store.erase([erased])
+def test_a_mark_tells_what_is_not_here(harness: Harness) -> None:
+    here, erased = harness.put(SMALL), name(b"erased")
+    harness.store.erase([erased])
     missing = [name(b"missing"), name(b"missing too")]
-    assert world.store.mark_committed([missing[0], here, erased]) == missing[:1]
-    assert world.store.mark_committed([here, *missing]) == missing
+    assert harness.store.mark_committed([missing[0], here, erased]) == missing[:1]
+    assert harness.store.mark_committed([here, *missing]) == missing
 
 
-def test_a_mark_on_something_unsynced_survives_a_crash(world: World) -> None:
-    digest = world.put(SMALL)
-    world.store.mark_committed([digest])
-    world.crash()
-    assert world.store.pending() == []
-    assert world.store.read(digest) == SMALL
+def test_a_mark_on_something_unsynced_survives_a_crash(harness: Harness) -> None:
+    digest = harness.put(SMALL)
+    harness.store.mark_committed([digest])
+    harness.crash()
+    assert harness.store.pending() == []
+    assert harness.store.read(digest) == SMALL
 
 
-def test_the_quota_bounds_what_no_block_names(world: World) -> None:
-    world.quota = len(LARGE) + 10
-    world.restart()
-    kept = world.put(LARGE)
+def test_the_quota_bounds_what_no_block_names(harness: Harness) -> None:
+    harness.quota = len(LARGE) + 10
+    harness.restart()
+    kept = harness.put(LARGE)
     with pytest.raises(QuotaExceeded):
-        world.put(b"more than ten bytes")
+        harness.put(b"more than ten bytes")
     with pytest.raises(QuotaExceeded):
-        world.store.writer(bytes(32), 11)
-    assert not world.store.has(name(b"more than ten bytes"))
-    world.store.mark_committed([kept])
-    world.put(b"more than ten bytes")
+        harness.store.writer(bytes(32), 11)
+    assert not harness.store.has(name(b"more than ten bytes"))
+    harness.store.mark_committed([kept])
+    harness.put(b"more than ten bytes")
 
 
 def owner(party: bytes, who: bytes = b"") -> bytes:
     return party.ljust(16, b".") + who.ljust(16, b".")
 
 
-def test_one_party_fills_half_of_the_room_however_many_belong_to_it(world: World) -> None:
-    world.quota = 800
-    world.restart()
+def test_one_party_fills_half_of_the_room_however_many_belong_to_it(harness: Harness) -> None:
+    harness.quota = 800
+    harness.restart()
     kept = 0
     for number in range(40):
         raw = bytes([number]) * 50
         with suppress(QuotaExceeded):
-            world.store.put(name(raw), raw, owner(b"mallory", b"%d" % number))
+            harness.store.put(name(raw), raw, owner(b"mallory", b"%d" % number))
             kept += len(raw)
     assert 300 <= kept <= 400
     with pytest.raises(QuotaExceeded):
-        world.store.writer(bytes(32), 50, owner(b"mallory", b"one more"))
-    writer = world.store.writer(name(b"a" * 100), 100, owner(b"ana"))
+        harness.store.writer(bytes(32), 50, owner(b"mallory", b"one more"))
+    writer = harness.store.writer(name(b"a" * 100), 100, owner(b"ana"))
     with pytest.raises(QuotaExceeded):
-        world.store.writer(bytes(32), 20, owner(b"ana"))
+        harness.store.writer(bytes(32), 20, owner(b"ana"))
     writer.write(b"a" * 100)
     writer.finish()
     writer.close()
-    world.store.sync()
-    world.crash()
+    harness.store.sync()
+    harness.crash()
     with pytest.raises(QuotaExceeded):
-        world.store.put(name(b"?" * 20), b"?" * 20, owner(b"ana"))
-    world.store.drop([name(b"a" * 100)])
-    world.store.put(name(b"?" * 20), b"?" * 20, owner(b"ana"))
+        harness.store.put(name(b"?" * 20), b"?" * 20, owner(b"ana"))
+    harness.store.drop([name(b"a" * 100)])
+    harness.store.put(name(b"?" * 20), b"?" * 20, owner(b"ana"))
 
 
-def test_of_a_batch_nothing_is_kept_where_one_share_is_exceeded(world: World) -> None:
-    world.quota = 200
-    world.restart()
+def test_of_a_batch_nothing_is_kept_where_one_share_is_exceeded(harness: Harness) -> None:
+    harness.quota = 200
+    harness.restart()
     items = [(name(each), each) for each in (b"a" * 30, b"b" * 30)]
     mallory = owner(b"mallory")
     with pytest.raises(QuotaExceeded):
-        world.store.put_many(items, {digest: mallory for digest, _ in items})
-    assert world.store.pending() == []
-    assert world.store.pending_bytes == 0
+        harness.store.put_many(items, {digest: mallory for digest, _ in items})
+    assert harness.store.pending() == []
+    assert harness.store.pending_bytes == 0
 
 
-def test_a_stream_reserves_its_quota(world: World) -> None:
-    world.quota = 100
-    world.restart()
-    writer = world.store.writer(bytes(32), 60)
+def test_a_stream_reserves_its_quota(harness: Harness) -> None:
+    harness.quota = 100
+    harness.restart()
+    writer = harness.store.writer(bytes(32), 60)
     with pytest.raises(QuotaExceeded):
-        world.store.writer(bytes(32), 60)
+        harness.store.writer(bytes(32), 60)
     writer.close()
-    world.store.writer(bytes(32), 60).close()
+    harness.store.writer(bytes(32), 60).close()
 
 
-def test_what_a_proposed_block_names_needs_no_room(world: World) -> None:
+def test_what_a_proposed_block_names_needs_no_room(harness: Harness) -> None:
     """However full the store is: without it there is no vote, and while nothing is decided no room
     comes."""
-    world.quota = 100
-    world.restart()
+    harness.quota = 100
+    harness.restart()
     mallory = owner(b"mallory")
-    world.store.put(name(b"m" * 25), b"m" * 25, mallory)
-    world.store.put(name(b"n" * 75), b"n" * 75)
+    harness.store.put(name(b"m" * 25), b"m" * 25, mallory)
+    harness.store.put(name(b"n" * 75), b"n" * 75)
     proposed = [b"p" * 60, LARGE]
-    world.store.claim(map(name, proposed))
-    world.store.put(name(proposed[0]), proposed[0], mallory)
-    writer = world.store.writer(name(LARGE), len(LARGE), mallory)
+    harness.store.claim(map(name, proposed))
+    harness.store.put(name(proposed[0]), proposed[0], mallory)
+    writer = harness.store.writer(name(LARGE), len(LARGE), mallory)
     writer.write(LARGE)
     writer.finish()
-    assert all(world.store.has(name(each)) for each in proposed)
-    world.store.release_claims()
+    assert all(harness.store.has(name(each)) for each in proposed)
+    harness.store.release_claims()
     with pytest.raises(QuotaExceeded):
-        world.store.put(name(b"later"), b"later")
+        harness.store.put(name(b"later"), b"later")
 
 
-def test_what_is_old_expires_unless_something_needs_it(world: World) -> None:
-    abandoned, claimed, named = (world.put(each) for each in (b"one", b"two", b"three"))
-    committed = world.committed(b"four")
-    world.now_ms += 1
-    young = world.put(b"five")
-    world.store.claim([claimed])
-    world.store.expire(world.now_ms, {named})
-    left = [each for each in (abandoned, claimed, named, committed, young) if world.store.has(each)]
+def test_what_is_old_expires_unless_something_needs_it(harness: Harness) -> None:
+    abandoned, claimed, named = (harness.put(each) for each in (b"one", b"two", b"three"))
+    committed = harness.committed(b"four")
+    harness.now_ms += 1
+    young = harness.put(b"five")
+    harness.store.claim([claimed])
+    harness.store.expire(harness.now_ms, {named})
+    left = [
+        each for each in (abandoned, claimed, named, committed, young) if harness.store.has(each)
+    ]
     assert left == [claimed, named, committed, young]
-    world.store.release_claims()
-    world.store.expire(world.now_ms, {named})
-    assert not world.store.has(claimed)
+    harness.store.release_claims()
+    harness.store.expire(harness.now_ms, {named})
+    assert not harness.store.has(claimed)
 
 
-def test_what_a_block_names_is_awaited_and_then_never_pending(world: World, raw: bytes) -> None:
-    world.quota = 0
-    world.restart()
+def test_what_a_block_names_is_awaited_and_then_never_pending(harness: Harness, raw: bytes) -> None:
+    harness.quota = 0
+    harness.restart()
     digest = name(raw)
-    world.store.mark_committed([digest, name(b"another")])
-    world.restart()
-    assert world.store.awaited() == sorted([digest, name(b"another")])
-    world.put(raw)
-    world.store.sync()
-    world.crash()
-    assert world.store.awaited() == [name(b"another")]
-    assert world.store.pending() == []
-    assert world.store.read(digest) == raw
+    harness.store.mark_committed([digest, name(b"another")])
+    harness.restart()
+    assert harness.store.awaited() == sorted([digest, name(b"another")])
+    harness.put(raw)
+    harness.store.sync()
+    harness.crash()
+    assert harness.store.awaited() == [name(b"another")]
+    assert harness.store.pending() == []
+    assert harness.store.read(digest) == raw
 
 
-def test_what_a_block_named_is_known_for_ever(world: World, raw: bytes) -> None:
+def test_what_a_block_named_is_known_for_ever(harness: Harness, raw: bytes) -> None:
     """Held, awaited, come since, erased, damaged: it belongs to that block's transaction."""
-    digest, other, absent = name(raw), world.put(b"waits"), name(b"never")
-    for arrive in (lambda: None, lambda: world.put(raw), world.store.sync, world.restart):
+    digest, other, absent = name(raw), harness.put(b"waits"), name(b"never")
+    for arrive in (lambda: None, lambda: harness.put(raw), harness.store.sync, harness.restart):
         arrive()
-        assert world.store.committed([other, absent]) == set()
-        world.store.mark_committed([digest])
-        assert world.store.committed([digest, other, absent]) == {digest}
-    world.store.drop([digest, other])
-    assert world.store.committed([digest, other]) == {digest}
-    world.store.erase([digest])
-    world.restart()
-    assert world.store.committed([digest]) == {digest}
+        assert harness.store.committed([other, absent]) == set()
+        harness.store.mark_committed([digest])
+        assert harness.store.committed([digest, other, absent]) == {digest}
+    harness.store.drop([digest, other])
+    assert harness.store.committed([digest, other]) == {digest}
+    harness.store.erase([digest])
+    harness.restart()
+    assert harness.store.committed([digest]) == {digest}
 
 
-def test_drop_forgets_pending_ones_only(world: World, raw: bytes) -> None:
-    dropped, kept = world.put(raw), world.committed(b"committed")
-    world.store.drop([dropped, kept, bytes(32)])
+def test_drop_forgets_pending_ones_only(harness: Harness, raw: bytes) -> None:
+    dropped, kept = harness.put(raw), harness.committed(b"committed")
+    harness.store.drop([dropped, kept, bytes(32)])
     for _ in range(2):
-        assert not world.store.has(dropped)
-        assert world.store.read(kept) == b"committed"
-        assert world.store.pending_bytes == 0
-        world.restart()
-    world.put(raw)
-    assert world.store.read(dropped) == raw
+        assert not harness.store.has(dropped)
+        assert harness.store.read(kept) == b"committed"
+        assert harness.store.pending_bytes == 0
+        harness.restart()
+    harness.put(raw)
+    assert harness.store.read(dropped) == raw
 
 
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("sync", [True, False])
-def test_erasing_leaves_no_bytes(world: World, commit: bool, sync: bool) -> None:
+def test_erasing_leaves_no_bytes(harness: Harness, commit: bool, sync: bool) -> None:
     secret = b"ciphertext that has to go, entirely"
     large = secret + LARGE
-    digests = [world.put(secret), world.put(large)]
-    other = world.committed(b"a neighbour in the pack")
+    digests = [harness.put(secret), harness.put(large)]
+    other = harness.committed(b"a neighbour in the pack")
     if sync:
-        world.store.sync()
+        harness.store.sync()
     if commit:
-        world.store.mark_committed(digests)
-    assert secret in world.everything_on_disk()
-    world.store.erase(digests)
-    assert secret not in world.everything_on_disk()
-    assert not list((world.directory / "large").iterdir())
+        harness.store.mark_committed(digests)
+    assert secret in harness.everything_on_disk()
+    harness.store.erase(digests)
+    assert secret not in harness.everything_on_disk()
+    assert not list((harness.directory / "large").iterdir())
     for _ in range(2):
         for digest in digests:
-            assert world.store.erased(digest)
-            assert not world.store.has(digest)
+            assert harness.store.erased(digest)
+            assert not harness.store.has(digest)
             with pytest.raises(AttachmentErased):
-                world.store.read(digest)
+                harness.store.read(digest)
             with pytest.raises(AttachmentErased):
-                world.store.writer(digest, 5)
-            world.store.mark_committed([digest])
+                harness.store.writer(digest, 5)
+            harness.store.mark_committed([digest])
         with pytest.raises(AttachmentErased):
-            world.store.put_many([(name(b"fresh"), b"fresh"), (digests[0], secret)])
-        assert not world.store.has(name(b"fresh"))
-        assert world.store.awaited() == []
-        assert world.store.pending() == []
-        assert world.store.read(other) == b"a neighbour in the pack"
-        world.crash()
+            harness.store.put_many([(name(b"fresh"), b"fresh"), (digests[0], secret)])
+        assert not harness.store.has(name(b"fresh"))
+        assert harness.store.awaited() == []
+        assert harness.store.pending() == []
+        assert harness.store.read(other) == b"a neighbour in the pack"
+        harness.crash()
 
 
-def test_what_never_came_can_be_erased(world: World) -> None:
+def test_what_never_came_can_be_erased(harness: Harness) -> None:
     digest = name(SMALL)
-    world.store.mark_committed([digest])
-    world.store.erase([digest])
-    assert world.store.awaited() == []
+    harness.store.mark_committed([digest])
+    harness.store.erase([digest])
+    assert harness.store.awaited() == []
     with pytest.raises(AttachmentErased):
-        world.put(SMALL)
+        harness.put(SMALL)
 
 
-def test_dropping_leaves_no_bytes_either(world: World) -> None:
-    world.put(b"ciphertext of a rejected transaction")
-    world.store.drop([name(b"ciphertext of a rejected transaction")])
-    assert b"ciphertext of a rejected" not in world.everything_on_disk()
+def test_dropping_leaves_no_bytes_either(harness: Harness) -> None:
+    harness.put(b"ciphertext of a rejected transaction")
+    harness.store.drop([name(b"ciphertext of a rejected transaction")])
+    assert b"ciphertext of a rejected" not in harness.everything_on_disk()
 
 
-def test_damage_is_noticed_and_the_attachment_awaited_again(world: World) -> None:
+def test_damage_is_noticed_and_the_attachment_awaited_again(harness: Harness) -> None:
     """One corrupt store never yields a wrong read."""
     for content in (b"small and committed", LARGE):
-        digest = world.committed(content)
-        path = world.directory / "large" / digest.hex() if content is LARGE else world.pack()
+        digest = harness.committed(content)
+        path = harness.directory / "large" / digest.hex() if content is LARGE else harness.pack()
         path.write_bytes(path.read_bytes().replace(content[-9:], b"x" * 9))
         with pytest.raises(AttachmentDamaged):
-            world.store.read(digest)
-        assert not world.store.has(digest)
-        assert world.store.awaited() == [digest]
-        world.put(content)
-        assert world.store.read(digest) == content
+            harness.store.read(digest)
+        assert not harness.store.has(digest)
+        assert harness.store.awaited() == [digest]
+        harness.put(content)
+        assert harness.store.read(digest) == content
 
 
-def test_a_damaged_stream_comes_out_short(world: World) -> None:
-    digest = world.committed(LARGE)
-    path = world.directory / "large" / digest.hex()
+def test_a_damaged_stream_comes_out_short(harness: Harness) -> None:
+    digest = harness.committed(LARGE)
+    path = harness.directory / "large" / digest.hex()
     path.write_bytes(b"x" + LARGE[1:])
     got: list[bytes] = []
     with pytest.raises(AttachmentDamaged):
-        got.extend(world.store.stream(digest, 100_000))
+        got.extend(harness.store.stream(digest, 100_000))
     assert sum(map(len, got)) < len(LARGE)
 
 
-def test_a_lost_file_is_damage(world: World) -> None:
-    digest = world.committed(LARGE)
-    (world.directory / "large" / digest.hex()).unlink()
+def test_a_lost_file_is_damage(harness: Harness) -> None:
+    digest = harness.committed(LARGE)
+    (harness.directory / "large" / digest.hex()).unlink()
     with pytest.raises(AttachmentDamaged):
-        world.store.read(digest)
+        harness.store.read(digest)
 
 
 def test_a_torn_tail_is_cut_and_whole_records_are_kept(tmp_path: Path) -> None:
     """The pack ends anywhere: what was synced is there, of the rest every whole record."""
-    world = World(tmp_path / "a", None)
-    synced = world.put(b"durable")
-    world.store.sync()
-    durable = world.pack().stat().st_size
-    first = world.put(b"first, unsynced")
-    middle = world.pack().stat().st_size
-    second = world.put(b"second, unsynced")
-    end = world.pack().stat().st_size
-    world.store._files.close()
-    world.store._index.close()
+    harness = Harness(tmp_path / "a", None)
+    synced = harness.put(b"durable")
+    harness.store.sync()
+    durable = harness.pack().stat().st_size
+    first = harness.put(b"first, unsynced")
+    middle = harness.pack().stat().st_size
+    second = harness.put(b"second, unsynced")
+    end = harness.pack().stat().st_size
+    harness.store._files.close()
+    harness.store._index.close()
     for cut in sorted({*range(durable, end, 7), middle - 1, middle, end - 1, end}):
         copy = tmp_path / "copy"
         shutil.rmtree(copy, ignore_errors=True)
-        shutil.copytree(world.directory, copy)
+        shutil.copytree(harness.directory, copy)
         with max((copy / "packs").iterdir()).open("r+b") as pack:
             pack.truncate(cut)
-        store = AttachmentStore.open(copy, world.clock)
+        store = AttachmentStore.open(copy, harness.clock)
         assert store.read(synced) == b"durable"
         assert store.has(first) == (cut >= middle)
         assert store.has(second) == (cut >= end)
         store.put(second, b"second, unsynced")
         store.close()
-        store = AttachmentStore.open(copy, world.clock)
+        store = AttachmentStore.open(copy, harness.clock)
         assert store.read(second) == b"second, unsynced"
         store.close()
 
 
-def test_rubbish_in_the_tail_is_cut(world: World) -> None:
-    world.put(b"durable")
-    world.store.sync()
-    size = world.pack().stat().st_size
-    with world.pack().open("ab") as pack:
+def test_rubbish_in_the_tail_is_cut(harness: Harness) -> None:
+    harness.put(b"durable")
+    harness.store.sync()
+    size = harness.pack().stat().st_size
+    with harness.pack().open("ab") as pack:
         pack.write(b"MLA\x01" + b"\xff" * 200)
-    world.crash()
-    assert world.pack().stat().st_size == size
-    assert world.store.read(name(b"durable")) == b"durable"
+    harness.crash()
+    assert harness.pack().stat().st_size == size
+    assert harness.store.read(name(b"durable")) == b"durable"
 
 
-def test_a_pack_that_lost_durable_bytes_is_refused(world: World) -> None:
-    world.put(b"durable")
-    world.store.close()
-    with world.pack().open("r+b") as pack:
+def test_a_pack_that_lost_durable_bytes_is_refused(harness: Harness) -> None:
+    harness.put(b"durable")
+    harness.store.close()
+    with harness.pack().open("r+b") as pack:
         pack.truncate(20)
-    pairs = world.pairs
+    pairs = harness.pairs
     with pytest.raises(StoreDamaged, match="pack_cut"):
-        AttachmentStore.open(world.directory, world.clock, pairs=pairs)
-    world.pack().unlink()
+        AttachmentStore.open(harness.directory, harness.clock, pairs=pairs)
+    harness.pack().unlink()
     with pytest.raises(StoreDamaged, match="pack_cut"):
-        AttachmentStore.open(world.directory, world.clock, pairs=pairs)
+        AttachmentStore.open(harness.directory, harness.clock, pairs=pairs)
 
 
-def test_files_that_the_index_never_knew_are_removed(world: World) -> None:
-    digest = world.put(LARGE)
-    (world.directory / "incoming" / "00000009").write_bytes(b"half")
-    world.crash()
-    assert not world.store.has(digest)
-    assert not list((world.directory / "large").iterdir())
-    assert not list((world.directory / "incoming").iterdir())
+def test_files_that_the_index_never_knew_are_removed(harness: Harness) -> None:
+    digest = harness.put(LARGE)
+    (harness.directory / "incoming" / "00000009").write_bytes(b"half")
+    harness.crash()
+    assert not harness.store.has(digest)
+    assert not list((harness.directory / "large").iterdir())
+    assert not list((harness.directory / "incoming").iterdir())
 
 
 @pytest.mark.parametrize("action", ["erase", "drop"])
 def test_overwriting_that_a_crash_ended_is_finished_at_the_next_start(
-    world: World, action: str, failing_disk: Callable[..., Any]
+    harness: Harness, action: str, failing_disk: Callable[..., Any]
 ) -> None:
     secret = b"ciphertext that has to go, entirely"
     fail_at, crashes = 0, 0
     while True:
-        world.crash()
+        harness.crash()
         large = secret + LARGE + b"%d" % fail_at
-        digests = [world.put(secret + b"%d" % fail_at), world.put(large)]
-        world.store.sync()
-        world.crash(failing_disk())
-        disk = world.store._disk
+        digests = [harness.put(secret + b"%d" % fail_at), harness.put(large)]
+        harness.store.sync()
+        harness.crash(failing_disk())
+        disk = harness.store._disk
         disk.fail_at = disk.operations + fail_at
         try:
-            getattr(world.store, action)(digests)
+            getattr(harness.store, action)(digests)
         except OSError:
             crashes += 1
             with pytest.raises(OSError, match="failed"):
-                world.store.sync()
+                harness.store.sync()
         else:
             break
-        world.crash()
-        assert secret not in world.everything_on_disk()
+        harness.crash()
+        assert secret not in harness.everything_on_disk()
         for digest in digests:
-            assert not world.store.has(digest)
-            assert world.store.erased(digest) == (action == "erase")
+            assert not harness.store.has(digest)
+            assert harness.store.erased(digest) == (action == "erase")
         fail_at += 1
     assert crashes > 3
 
 
 def test_after_a_failed_sync_nothing_is_durable_any_more(
-    world: World, failing_disk: Callable[..., Any]
+    harness: Harness, failing_disk: Callable[..., Any]
 ) -> None:
     """A second fsync would succeed on pages that the first one lost."""
-    world.crash(failing_disk())
-    world.put(b"never durable")
-    world.store._disk.fail_at = 0
+    harness.crash(failing_disk())
+    harness.put(b"never durable")
+    harness.store._disk.fail_at = 0
     with pytest.raises(OSError, match="gone"):
-        world.store.sync()
-    world.store._disk.fail_at = None
+        harness.store.sync()
+    harness.store._disk.fail_at = None
     with pytest.raises(OSError, match="failed"):
-        world.store.sync()
+        harness.store.sync()
 
 
 def test_packs_roll_over_and_go_when_nothing_lives_in_them(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("storage.attachments.PACK_BYTES_MAX", 200)
-    digests = [world.put(b"%d" % i * 100) for i in range(10)]
-    packs = list((world.directory / "packs").iterdir())
+    digests = [harness.put(b"%d" % i * 100) for i in range(10)]
+    packs = list((harness.directory / "packs").iterdir())
     assert len(packs) == 5
-    world.restart()
-    assert [world.store.read(each) for each in digests] == [b"%d" % i * 100 for i in range(10)]
-    world.store.drop(digests[:5])
-    assert len(list((world.directory / "packs").iterdir())) == 3
-    world.restart()
-    assert world.store.read(digests[5]) == b"5" * 100
+    harness.restart()
+    assert [harness.store.read(each) for each in digests] == [b"%d" % i * 100 for i in range(10)]
+    harness.store.drop(digests[:5])
+    assert len(list((harness.directory / "packs").iterdir())) == 3
+    harness.restart()
+    assert harness.store.read(digests[5]) == b"5" * 100
 
 
-def test_much_unsynced_is_synced_by_itself(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_much_unsynced_is_synced_by_itself(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("storage.attachments.UNSYNCED_BYTES_MAX", 100)
-    world.put(b"x" * 101)
-    assert not world.store._unsynced
+    harness.put(b"x" * 101)
+    assert not harness.store._unsynced
 
 
 def test_a_store_is_made_by_create_alone_and_opened_once(tmp_path: Path) -> None:
@@ -545,27 +549,27 @@ def test_a_store_is_made_by_create_alone_and_opened_once(tmp_path: Path) -> None
     store.close()
 
 
-def test_a_record_whose_bytes_never_arrived_is_cut(world: World) -> None:
+def test_a_record_whose_bytes_never_arrived_is_cut(harness: Harness) -> None:
     """The length of a file can reach the disk before its content: zeros under a whole head."""
-    world.put(b"durable")
-    world.store.sync()
-    size = world.pack().stat().st_size
-    lost = world.put(b"lost in the cache")
-    raw = world.pack().read_bytes()
-    world.pack().write_bytes(raw.replace(b"lost in the cache", bytes(17)))
-    world.crash()
-    assert not world.store.has(lost)
-    assert world.pack().stat().st_size == size
+    harness.put(b"durable")
+    harness.store.sync()
+    size = harness.pack().stat().st_size
+    lost = harness.put(b"lost in the cache")
+    raw = harness.pack().read_bytes()
+    harness.pack().write_bytes(raw.replace(b"lost in the cache", bytes(17)))
+    harness.crash()
+    assert not harness.store.has(lost)
+    assert harness.pack().stat().st_size == size
 
 
 @pytest.mark.parametrize("content", [SMALL, LARGE], ids=["small", "large"])
 def test_zeros_are_synced_before_the_index_forgets_the_place(
-    world: World, content: bytes, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    digest = world.committed(content)
+    digest = harness.committed(content)
     steps: list[str] = []
-    write_batch = world.store._index.write_batch
-    open_file = world.store._disk.open
+    write_batch = harness.store._index.write_batch
+    open_file = harness.store._disk.open
 
     def watched_open(path: Path, *, create: bool = False) -> Any:
         file = open_file(path, create=create)
@@ -573,9 +577,9 @@ def test_zeros_are_synced_before_the_index_forgets_the_place(
         monkeypatch.setattr(file, "sync", lambda: (steps.append("sync"), sync()))
         return file
 
-    monkeypatch.setattr(world.store._disk, "open", watched_open)
+    monkeypatch.setattr(harness.store._disk, "open", watched_open)
     monkeypatch.setattr(
-        world.store._index, "write_batch", lambda c: (steps.append("index"), write_batch(c))
+        harness.store._index, "write_batch", lambda c: (steps.append("index"), write_batch(c))
     )
-    world.store.erase([digest])
+    harness.store.erase([digest])
     assert steps == ["index", "sync", "index"]

@@ -141,9 +141,9 @@ def test_a_crash_at_any_effect_leaves_the_block_before_or_the_new_one(loss: Loss
             crashes += 1
         else:
             break
-        chance = Random(effects)
-        twin.tables.lose_power(loss, chance)
-        twin.platter.lose_power(loss, chance)
+        rng = Random(effects)
+        twin.tables.lose_power(loss, rng)
+        twin.platter.lose_power(loss, rng)
         twin.start()
         assert twin.height in (before, before + 1)
         named += twin.file_number() > 0

@@ -359,7 +359,7 @@ def test_power_lost_while_a_store_is_made_anew_brings_no_old_record_back() -> No
     votes = Path("/node/votes")
     conditions = set()
     for seed in range(400):
-        chance, platter = Random(seed), Platter()
+        rng, platter = Random(seed), Platter()
         store = VoteStore(votes, MachineDisk(platter, Power(lambda: None)))
         store.create()
         store.load()
@@ -380,7 +380,7 @@ def test_power_lost_while_a_store_is_made_anew_brings_no_old_record_back() -> No
         power.crash_after(seed % 20)
         with pytest.raises(PowerCut):
             store.renew()
-        platter.lose_power("torn", chance)
+        platter.lose_power("torn", rng)
         found = VoteStore(votes, MachineDisk(platter, Power(lambda: None))).load()
         assert found.record is None
         conditions.add(found.condition)

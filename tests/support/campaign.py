@@ -20,7 +20,7 @@ def rounds(in_the_suite: int) -> int:
 
 
 def seed() -> int:
-    """Where chance begins; the suite always begins in the same place."""
+    """Where rng begins; the suite always begins in the same place."""
     return int(os.environ.get(SEED_VARIABLE, "1"))
 
 

@@ -95,7 +95,7 @@ def test_a_network_is_made_as_its_genesis_says(tmp_path: Path) -> None:
     assert addresses == {node.p2p for node in network.nodes}
 
 
-def test_every_organisation_has_demo_wallets_for_their_owner_only(tmp_path: Path) -> None:
+def test_every_organization_has_demo_wallets_for_their_owner_only(tmp_path: Path) -> None:
     network = make_testnet(tmp_path, Settings(4))
     passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
     for name in network.organizations:

@@ -140,7 +140,7 @@ def test_a_block_ends_the_permissions_that_would_win_over_it(patient: Patient) -
     check(page)
     press(page, "Stop this permission")
     press(page, "Lift this block")
-    shows(page, "No organisation has", "You have not blocked anybody", "3 that have ended")
+    shows(page, "No organization has", "You have not blocked anybody", "3 that have ended")
 
 
 def test_a_care_plan_is_read_questioned_and_accepted(

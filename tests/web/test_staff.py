@@ -225,7 +225,7 @@ def test_an_administrator_blocks_a_lost_key_and_activates_a_new_one(
     assert is_accepted(consortium, new.stem)
 
 
-def test_the_keys_of_the_gateway_and_the_organisation_are_replaced(
+def test_the_keys_of_the_gateway_and_the_organization_are_replaced(
     devices: Devices, consortium: Consortium
 ) -> None:
     page = devices.open(ADMINISTRATOR, "account/services")
@@ -233,10 +233,10 @@ def test_the_keys_of_the_gateway_and_the_organisation_are_replaced(
     click(page, "Replace the gateway's key")
     expect(page.get_by_text("The gateway has a new key")).to_be_visible()
     assert not is_accepted(consortium, "hospital-b")
-    page.get_by_role("link", name="replace the organisation's key").click()
+    page.get_by_role("link", name="replace the organization's key").click()
     page.get_by_label("No intruder").check()
     check(page)
-    click(page, "Replace the organisation's key")
+    click(page, "Replace the organization's key")
     expect(page.get_by_text("Yes, the new key is in use")).to_be_visible()
     click(page, "Deutsch")
     expect(page.get_by_text("Ja, der neue Schlüssel")).to_be_visible()

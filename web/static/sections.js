@@ -8,7 +8,7 @@
 /**
  * @typedef {object} Audience Without a field: whoever is signed in.
  * @property {string[]} [kinds] Of principals.
- * @property {string[]} [roles] Of their organisations.
+ * @property {string[]} [roles] Of their organizations.
  * @property {boolean} [public] The page also opens without a session.
  * @property {boolean} [unlisted] Other pages lead to it, and the menu does not.
  */

@@ -72,7 +72,7 @@ def _unless_suspended(work: Work) -> Work:
     async def checked(exchange: Exchange) -> web.StreamResponse:
         if await exchange.gateway.supply.events.is_suspended():
             code = "organization.suspended"
-            cause = "the other members have suspended this organisation"
+            cause = "the other members have suspended this organization"
             raise EpcisProblem(403, "SecurityException", code, cause, fix=REJECTIONS[code].fix)
         return await work(exchange)
 

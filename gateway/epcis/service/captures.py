@@ -30,7 +30,7 @@ from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from ledger.codes import REJECTIONS
 from limits.budget import FairBudget
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -119,9 +119,9 @@ class Captures:
         self._begun.put_nowait(job)
         return job
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How much is under way."""
-        return self._room.occupancy("capture jobs", Filler.CALLERS)
+        return self._room.usage("capture jobs", Filler.CALLERS)
 
     def _read(
         self, raw: bytes, behaviour: Behaviour, options: CaptureOptions
@@ -248,10 +248,10 @@ class Captures:
         ]
 
     async def _find(self, event: EventToDo, destination: Destination) -> Opened | None:
-        """The event on the chain, if the organisation has captured it already; `destination` is
+        """The event on the chain, if the organization has captured it already; `destination` is
         where its document belongs.
 
-        Raises `EpcisProblem` (409) if the organisation has captured a different one with its id.
+        Raises `EpcisProblem` (409) if the organization has captured a different one with its id.
         """
         key = None if destination.readers is None else await self._writer.last_key(destination)
         existing = await self._events.existing(event.id, key)

@@ -156,7 +156,7 @@ class Composer:
 
     def facts(self, event: EventToDo, named: bytes, content: EventContent) -> SupplyCapture:
         """The action that tells the ledger about the event. Raises `EpcisProblem` (422) if the
-        event names packs with hidden serial numbers and the organisation does not have the key."""
+        event names packs with hidden serial numbers and the organization does not have the key."""
         (parsed,) = _parsed(event.document)
         parties = parties_of(self._submitter.backend.store.state, parsed)
         hidden: dict[str, bytes] = {}
@@ -183,7 +183,7 @@ class Composer:
 
 
 def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
-    """The organisations that own the Global Location Numbers in `event`, as far as the ledger knows
+    """The organizations that own the Global Location Numbers in `event`, as far as the ledger knows
     them."""
     view = decoded(state)
     found = {gln: view.read(party_key(gln), PARTY) for gln in parties_named(event)}

@@ -1,7 +1,7 @@
 """Answers queries about events: the index finds candidates, and their opened documents decide.
 
-An event is in the index because its key is sealed to the organisation, so no further permission is
-needed, unless the organisation is suspended. Must not know HTTP.
+An event is in the index because its key is sealed to the organization, so no further permission is
+needed, unless the organization is suspended. Must not know HTTP.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ class Events:
         self._index = index
 
     async def is_suspended(self) -> bool:
-        """True while the other members have suspended the organisation, which then gets no
+        """True while the other members have suspended the organization, which then gets no
         answers to queries."""
         store, member = self._backend.store, self._submitter.member
         return await self._backend.in_thread(
@@ -64,7 +64,7 @@ class Events:
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
         """The events and error declarations on the chain with that eventID that can be opened.
-        Finds the organisation's own ones that all members may read, or that are under `key`, even
+        Finds the organization's own ones that all members may read, or that are under `key`, even
         if the index is behind."""
         names = [sha256(event_id.encode()).digest()]
         if key is not None:

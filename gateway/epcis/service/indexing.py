@@ -1,4 +1,4 @@
-"""Indexes the captured events on the chain, as far as the organisation can open them.
+"""Indexes the captured events on the chain, as far as the organization can open them.
 
 Events are numbered without gaps, and the index keeps the last number that was looked at, so nothing
 is missed whichever blocks are handed over again. An event that this node has not fetched yet is

@@ -30,7 +30,7 @@ JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 class EventToDo(Redacted, frozen=True):
     """An event of a job: `document` is its JSON with its context and its id; `index` is its
     position in what was sent; `tags` are for a dispense: those of the patient under each of the
-    organisation's keys, the newest first; `visibility` determines who can open it."""
+    organization's keys, the newest first; `visibility` determines who can open it."""
 
     index: Unsigned
     id: str

@@ -1,4 +1,4 @@
-"""The keys for products' hidden serial numbers, as far as the organisation can open them.
+"""The keys for products' hidden serial numbers, as far as the organization can open them.
 
 Cached in memory only. Blocks: call it in a thread.
 """

@@ -19,7 +19,7 @@ from gateway.epcis.service.stored_queries import (
 )
 from gateway.submitter import Submitter
 from limits.budget import FairBudget
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 
 QUERIES_MAX: Final = 1_000
 
@@ -40,9 +40,9 @@ class Queries:
         )
         self._queries = {each.name: each for each in stored}
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How many there are."""
-        return self._places().occupancy("named queries", Filler.CALLERS)
+        return self._places().usage("named queries", Filler.CALLERS)
 
     def _places(self) -> FairBudget:
         return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))

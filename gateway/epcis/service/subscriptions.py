@@ -39,7 +39,7 @@ from gateway.epcis.service.targets import check_target
 from gateway.submitter import Submitter
 from ledger import queries as ledger_queries
 from limits.budget import FairBudget
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from node.clock import Clock
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -127,9 +127,9 @@ class Subscriptions:
     def __len__(self) -> int:
         return len(self._kept)
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How many there are."""
-        return self._places().occupancy("subscriptions", Filler.CALLERS)
+        return self._places().usage("subscriptions", Filler.CALLERS)
 
     def _places(self) -> FairBudget:
         return FairBudget.among(SUBSCRIPTIONS_MAX, (each.caller for each in self._kept.values()))

@@ -29,7 +29,7 @@ from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from ledger.schema.goods import EventEntry
-from limits.occupancy import Occupancy
+from limits.usage import Usage
 
 QUERIES_SHELF: Final = "queries"
 SUBSCRIPTIONS_SHELF: Final = "subscriptions"
@@ -110,10 +110,10 @@ class Supply:
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
-    def occupancy(self) -> Iterator[Occupancy]:
+    def usage(self) -> Iterator[Usage]:
         """How full the tables are that callers can fill."""
         for table in (self.captures, self.queries, self.subscriptions):
-            yield table.occupancy()
+            yield table.usage()
 
     def document(self) -> dict[str, Any]:
         """For `status`."""

@@ -272,7 +272,7 @@ class Composer:
         return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
 
     def _revised(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
-        """The existing record, if our organisation may change it."""
+        """The existing record, if our organization may change it."""
         assert step.id is not None, "an update or a deletion names something"
         record = self._record_of(step)
         entry = None if record is None else queries.record(state, record)
@@ -302,7 +302,7 @@ class Composer:
             raise problem(
                 403,
                 "record.not_author",
-                "only the organisation that wrote it may change it",
+                "only the organization that wrote it may change it",
                 step.entry.request_expression("url"),
             )
         return record, entry

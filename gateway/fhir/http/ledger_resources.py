@@ -1,7 +1,7 @@
 """Resources that are made from the ledger's entries: Consent, AuditEvent, Provenance.
 
 These are read without a log entry, by those who may know of the patient (`ledger.access.care_relationships`);
-for everybody else they do not exist. An organisation also sees what it has asked of a patient, and
+for everybody else they do not exist. An organization also sees what it has asked of a patient, and
 consents that name it. Only privacy officers search AuditEvents without naming a patient. A
 Provenance reveals the type of a record, so it requires permission to read the record. A search
 builds a small index for the request, and so follows the same rules as other searches.
@@ -130,12 +130,12 @@ class _ResourceBuilder:
 
     def may_see_consent(self, consent: bytes) -> bool:
         """True for consents of such patients, and for those that name the requester or their
-        organisation."""
+        organization."""
         is_named = is_grantee(consent, self._reader, self.our_member)
         return is_named or self.may_know_of(owner_of(consent))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
-        """True for requests to such patients, and for those of the requester's organisation."""
+        """True for requests to such patients, and for those of the requester's organization."""
         return entry.organization == self.our_member or self.may_know_of(owner_of(request))
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
@@ -394,7 +394,7 @@ def _check_audit(exchange: Exchange, query: Query) -> None:
 
 
 def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
-    """What the staff of the gateway's organisation has read in the time that the query names."""
+    """What the staff of the gateway's organization has read in the time that the query names."""
     from_ms, until_ms = _time_of(query)
     following: int | None = 0
     while following is not None:

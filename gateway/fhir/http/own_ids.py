@@ -2,7 +2,7 @@
 
 The record has an id of the ledger like any other, which ends in a keyed hash of the type and
 the name. So nothing has to be stored, and the chain does not show the name. A name counts
-only at this gateway, and only for what its organisation wrote. References are sealed with the
+only at this gateway, and only for what its organization wrote. References are sealed with the
 ledger's id: a name that is chosen later changes none of them.
 """
 

@@ -24,7 +24,7 @@ class Parties:
         self._known: dict[bytes, Party] = {}
 
     def party(self, named: bytes) -> Party:
-        """The party with the id `named`: a principal, or an organisation by its owner id."""
+        """The party with the id `named`: a principal, or an organization by its owner id."""
         if named not in self._known:
             member = queries.organization_of_owner(self._state, named)
             if member is not None:
@@ -36,6 +36,6 @@ class Parties:
         return self._known[named]
 
     def member(self, member: str) -> Member:
-        """The organisation `member`."""
+        """The organization `member`."""
         found = queries.organization(self._state, member)
         return Member(member, "" if found is None else found.name)

@@ -4,7 +4,7 @@ Who is treated by a hospital is itself about their health. So a person names the
 they search, and finds nothing of others, whichever type, chain or include leads there. Each search
 leaves a line in the node's log: who searched for what by which parameters, and how many were found.
 The log has no values. What was found is also logged on the chain, because it is read. Services
-search everything that their organisation may see.
+search everything that their organization may see.
 """
 
 import logging

@@ -83,7 +83,7 @@ class Index:
         return found
 
     def ending_in(self, rows: Rows, suffix: bytes) -> list[bytes]:
-        """The records that our organisation wrote whose id ends in these `SUFFIX_BYTES`, also
+        """The records that our organization wrote whose id ends in these `SUFFIX_BYTES`, also
         deleted ones."""
         select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
         return [record for (record,) in rows.all(select, (suffix, self._organization))]

@@ -28,7 +28,7 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 class Visible:
     """What a reader may see. `condition` gives SQL over the columns `id` and `grp` of a table with
     the given alias; `same_person` all pseudonyms of the person who has one. Without `patients` the
-    reader sees only what belongs to organisations."""
+    reader sees only what belongs to organizations."""
 
     condition: Callable[[str], str]
     same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)

@@ -50,7 +50,7 @@ def of_access(
 ) -> Resource:
     """The AuditEvent of a logged access.
 
-    `observer` is the organisation whose node logged it (the reader's; the responding node's own if
+    `observer` is the organization whose node logged it (the reader's; the responding node's own if
     the patient read their own record); `signer` signed for `actor` if they differ.
     """
     at_ms = logged_ms(access)
@@ -84,7 +84,7 @@ def of_access(
 def _agents(
     entry: AccessEntry, actor: Party, observer: Member, signer: Party | None
 ) -> tuple[Resource, ...]:
-    """Who read, for which organisation, and who signed for them."""
+    """Who read, for which organization, and who signed for them."""
     reason: list[Value] = [concept(ACT_REASON, entry.purpose)]
     agents: list[Resource] = [
         {"who": reference_to(actor), "requestor": True, "purposeOfUse": reason}

@@ -181,7 +181,7 @@ def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft
     provision = reader.provision()
     patient = reader.patient()
     if "actor" in reader.terms and reader.grantee() != organization_owner(organization):
-        reader.add_issue("Consent.provision.actor", "an organisation asks for itself")
+        reader.add_issue("Consent.provision.actor", "an organization asks for itself")
     if provision.effect != "permit":
         reader.add_issue("Consent.provision.type", "a request asks for a permission")
     if not provision.purposes:
@@ -280,7 +280,7 @@ class _ConsentReader:
         return found
 
     def grantee(self) -> bytes | None:
-        """A clinician's id or an organisation's owner id."""
+        """A clinician's id or an organization's owner id."""
         actors = self.terms.get("actor")
         if not isinstance(actors, list) or len(actors) != 1:
             self.add_issue(

@@ -125,7 +125,7 @@ def _number(identifier: dict[str, Value]) -> str | None:
 
 
 def _assigner(reference: Value) -> str:
-    """An organisation by its identifier, or by its name."""
+    """An organization by its identifier, or by its name."""
     if not isinstance(reference, dict):
         return ""
     identifier = reference.get("identifier")

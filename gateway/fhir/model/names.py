@@ -37,7 +37,7 @@ PARTICIPATION: Final = "http://terminology.hl7.org/CodeSystem/v3-ParticipationTy
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An organisation of the consortium; `name` is what the ledger calls it."""
+    """An organization of the consortium; `name` is what the ledger calls it."""
 
     id: str
     name: str = ""

@@ -1,4 +1,4 @@
-"""To whom a resource belongs: the patient whom it is about, or the organisation itself.
+"""To whom a resource belongs: the patient whom it is about, or the organization itself.
 
 The id of a record begins with its owner, and only keys of the owner's categories open it, so this
 is decided before ids are assigned. A mistake shows a record to the wrong patient, or to every
@@ -18,7 +18,7 @@ from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.references import references, type_of
 
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
-"""The types that can belong to an organisation, whose records every member can read."""
+"""The types that can belong to an organization, whose records every member can read."""
 _TELLING_TYPES: Final = frozenset({"Device", "Medication"})
 """Shareable, but they tell something about a patient if they are written for only one."""
 
@@ -39,7 +39,7 @@ class KnownPatient:
 
 @dataclass(frozen=True, slots=True)
 class OwnOrganization:
-    """The organisation of the gateway owns it, and every member can open it."""
+    """The organization of the gateway owns it, and every member can open it."""
 
 
 Owner = NewPatient | KnownPatient | OwnOrganization
@@ -49,7 +49,7 @@ class People(Protocol):
     """What the hospital knows of its patients."""
 
     def person(self, owner: bytes) -> bytes | None:
-        """The pseudonym in use for the patient `owner`; None if that is an organisation."""
+        """The pseudonym in use for the patient `owner`; None if that is an organization."""
         ...
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
@@ -281,7 +281,7 @@ class Ownership:
 
     def _guess(self, index: int, only: Owner | None) -> None:
         """What nothing else decides goes with the `only` patient of the bundle, so that one key
-        opens all that came together; else to the organisation, if it can."""
+        opens all that came together; else to the organization, if it can."""
         entry = self._written[index]
         if self._signs[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -349,6 +349,6 @@ def _several(where: str) -> FhirProblem:
 
 
 def _owner_changed(where: str) -> FhirProblem:
-    cause = "it belongs to another patient or to the organisation, which an update cannot change"
+    cause = "it belongs to another patient or to the organization, which an update cannot change"
     fix = "create a new resource for this patient"
     return problem(422, "record.owner_changed", cause, where, code="business-rule", fix=fix)

@@ -34,7 +34,7 @@ def of_version(
 ) -> Resource:
     """The Provenance of one version of `record`, which contains a `resource_type`.
 
-    `author` is the organisation, or the patient for what patients report themselves; `signer`
+    `author` is the organization, or the patient for what patients report themselves; `signer`
     signed the transaction. With the encoded `receipt` it includes the proof.
     """
     at = instant(entry.timestamp_ms)

@@ -1,7 +1,7 @@
 """Attaching measuring devices and assets to items (EPCIS 2.0, association events).
 
 An associated asset behaves like a packed item. A device is the principal that signs its readings.
-It is attached to one item at a time. Its own organisation can detach it even when another member
+It is attached to one item at a time. Its own organization can detach it even when another member
 has received the item since.
 """
 
@@ -77,13 +77,13 @@ def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...
 
 
 def _release(context: EventContext, parent: str) -> None:
-    """Lets an organisation detach its devices, whoever has custody of the item."""
+    """Lets an organization detach its devices, whoever has custody of the item."""
     check_silence(context.state, parent, context.now_ms)
     context.write(parent, context.known(parent))
 
 
 def _owns(context: EventContext) -> bool:
-    """True if the event names devices, and all belong to the organisation."""
+    """True if the event names devices, and all belong to the organization."""
     found = [
         context.state.read(principal_key(device), PRINCIPAL) for device in context.action.devices
     ]

@@ -2,7 +2,7 @@
 
 A binding event must agree with the state and changes it, or is rejected; any other is recorded as a
 statement, which only recalls consider: the patients of a site that states what it dispenses have to
-be found as well. Both get a number. Ids belong to the organisation that captured the event, and
+be found as well. Both get a number. Ids belong to the organization that captured the event, and
 those of binding events are apart from those of statements: no member can take an id from another,
 and no statement can keep an event from taking effect.
 """
@@ -80,7 +80,7 @@ def capture(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
-    """Requires that the document is sealed under a current category key of the organisation."""
+    """Requires that the document is sealed under a current category key of the organization."""
     content = action.content
     place = category_key(request.author, content.category, request.author)
     category = request.state.read(place, CATEGORY)
@@ -96,14 +96,14 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_new(context: EventContext) -> None:
-    """Refuses an id that another event, or another error declaration, of the organisation has."""
+    """Refuses an id that another event, or another error declaration, of the organization has."""
     field = "event" if context.action.declaration is None else "declaration"
     if context.state.read(_number_key(context), NUMBER) is not None:
         raise Rejected("supply.event_exists", field)
 
 
 def _stands_elsewhere(context: EventContext) -> bool:
-    """True if another organisation has captured the same event, with the same effect."""
+    """True if another organization has captured the same event, with the same effect."""
     state, facts = context.state, facts_of(context.action)
     for _, found in state.scan(event_numbers_prefix(_own_key(context.action)), NUMBER):
         entry = state.read(event_key(found.number), EVENT)

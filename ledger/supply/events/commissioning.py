@@ -45,7 +45,7 @@ _LISTED: Final = NumberEntry(0)
 
 
 def commission(context: EventContext) -> None:
-    """Commissions everything that an event names, into the custody of its organisation."""
+    """Commissions everything that an event names, into the custody of its organization."""
     make(context, context.action.items, context.action.quantities, "items", "quantities")
 
 
@@ -213,7 +213,7 @@ class _Maker:
             raise Rejected("supply.amount_too_large", f"{field}.amount")
 
     def close(self) -> list[str]:
-        """Writes the lots, adds everything to the holdings of the organisation, and returns the
+        """Writes the lots, adds everything to the holdings of the organization, and returns the
         names of the lots."""
         context = self._context
         for item_class, lot in self._lots.items():

@@ -182,7 +182,7 @@ class EventContext:
         return entry if packed is None else loosened(self.state, entry, packed)
 
     def in_hand(self, item: str) -> ItemEntry:
-        """The entry of an unpacked item in the custody of the organisation."""
+        """The entry of an unpacked item in the custody of the organization."""
         entry = self.find(item)
         self.check_loose(entry)
         if entry.custodian != self.organization:

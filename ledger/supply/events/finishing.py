@@ -2,7 +2,7 @@
 one pack for several patients.
 
 Nothing moves an item that was dispensed, administered, destroyed, exported, decommissioned or
-consumed, unless the organisation takes the event back as an error (`ledger.supply.events.undoing`). An
+consumed, unless the organization takes the event back as an error (`ledger.supply.events.undoing`). An
 item of which patients got a part stays in use until one of these events, but cannot be sold again.
 """
 
@@ -163,7 +163,7 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
 def _has_to_wait(
     context: EventContext, item: str, entry: ItemEntry, finished: Mapping[str, None]
 ) -> bool:
-    """True for an item in the custody of the organisation that is in transit or in a container,
+    """True for an item in the custody of the organization that is in transit or in a container,
     which may be one that the same event has `finished`."""
     if entry.packed is None and entry.shipment is None:
         return False

@@ -2,7 +2,7 @@
 
 The custodian can observe its items: in transit too, where the event says something against them.
 For steps of transport (`ledger.supply.events.steps`), so can both
-sides of a shipment, carriers and regulators. An organisation whose device measured an item can
+sides of a shipment, carriers and regulators. An organization whose device measured an item can
 observe it wherever it is.
 """
 
@@ -34,7 +34,7 @@ def observe(context: EventContext) -> None:
 
 
 def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
-    """Requires that the organisation has the amounts that an event names, and returns them."""
+    """Requires that the organization has the amounts that an event names, and returns them."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         place = holding_key(quantity.item_class, context.organization)
@@ -51,7 +51,7 @@ def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
 
 
 class Witness:
-    """Checks whether the organisation may observe items. Reads each container once."""
+    """Checks whether the organization may observe items. Reads each container once."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context

@@ -38,7 +38,7 @@ def receive(context: EventContext) -> None:
 
 
 def accept(context: EventContext) -> None:
-    """Receives what is in transit, or observes what the organisation has already. One event cannot
+    """Receives what is in transit, or observes what the organization has already. One event cannot
     do both."""
     under = [False, False]
     arrivals, witness = Arrivals(context, returning=False), Witness(context)

@@ -1,7 +1,7 @@
 """Transformations: inputs are consumed, outputs commissioned (EPCIS 2.0, transformation events).
 
 Held inputs are refused, so that a recalled product cannot become one that is not. Outputs that have
-a GTIN must be products of the organisation. The ratio between inputs and outputs is not checked,
+a GTIN must be products of the organization. The ratio between inputs and outputs is not checked,
 because the units of different products cannot be compared.
 """
 
@@ -34,7 +34,7 @@ def take_back_transformation(context: EventContext) -> None:
 
 def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
     """Links inputs to outputs: directly, or through the transformation that other events of the
-    organisation describe as well."""
+    organization describe as well."""
     state, transformation = context.state, context.action.transformation
     if transformation is None:
         link(state, used, made, change)

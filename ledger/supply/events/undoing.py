@@ -1,4 +1,4 @@
-"""Error declarations: an organisation takes back one of its events (invariant 13 of
+"""Error declarations: an organization takes back one of its events (invariant 13 of
 docs/ledger.md).
 
 The declaration is a copy of the event that says so (EPCIS 2.0, 7.4.1.4). An event is taken back as
@@ -41,7 +41,7 @@ EVENTS_LOOKED_AT_MAX: Final = EVENTS_AT_HAND_MAX
 
 
 def undo(context: EventContext) -> int | None:
-    """Takes back the event of the organisation that a declaration names, and returns its number.
+    """Takes back the event of the organization that a declaration names, and returns its number.
 
     If there is none, the declaration is rejected or, if it is not binding, recorded as a statement.
     """

@@ -21,7 +21,7 @@ from ledger.supply.naming import gtin_of, is_product
 RECALLS_MAX: Final = 64
 """Recalls in force on one lot or product."""
 RECALLS_OF_ONE_MAX: Final = 8
-"""Those of one organisation: else the maker of an ingredient could keep others from recalling what
+"""Those of one organization: else the maker of an ingredient could keep others from recalling what
 was made from it."""
 
 
@@ -36,7 +36,7 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
 
 
 def recall_class(request: Request, item_class: str, recall: SupplyId, field: str) -> None:
-    """Adds a recall of the sender's organisation to a lot or a product that it names."""
+    """Adds a recall of the sender's organization to a lot or a product that it names."""
     recalled, opener = Recalled(recall, None), request.organization or ""
     if is_product(item_class):
         key = product_key(item_class.removeprefix("01/"))
@@ -75,7 +75,7 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
 def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
-    """`recalls` with another one, by the organisation `opener`, and without those that were
+    """`recalls` with another one, by the organization `opener`, and without those that were
     lifted."""
     kept = in_force(state, recalls)
     entries = [state.read(recall_key(each.recall), RECALL) for each in kept]

@@ -23,18 +23,18 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the name of the item.",
         ),
         "quarantine.in_force": Explanation(
-            "The organisation has already placed a quarantine on this.",
+            "The organization has already placed a quarantine on this.",
             "To change the reason, release that one first.",
         ),
         "quarantine.not_permitted": Explanation(
             "An item can be held by staff of its custodian, its manufacturer or a regulator, a "
-            "lot or product only by the latter two. A person of the organisation that placed the "
+            "lot or product only by the latter two. A person of the organization that placed the "
             "quarantine, or of a regulator, can release it.",
             "Have one of them sign.",
         ),
         "quarantine.unknown": Explanation(
-            "The organisation has not placed a quarantine on this.",
-            "Check the name, and which organisation placed the quarantine.",
+            "The organization has not placed a quarantine on this.",
+            "Check the name, and which organization placed the quarantine.",
         ),
         "recall.closed": Explanation(
             "The recall is already closed.",
@@ -46,13 +46,13 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "recall.not_permitted": Explanation(
             "A recall is opened by an administrator or auditor of the manufacturer of its whole "
-            "scope or of a regulator, closed by the same organisation or a regulator, and "
+            "scope or of a regulator, closed by the same organization or a regulator, and "
             "acknowledged by staff except devices.",
             "Have one of them sign.",
         ),
         "recall.too_many": Explanation(
             "Too many recalls are in force on a lot or product that this one names, or on a lot "
-            "that was made from it: 8 of one organisation, or 64 altogether.",
+            "that was made from it: 8 of one organization, or 64 altogether.",
             "Lift one that was a mistake, or that another one covers. If the limit was reached on "
             "a lot that was made from the goods, recall the goods alone for now (--no-outcomes).",
         ),
@@ -66,7 +66,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "suspect.not_permitted": Explanation(
             "Suspect items are reported by administrators, auditors, clinicians and services of "
-            "an organisation.",
+            "an organization.",
             "Have one of them sign.",
         ),
         "verification.answered": Explanation(

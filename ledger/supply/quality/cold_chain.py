@@ -74,7 +74,7 @@ def measure(context: EventContext) -> None:
 
 
 def _is_signed(context: EventContext, reading: Reading) -> bool:
-    """True if the device signed its reading, or a service of its organisation."""
+    """True if the device signed its reading, or a service of its organization."""
     request, device = context.request, reading.device
     principal = None if device is None else context.state.read(principal_key(device), PRINCIPAL)
     assert principal is not None, "attached devices are enrolled"

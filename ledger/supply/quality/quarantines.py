@@ -1,6 +1,6 @@
 """Rules for quarantines of items, lots and products.
 
-Every organisation places its own, so the custodian cannot end one that the manufacturer or a
+Every organization places its own, so the custodian cannot end one that the manufacturer or a
 regulator ordered. The bits of the held item say in which role it was placed (`HELD_BY_CUSTODIAN`,
 …), and what is taken out of a held container inherits them. The entries say who placed it, why and
 when.
@@ -74,9 +74,9 @@ def place(request: Request, action: QuarantinePlace) -> None:
 
 
 def release(request: Request, action: QuarantineRelease) -> None:
-    """A person of the organisation that placed it, or of a regulator, lifts a quarantine.
+    """A person of the organization that placed it, or of a regulator, lifts a quarantine.
 
-    An item that inherited the hold from a container has no entry. An organisation that has the same
+    An item that inherited the hold from a container has no entry. An organization that has the same
     role for the item now can lift it, and names itself in the action. Whatever a custodian releases
     is no longer held by its events either (`ledger.supply.quality.conditions`): an item, or the unpacked
     amount of a lot that `action.organization` has in hand.
@@ -118,7 +118,7 @@ def _brought(request: Request, subject: str, organization: str) -> tuple[Right, 
 
 
 def _is_held_by_event(request: Request, subject: str, organization: str) -> bool:
-    """True for an item that an event holds, if the organisation can release it."""
+    """True for an item that an event holds, if the organization can release it."""
     found = None if is_class(subject) else custody_of(request.state, subject)
     return (
         found is not None
@@ -140,7 +140,7 @@ def _lift(request: Request, subject: str, bit: int) -> None:
 
 
 def _rights(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """The roles in which an organisation may hold `subject`, the strongest first."""
+    """The roles in which an organization may hold `subject`, the strongest first."""
     maker, custodian = _parties(request, subject)
     rights: list[Right] = []
     if is_regulator(request):

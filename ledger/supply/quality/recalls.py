@@ -138,7 +138,7 @@ def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
 
 
 def acknowledge(request: Request, action: RecallAcknowledge) -> None:
-    """An organisation states what it found. It can do so again while the recall is open."""
+    """An organization states what it found. It can do so again while the recall is open."""
     if signs_for(request, SITE_KINDS) is None:
         raise Rejected("recall.not_permitted", "recall")
     if _read(request, action.recall).closed_ms is not None:
@@ -155,7 +155,7 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
 
 
 def close(request: Request, action: RecallClose) -> None:
-    """The organisation that opened a recall, or a regulator, closes it.
+    """The organization that opened a recall, or a regulator, closes it.
 
     A closed recall can still be lifted, in case it turns out to be a mistake.
     """

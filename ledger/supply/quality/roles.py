@@ -23,7 +23,7 @@ SITE_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "clinician",
     "service",
 )
-"""Who reports, holds, requests verifications and acknowledges recalls for an organisation."""
+"""Who reports, holds, requests verifications and acknowledges recalls for an organization."""
 PERSON_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor", "clinician")
 """Who releases a quarantine."""
 QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
@@ -31,7 +31,7 @@ QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 
 
 def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
-    """The sender's organisation; None if the sender is of none of `kinds`."""
+    """The sender's organization; None if the sender is of none of `kinds`."""
     return request.organization if request.principal.kind in kinds else None
 
 

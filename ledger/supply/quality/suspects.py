@@ -1,11 +1,11 @@
 """Rules for reports of suspect items: counterfeit, stolen, diverted or tampered with.
 
-Every organisation can report an item, even one that the ledger does not know, as counterfeits often
+Every organization can report an item, even one that the ledger does not know, as counterfeits often
 are. Only a report by the custodian, the manufacturer or a regulator holds it, so that nobody can
 stop the goods of others. The manufacturer closes reports (`ledger.supply.quality.verifications`).
 
 Goods without serial numbers are reported by lot. The manufacturer or a regulator holds all of it,
-and any other organisation the unpacked amount that it has in hand, as its events do.
+and any other organization the unpacked amount that it has in hand, as its events do.
 """
 
 from hashlib import sha256
@@ -45,7 +45,7 @@ _ID_BYTES: Final = 16
 
 
 def report(request: Request, action: SuspectReport) -> None:
-    """An organisation reports an item. Holds it if the reporter is entitled to that."""
+    """An organization reports an item. Holds it if the reporter is entitled to that."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("suspect.not_permitted", "report")

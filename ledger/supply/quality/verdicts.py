@@ -2,7 +2,7 @@
 
 What custodians say against their own goods takes effect at once, in any event and without further
 proof: the goods are held as in a quarantine. It ends with an event that says the opposite, or when
-a person releases them (`ledger.supply.quality.quarantines`). The words of other organisations have no
+a person releases them (`ledger.supply.quality.quarantines`). The words of other organizations have no
 effect here: they report goods as suspect.
 """
 
@@ -18,7 +18,7 @@ from ledger.supply.tallies import Tally
 
 
 def judge(context: EventContext) -> None:
-    """Holds or releases what an event names, as far as its organisation has custody."""
+    """Holds or releases what an event names, as far as its organization has custody."""
     if context.verdict is None:
         return
     _judge_amounts(context)

@@ -31,7 +31,7 @@ from ledger.supply.quality.suspects import clear, doubt, is_held_as_suspect
 
 
 def ask(request: Request, action: VerificationRequest) -> None:
-    """An organisation asks the manufacturer about an item."""
+    """An organization asks the manufacturer about an item."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("verification.not_permitted", "verification")

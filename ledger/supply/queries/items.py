@@ -97,14 +97,14 @@ def product(state: StateReader, gtin: str) -> ProductEntry | None:
 
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
-    """The organisations, by owner id, with which the key for hidden serial numbers was shared. At
+    """The organizations, by owner id, with which the key for hidden serial numbers was shared. At
     most one entry for each member."""
     prefix = product_shares_prefix(gtin)
     return tuple((key[len(prefix) :], SHARE.decode(raw)) for key, raw in state.scan(prefix))
 
 
 def organization_at(state: StateReader, gln: str) -> str | None:
-    """The organisation that registered a Global Location Number."""
+    """The organization that registered a Global Location Number."""
     entry = decoded(state).read(party_key(gln), PARTY)
     return None if entry is None else entry.organization
 
@@ -132,7 +132,7 @@ def event(state: StateReader, number: int) -> EventEntry | None:
 def event_number(
     state: StateReader, event: bytes, organization: str, *, binding: bool
 ) -> int | None:
-    """The number of the event with the key `event` that an organisation captured, as `binding` or
+    """The number of the event with the key `event` that an organization captured, as `binding` or
     as a mere statement."""
     key = event_number_key(event, organization_owner(organization), binding=binding)
     entry = decoded(state).read(key, NUMBER)

@@ -78,7 +78,7 @@ def recalls(
 def acknowledgements(
     state: StateReader, recall: bytes
 ) -> tuple[tuple[str, AcknowledgementEntry | None], ...]:
-    """For every organisation, by id, its acknowledgement; None if it is missing. Former members are
+    """For every organization, by id, its acknowledgement; None if it is missing. Former members are
     included, because patients who got recalled goods from them must not be overlooked."""
     view = decoded(state)
     return tuple(
@@ -95,7 +95,7 @@ def acknowledgements(
 def quarantines(
     state: StateReader, limit: int, after: tuple[str, str] = ("", "")
 ) -> tuple[Quarantine, ...]:
-    """Up to `limit` quarantines in force, by subject, above (subject, organisation)."""
+    """Up to `limit` quarantines in force, by subject, above (subject, organization)."""
     subject, organization = after
     start = quarantine_key(subject, organization_owner(organization)) if subject else b""
     found = islice(state.scan(QUARANTINE_PREFIX, start), limit)
@@ -126,7 +126,7 @@ def excursions(
 
 
 def excursions_of_event(state: StateReader, event: bytes, organization: str) -> tuple[str, ...]:
-    """The items for which an event that an organisation captured revealed an excursion."""
+    """The items for which an event that an organization captured revealed an excursion."""
     number = event_number(state, event, organization, binding=True)
     if number is None:
         return ()

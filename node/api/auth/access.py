@@ -27,16 +27,16 @@ class Scope(Enum):
     LEDGER_SUBMIT = "ledger.submit"
     """Submit signed transactions and their attachments, and read the status of one's own."""
     LEDGER_AUDIT = "ledger.audit"
-    """What an organisation's privacy officers have to judge, and what its staff has read."""
+    """What an organization's privacy officers have to judge, and what its staff has read."""
     RECORDS_READ = "records.read"
     """What the ledger has about the caller, and about patients of whom the caller may know
     (`node.api.auth.visibility`)."""
     EPCIS_CAPTURE = "system/epcis.capture"
-    """Capture EPCIS events with the gateway, for its organisation."""
+    """Capture EPCIS events with the gateway, for its organization."""
     EPCIS_QUERY = "system/epcis.query"
-    """Query the gateway for EPCIS events that its organisation may read."""
+    """Query the gateway for EPCIS events that its organization may read."""
     NODE_OPERATE = "node.operate"
-    """Inspect this node and its connections; for its own organisation's staff only."""
+    """Inspect this node and its connections; for its own organization's staff only."""
 
 
 AnyScope: TypeAlias = Scope | FhirScope
@@ -99,12 +99,12 @@ EPCIS_SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
     "device": frozenset({Scope.EPCIS_CAPTURE}),
     "auditor": frozenset({Scope.EPCIS_QUERY}),
 }
-"""At the gateway of the principal's own organisation."""
+"""At the gateway of the principal's own organization."""
 REGISTRABLE_KINDS: Final = frozenset(get_args(StaffKind))
-"""For whom an operator can register keys: its own organisation's staff. Only patients' own keys are
+"""For whom an operator can register keys: its own organization's staff. Only patients' own keys are
 accepted for them."""
 FHIR_KINDS: Final = frozenset(READER_KINDS)
-"""Who can read and write through the gateway of their own organisation: the kinds for which the
+"""Who can read and write through the gateway of their own organization: the kinds for which the
 ledger can permit a read."""
 
 

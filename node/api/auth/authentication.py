@@ -59,7 +59,7 @@ async def sign_in(call: Call) -> web.Response:
             "not_verified",
             "no key that is valid now verifies the assertion",
             "sign with the principal's current key; check the principal's id, and the kid of a "
-            "registered key, and that their organisation is still a member",
+            "registered key, and that their organization is still a member",
         )
     scopes = _granted(form.get("scope"), known, api.backend.me)
     # Never used before it is issued, by whatever clock: after a restart, `iat` alone tells whether
@@ -122,7 +122,7 @@ def _read(api: Api, principal: bytes) -> KnownPrincipal | None:
         keys = queries.sender_keys(state, principal, api.next_block_ms(state.header))
         if entry is None or not keys:
             return None
-        # Patients and proxies act for themselves, whichever organisation registered them.
+        # Patients and proxies act for themselves, whichever organization registered them.
         is_staff = entry.kind not in PROXY_KINDS
         if is_staff and former_member(decoded(state), entry.organization) is not None:
             return None

@@ -1,4 +1,4 @@
-"""Public keys that a node's operator registers for staff of its own organisation, because many
+"""Public keys that a node's operator registers for staff of its own organization, because many
 client programs cannot sign with Ed25519. There is one JWK Set (RFC 7517) per principal, in
 `DIR/clients/<principal>.jwks.json`.
 

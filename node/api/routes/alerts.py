@@ -51,7 +51,7 @@ from node.containment import in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.api")
 SURGE: Final = "emergency.surge"
-"""The organisation has opened unusually many emergencies in a short time."""
+"""The organization has opened unusually many emergencies in a short time."""
 _ABOUT_KEYS: Final = (
     PatientActivate,
     PatientMerge,  # new records are sealed to the keys of the other id

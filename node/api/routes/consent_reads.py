@@ -73,9 +73,9 @@ def _consent_document(state: StateReader, consent: bytes, entry: ConsentEntry) -
     grantee = grantee_of(consent)
     clinician = queries.principal(state, grantee)
     named = clinician or decoded(state).read(organization_owner_key(grantee), OWNER)
-    assert named is not None, "a consent is for a clinician or an organisation"
+    assert named is not None, "a consent is for a clinician or an organization"
     member = queries.organization(state, named.organization)
-    assert member is not None, "organisations are never removed"
+    assert member is not None, "organizations are never removed"
     told = patient_queries.reader(state, owner_of(consent), grantee)
     document = GranteeDocument(
         member.id,

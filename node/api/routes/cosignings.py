@@ -3,8 +3,8 @@
 from collections import OrderedDict
 
 from client.wallets.cosigning import Cosigning
-from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable
+from limits.usage import Filler, Usage
 from node.api.auth.access import Party
 from node.api.server.limits import COSIGNINGS_MAX
 
@@ -38,10 +38,10 @@ class Cosignings:
         """Ends one that was just found."""
         self._shares.pop(self._parties.pop(code), code)
 
-    def occupancy(self) -> Occupancy:
+    def usage(self) -> Usage:
         """How full the table is."""
         held = len(self._shares)
-        return Occupancy("co-signings", Filler.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
+        return Usage("co-signings", Filler.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
 
     def _drop_expired(self, now_ms: int) -> None:
         """All have the same lifetime, so the oldest expire first."""

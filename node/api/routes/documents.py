@@ -263,7 +263,7 @@ class OrganizationPage(Record, frozen=True):
 
 
 class MemberPage(Record, frozen=True):
-    """The organisations of the consortium; which of them are suspended, and which are validators,
+    """The organizations of the consortium; which of them are suspended, and which are validators,
     whose votes have the keys of their nodes. The other nodes follow. Former members are in
     `former` only."""
 
@@ -290,7 +290,7 @@ class ProposalPage(Record, frozen=True):
 class CountedProposal(Record, frozen=True):
     """A proposal with its votes. Were they counted now: of `voters` members who may vote, `needed`
     have to be for it. A vote of a member that has been suspended since is listed all the same.
-    `fingerprint` is that of the card, if an organisation is to be admitted."""
+    `fingerprint` is that of the card, if an organization is to be admitted."""
 
     id: ProposalId
     proposal: ProposalEntry
@@ -365,7 +365,7 @@ class GranteeDocument(Record, frozen=True):
     """Whom a consent is for: all of `organization`, or one `clinician` of it.
 
     `organization_name` is the one for people. `name` is a note with the clinician's name, if the
-    organisation has sealed it to the patient.
+    organization has sealed it to the patient.
     """
 
     organization: MemberId
@@ -397,7 +397,7 @@ class ReaderDocument(Record, frozen=True):
     """Who has read: a person, or software (`service`).
 
     `organization` is the name of theirs, null for patients and proxies, who read for themselves.
-    `name` is a note (`/v1/attachments/{hash}`) with the reader's own name, which the organisation
+    `name` is a note (`/v1/attachments/{hash}`) with the reader's own name, which the organization
     has sealed to the patient; null if it has not.
     """
 
@@ -441,7 +441,7 @@ class RequestPage(Record, frozen=True):
 
 
 class ReleaseDocument(Record, frozen=True):
-    """An epoch of a category key that was sealed to `reader`: an organisation's owner id, or a
+    """An epoch of a category key that was sealed to `reader`: an organization's owner id, or a
     patient's or proxy's own."""
 
     category: CategoryId

@@ -32,7 +32,7 @@ class CasePage(Record, frozen=True):
 
 class AccessCountPage(Record, frozen=True):
     """Each page counts a part of the accesses: add up all pages. `complete` is false if the period
-    begins before the oldest access that the ledger still lists by organisation."""
+    begins before the oldest access that the ledger still lists by organization."""
 
     counts: tuple[AccessCount, ...]
     complete: bool

@@ -1,4 +1,4 @@
-"""What a privacy officer has to do, and what the staff of their organisation has read, without
+"""What a privacy officer has to do, and what the staff of their organization has read, without
 naming a patient."""
 
 from collections.abc import Callable, Mapping
@@ -33,17 +33,17 @@ COUNTED_MAX: Final = 5_000
 
 
 async def reviews(call: Call) -> web.Response:
-    """The emergencies that an organisation has to review, by deadline."""
+    """The emergencies that an organization has to review, by deadline."""
     return call.reply(EmergencyPage(*await _page(call, task_queries.reviews_due, _emergency)))
 
 
 async def unreviewed(call: Call) -> web.Response:
-    """The emergencies that an organisation has opened and nobody has reviewed."""
+    """The emergencies that an organization has opened and nobody has reviewed."""
     return call.reply(EmergencyPage(*await _page(call, task_queries.unreviewed_of, _emergency)))
 
 
 async def disputes(call: Call) -> web.Response:
-    """The disputes that an organisation has to answer, oldest first."""
+    """The disputes that an organization has to answer, oldest first."""
 
     def read(state: StateReader, member: str, limit: int, after: bytes) -> tuple[Any, ...]:
         found = task_queries.disputes_open(state, member, limit, after)
@@ -55,7 +55,7 @@ async def disputes(call: Call) -> web.Response:
 
 
 async def accesses(call: Call) -> web.Response:
-    """What the staff of an organisation has read, oldest first."""
+    """What the staff of an organization has read, oldest first."""
     member = await _own_organization(call)
     return call.reply(await ask(call, lambda state: access_page(state, member, call.arguments)))
 
@@ -68,7 +68,7 @@ def access_page(state: StateReader, member: str, given: Mapping[str, Any]) -> Ac
 
 
 async def access_counts(call: Call) -> web.Response:
-    """How much the staff of an organisation has read, by purpose and basis."""
+    """How much the staff of an organization has read, by purpose and basis."""
     member = await _own_organization(call)
 
     def read(state: StateReader) -> AccessCountPage:
@@ -80,7 +80,7 @@ async def access_counts(call: Call) -> web.Response:
 
 
 async def erasures(call: Call) -> web.Response:
-    """The erasures that the patients of an organisation wait for, oldest first."""
+    """The erasures that the patients of an organization wait for, oldest first."""
 
     def read(state: StateReader, member: str, limit: int, after: bytes) -> tuple[Any, ...]:
         view = decoded(state)
@@ -93,7 +93,7 @@ async def erasures(call: Call) -> web.Response:
 
 
 async def holds(call: Call) -> web.Response:
-    """The legal holds in force on the patients of an organisation, oldest first."""
+    """The legal holds in force on the patients of an organization, oldest first."""
     found = await _page(call, task_queries.holds_open, lambda _, *hold: HoldDocument(*hold))
     return call.reply(HoldPage(*found))
 
@@ -136,7 +136,7 @@ async def _page(
 
 
 async def _own_organization(call: Call) -> str:
-    """The organisation that the path names. Raises `Problem` (403) unless it is the caller's;
+    """The organization that the path names. Raises `Problem` (403) unless it is the caller's;
     regulators may ask about every one."""
     member: str = call.arguments["member"]
     own = call.authenticated.member
@@ -148,7 +148,7 @@ async def _own_organization(call: Call) -> str:
         raise Problem(
             403,
             "auth.organization",
-            "a privacy officer sees the duties and accesses of their own organisation",
+            "a privacy officer sees the duties and accesses of their own organization",
             field="path.member",
             fix=f"ask about {own}",
         )

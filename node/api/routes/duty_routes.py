@@ -16,7 +16,7 @@ _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
 _STEWARD: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
 """Administrators decide about erasures and holds too."""
 _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
-_MEMBER: Final = member("the organisation")
+_MEMBER: Final = member("the organization")
 _TIME_MAX: Final = 2**53 - 1
 _PERIOD: Final = (
     number("from", 0, _TIME_MAX, "only from this time on (UTC milliseconds)", 0),
@@ -39,7 +39,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/reviews",
         "listReviewsDue",
-        "The emergencies that an organisation has to review, the most urgent first",
+        "The emergencies that an organization has to review, the most urgent first",
         duty_reads.reviews,
         _AUDIT,
         answers(EmergencyPage),
@@ -50,7 +50,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/emergencies",
         "listUnreviewed",
-        "The emergencies that an organisation has opened and nobody has reviewed, oldest first",
+        "The emergencies that an organization has opened and nobody has reviewed, oldest first",
         duty_reads.unreviewed,
         _AUDIT,
         answers(EmergencyPage),
@@ -61,7 +61,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/disputes",
         "listDisputesOpen",
-        "The disputed accesses that an organisation has to judge, oldest dispute first",
+        "The disputed accesses that an organization has to judge, oldest dispute first",
         duty_reads.disputes,
         _AUDIT,
         answers(AccessPage),
@@ -72,7 +72,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/accesses",
         "listStaffAccesses",
-        "What the staff of an organisation has read, oldest first",
+        "What the staff of an organization has read, oldest first",
         duty_reads.accesses,
         _AUDIT,
         answers(AccessPage),
@@ -83,7 +83,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/access-counts",
         "countStaffAccesses",
-        "How much the staff of an organisation has read, by purpose and basis",
+        "How much the staff of an organization has read, by purpose and basis",
         duty_reads.access_counts,
         _AUDIT,
         answers(AccessCountPage),
@@ -94,7 +94,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/cases",
         "listCases",
-        "The emergencies, disputes and erasures of an organisation's staff and patients, by time",
+        "The emergencies, disputes and erasures of an organization's staff and patients, by time",
         duty_reads.cases,
         _AUDIT,
         answers(CasePage),
@@ -105,7 +105,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/erasures",
         "listErasuresOpen",
-        "The erasures that the patients of an organisation wait for, oldest first",
+        "The erasures that the patients of an organization wait for, oldest first",
         duty_reads.erasures,
         _STEWARD,
         answers(OpenErasurePage),
@@ -116,7 +116,7 @@ DUTY_ROUTES: Final = (
         "GET",
         "/v1/organizations/{member}/holds",
         "listHoldsInForce",
-        "The legal holds in force on the patients of an organisation, oldest first",
+        "The legal holds in force on the patients of an organization, oldest first",
         duty_reads.holds,
         _STEWARD,
         answers(HoldPage),

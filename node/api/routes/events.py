@@ -6,7 +6,7 @@ Last-Event-ID goes on right after it, without a gap: the events are read from th
 kept for anybody. Whoever was cut off between an alert and its transaction hears the alert again.
 
 Patients and proxies get alerts about those whose entries they may see, and heights; alerts about
-goods are for organisations, and those about patients for their software and administrators.
+goods are for organizations, and those about patients for their software and administrators.
 """
 
 import asyncio

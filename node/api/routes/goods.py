@@ -1,4 +1,4 @@
-"""What organisations are alerted to about goods: recalls, holds, doubts, and attempts that the
+"""What organizations are alerted to about goods: recalls, holds, doubts, and attempts that the
 ledger rejected (`ledger.supply.queries.evidence`)."""
 
 from collections.abc import Iterator, Mapping

@@ -9,7 +9,7 @@ from chain.card import card_fingerprint
 from client.wallets.card_code import card_code
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.governance import queries
+from ledger.governance import governance_queries
 from ledger.governance.succession import acting_for
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner, owner_of
@@ -38,7 +38,7 @@ _ID_BYTES = 16
 
 
 async def organizations(call: Call) -> web.Response:
-    """The names and roles of all organisations."""
+    """The names and roles of all organizations."""
     return call.reply(OrganizationPage(tuple(await ask(call, _organizations))))
 
 
@@ -58,7 +58,7 @@ async def members(call: Call) -> web.Response:
             call,
             lambda state: MemberPage(
                 queries.members(state),
-                queries.suspended_members(state),
+                governance_queries.suspended_members(state),
                 queries.validators(state).members,
                 queries.former_members(state),
             ),
@@ -68,7 +68,9 @@ async def members(call: Call) -> web.Response:
 
 async def proposals(call: Call) -> web.Response:
     """All proposals to the members, including decided and expired ones."""
-    return call.reply(ProposalPage(*await page(call, queries.proposals, ProposalDocument)))
+    return call.reply(
+        ProposalPage(*await page(call, governance_queries.proposals, ProposalDocument))
+    )
 
 
 async def proposal(call: Call) -> web.Response:
@@ -76,11 +78,11 @@ async def proposal(call: Call) -> web.Response:
     wanted: bytes = call.arguments["id"]
 
     def read(state: StateReader) -> CountedProposal | None:
-        entry = queries.proposal(state, wanted)
+        entry = governance_queries.proposal(state, wanted)
         if entry is None:
             return None
-        count = queries.count_on(state, wanted, entry)
-        votes = queries.votes_on(state, wanted)
+        count = governance_queries.count_on(state, wanted, entry)
+        votes = governance_queries.votes_on(state, wanted)
         subject = entry.subject
         card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
         return CountedProposal(wanted, entry, votes, count.voters, count.needed, card)

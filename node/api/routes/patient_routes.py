@@ -35,7 +35,7 @@ _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
 _ACTOR: Final = cursor("actor", 16, "who would read; the caller where left out")
 _PURPOSE: Final = choice("purpose", get_args(Purpose), "TREAT", "what for (HL7 v3 PurposeOfUse)")
 _CATEGORY: Final = cursor("category", 16, "only those of this category")
-_OWNER: Final = identifier("owner", 16, "a patient, or an organisation's owner id")
+_OWNER: Final = identifier("owner", 16, "a patient, or an organization's owner id")
 
 PATIENT_ROUTES: Final = (
     Route(

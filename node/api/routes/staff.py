@@ -1,4 +1,4 @@
-"""The route that lists the people, devices and services of an organisation."""
+"""The route that lists the people, devices and services of an organization."""
 
 from typing import Final
 
@@ -17,7 +17,7 @@ from node.api.server.routing import Route, answers
 
 
 class StaffDocument(Record, frozen=True):
-    """A principal whose keys are `leased` signs in with the organisation's identity provider."""
+    """A principal whose keys are `leased` signs in with the organization's identity provider."""
 
     id: PrincipalId
     kind: PrincipalKind
@@ -49,12 +49,12 @@ STAFF_ROUTE: Final = Route(
     "GET",
     "/v1/organizations/{member}/staff",
     "listStaff",
-    "The people, devices and services of an organisation",
+    "The people, devices and services of an organization",
     staff,
     scoped(Scope.LEDGER_READ),
     answers(StaffPage),
     (
-        member("the organisation"),
+        member("the organization"),
         cursor("after", 16, "`next` of the page before"),
         number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50),
     ),

@@ -92,7 +92,7 @@ class StepDocument(Record, frozen=True):
 
 
 class VerdictDocument(Record, frozen=True):
-    """Whether the caller's organisation may dispense `item`, after block `height`.
+    """Whether the caller's organization may dispense `item`, after block `height`.
 
     It is `dispensable` if there are no `findings`; `reasons` explain those that are holds. `id`
     (the name for other routes), `lot` and `expires_ms` are according to the ledger, null if it has
@@ -171,7 +171,7 @@ class ProductDocument(Record, frozen=True):
 
 
 class PartyDocument(Record, frozen=True):
-    """The organisation that a Global Location Number belongs to."""
+    """The organization that a Global Location Number belongs to."""
 
     id: Gln
     organization: MemberId
@@ -200,7 +200,7 @@ class RecallPage(Record, frozen=True):
 
 
 class RecallProgress(Record, frozen=True):
-    """An organisation that has or had some of the recalled goods: how much is in its custody or on
+    """An organization that has or had some of the recalled goods: how much is in its custody or on
     its way there, how much it dispensed entirely, how often a patient got something (a part of a
     pack included), and what it has reported (null: nothing yet). Amounts are sums by unit; the unit
     "" counts pieces."""
@@ -243,7 +243,7 @@ class RecallProgressDocument(Record, frozen=True):
 class DispensingDocument(Record, frozen=True):
     """How much of a recalled lot an event gave to a patient, or a part of it: `pieces` with serial
     numbers, which are `items` or in them, and an `amount` without. The `tag` of the event lets only
-    the organisation that recorded it find the patient."""
+    the organization that recorded it find the patient."""
 
     lot: ItemClass
     items: tuple[Item, ...]
@@ -277,7 +277,7 @@ class VerificationPage(Record, frozen=True):
 
 
 class AttemptDocument(Record, frozen=True):
-    """A rejected transaction of an organisation, kept on the chain as evidence: `kind` is
+    """A rejected transaction of an organization, kept on the chain as evidence: `kind` is
     "rejected." followed by the action's kind, `code` the rule that it broke with `things`."""
 
     transaction: TransactionId
@@ -305,7 +305,7 @@ class SupplyAlertDocument(Record, frozen=True):
 
 
 class AlertsDocument(Record, frozen=True):
-    """`attempts` of any organisation, from block `from_height` on, oldest first; `alerts` are what
+    """`attempts` of any organization, from block `from_height` on, oldest first; `alerts` are what
     `organization` should attend to. `next` is the height at which attempts continue, null at the
     tip; `cut` is true if there are more alerts than are listed."""
 

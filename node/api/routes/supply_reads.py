@@ -89,7 +89,7 @@ async def item(call: Call) -> web.Response:
 
 
 async def verdict(call: Call) -> web.Response:
-    """Whether the caller's organisation may dispense a pack, why not, and what to do next."""
+    """Whether the caller's organization may dispense a pack, why not, and what to do next."""
     given = call.arguments
     code = scan(given["code"], year_of(int(call.api.clock() * 1_000)), "query.code")
     label = Scanned(
@@ -228,7 +228,7 @@ async def product(call: Call) -> web.Response:
 
 
 async def party(call: Call) -> web.Response:
-    """The organisation that a Global Location Number belongs to."""
+    """The organization that a Global Location Number belongs to."""
     gln: str = call.arguments["gln"]
     found = await ask(call, lambda state: items.organization_at(state, gln))
     return call.reply(PartyDocument(gln, known(found, "party", "path.gln")))
@@ -277,7 +277,7 @@ async def recall(call: Call) -> web.Response:
 
 
 async def dispensings(call: Call) -> web.Response:
-    """The events by which an organisation gave goods of a recall to patients."""
+    """The events by which an organization gave goods of a recall to patients."""
     return call.reply(await dispensings_of(call, await _organization(call)))
 
 
@@ -349,7 +349,7 @@ async def verifications(call: Call) -> web.Response:
 
 
 async def alerts(call: Call) -> web.Response:
-    """What an organisation should attend to: the caller's own, or the requested one."""
+    """What an organization should attend to: the caller's own, or the requested one."""
     first: int = call.arguments["from"]
     member = await _organization(call)
     store = call.backend.store
@@ -364,7 +364,7 @@ async def alerts(call: Call) -> web.Response:
 
 
 async def _organization(call: Call) -> str:
-    """The organisation that is asked about: by default the caller's. 404 if there is none."""
+    """The organization that is asked about: by default the caller's. 404 if there is none."""
     member: str = call.arguments["organization"] or call.authenticated.member
     entry = await ask(call, lambda state: organization(state, member))
     return known(entry, "organization", "query.organization").id

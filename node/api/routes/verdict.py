@@ -71,7 +71,7 @@ STEPS: Final[Mapping[Step, str]] = {
     "check_records": "set it aside, and check whether your site recorded that by mistake",
     "check_scanner": "correct the scanner's settings, or type the code",
     "scan_pack": "scan the square code on a single pack",
-    "request_key": "ask its manufacturer to share the product's key with your organisation",
+    "request_key": "ask its manufacturer to share the product's key with your organization",
     "ask_supplier": "set it aside, and ask your supplier why no delivery to you is recorded",
     "receive": "record the delivery as received, then scan it again",
     "unpack": "record that it was unpacked, then scan it again",

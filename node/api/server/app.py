@@ -52,7 +52,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         trusted_proxies=[ip_network(each) for each in trusted_proxies],
         cors_origins=frozenset(cors_origins),
     )
-    backend.tables.add(api.occupancy)
+    backend.tables.add(api.usage)
     api.reindex = extension.reindex if extension is not None else None
     document = openapi.describe(served, backend.version)
     api.openapi = msgspec.json.encode(document)

@@ -17,7 +17,7 @@ from chain.codec import Record
 from chain.document import to_document
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from limits.budget import FairBudget
-from limits.occupancy import Filler, Occupancy
+from limits.usage import Filler, Usage
 from node.api.auth.access import Caller, Party, Scope
 from node.api.auth.assertions import OnceOnly
 from node.api.auth.registered_keys import RegisteredKeys
@@ -107,17 +107,17 @@ class Api:
     def __post_init__(self) -> None:
         self.started_s = self.clock()
 
-    def occupancy(self) -> Iterator[Occupancy]:
+    def usage(self) -> Iterator[Usage]:
         """How full the tables are that callers can fill."""
         callers = Filler.CALLERS
-        requests = self.requests.budget.occupancy("HTTP requests", callers)
+        requests = self.requests.budget.usage("HTTP requests", callers)
         yield requests._replace(share=CALLER_REQUESTS_MAX)
-        streams = self.streams.budget.occupancy("event streams", callers)
+        streams = self.streams.budget.usage("event streams", callers)
         yield streams._replace(share=EVENT_STREAMS_CALLER_MAX)
-        yield self.body_memory.budget.occupancy("request bodies", callers)
-        yield self.assertions.budget.occupancy("used assertions", callers)
-        yield self.cosignings.occupancy()
-        yield Occupancy("tokens", Filler.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
+        yield self.body_memory.budget.usage("request bodies", callers)
+        yield self.assertions.budget.usage("used assertions", callers)
+        yield self.cosignings.usage()
+        yield Usage("tokens", Filler.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
 
     def base_url(self, request: web.Request) -> str:
         """The start of every absolute URL that the node gives out: `public_url`, else the node's

@@ -18,8 +18,8 @@ from itertools import islice
 from ssl import SSLContext
 from typing import Final, Protocol, cast
 
-from limits.occupancy import Filler, Occupancy
 from limits.table import FairTable
+from limits.usage import Filler, Usage
 from node.api.auth.access import Party
 from node.api.server.addresses import Network, forwarded_party, is_trusted, party_of
 from node.api.server.limits import (
@@ -141,14 +141,12 @@ class ConnectionLimiter:
         self._unstarted: dict[asyncio.Task[None], sockets.socket] = {}
         self._accepting: asyncio.Task[None] | None = None
 
-    def occupancy(self) -> Iterator[Occupancy]:
+    def usage(self) -> Iterator[Usage]:
         """How many slots are taken. Where there is no other slot left, whoever has the most loses
         one."""
         most, callers_max = self._anonymous_max, self._callers.entries_max
-        yield Occupancy(
-            "connections without a token", Filler.CALLERS, len(self._anonymous), most, most
-        )
-        yield Occupancy(
+        yield Usage("connections without a token", Filler.CALLERS, len(self._anonymous), most, most)
+        yield Usage(
             "connections with a token",
             Filler.CALLERS,
             len(self._callers),

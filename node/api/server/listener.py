@@ -117,7 +117,7 @@ async def serve(
         connections_max,
         app[API].trusted_proxies,
     )
-    app[API].backend.tables.add(limiter.occupancy)
+    app[API].backend.tables.add(limiter.usage)
     return Runner(web_runner, limiter, f"{scheme}://{_bracketed(host)}:{bound_port}")
 
 

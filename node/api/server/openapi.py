@@ -31,12 +31,12 @@ _DESCRIPTIONS: Final = {
     Scope.LEDGER_SUBMIT: "submit signed transactions and their attachments",
     Scope.RECORDS_READ: "records about the caller, and about patients of whom they may know",
     Scope.LEDGER_COMMON: "goods, proposals and the node's status; nothing about patients",
-    Scope.EPCIS_CAPTURE: "capture EPCIS events as the node's own organisation",
-    Scope.EPCIS_QUERY: "query the EPCIS events that the node's own organisation may read",
-    Scope.NODE_OPERATE: "read the node's status and metrics; for staff of its own organisation",
+    Scope.EPCIS_CAPTURE: "capture EPCIS events as the node's own organization",
+    Scope.EPCIS_QUERY: "query the EPCIS events that the node's own organization may read",
+    Scope.NODE_OPERATE: "read the node's status and metrics; for staff of its own organization",
 }
 _FHIR_DESCRIPTION: Final = (
-    "FHIR through the gateway, for clinicians and services of the node's own organisation; also "
+    "FHIR through the gateway, for clinicians and services of the node's own organization; also "
     "for one type of resource (system/Observation.rs)"
 )
 

@@ -114,7 +114,7 @@ def named(
 
 
 def member(description: str) -> Parameter:
-    """An organisation in the path, by its id."""
+    """An organization in the path, by its id."""
 
     def parse(text: str) -> str:
         if not _MEMBER.match(text):

@@ -18,7 +18,7 @@ from client.epcis.events import Action, Event, EventType
 from client.epcis.facts import capture_of
 from client.epcis.faults import FAULTS_MAX, InvalidDocument
 from ledger.schema.goods import EventContent
-from tests.client.epcis.event_world import (
+from tests.client.epcis.event_harness import (
     AGGREGATION,
     ASSOCIATION,
     CONTEXT,

@@ -15,7 +15,7 @@ from client import fhir_json
 from client.epcis.document import parse_document
 from client.epcis.event_hash import event_hash_id, pre_hash_string
 from client.epcis.identifiers import as_digital_link, parse_identifier
-from tests.client.epcis.event_world import (
+from tests.client.epcis.event_harness import (
     AGGREGATION,
     CONTEXT,
     EXAMPLE,

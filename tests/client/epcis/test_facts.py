@@ -22,7 +22,7 @@ from ledger.ids import device_of
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import Amount, ClassQuantity, ItemGroup, LotFacts
 from ledger.supply.events.wellformed import check_capture
-from tests.client.epcis.event_world import (
+from tests.client.epcis.event_harness import (
     AGGREGATION,
     ASSOCIATION,
     EVENTS,

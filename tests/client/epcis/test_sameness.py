@@ -6,7 +6,7 @@ import pytest
 
 from client.epcis.sameness import event_identity
 from client.fhir_json import canonical
-from tests.client.epcis.event_world import CONTEXT
+from tests.client.epcis.event_harness import CONTEXT
 
 EVENT: dict[str, Any] = {
     "@context": [CONTEXT],

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.client.epcis.event_world import (
+from tests.client.epcis.event_harness import (
     AGGREGATION,
     ASSOCIATION,
     EVENTS,

@@ -26,11 +26,11 @@ def opened(folder: Path) -> closing[SqliteDatabase]:
 
 def traces_after_erasing(folder: Path) -> set[int]:
     """Deletes half of so many rows that pages are rebalanced; returns those still to be found."""
-    chance = Random(1)
-    ids = chance.sample(range(10**6), 12_000)
+    rng = Random(1)
+    ids = rng.sample(range(10**6), 12_000)
     with opened(folder) as database:
         with database.writing() as rows:
-            sizes = chance.choices((20, 90, 300, 20_000), (100, 100, 100, 1), k=len(ids))
+            sizes = rng.choices((20, 90, 300, 20_000), (100, 100, 100, 1), k=len(ids))
             names = [(n, f"<{n:06}>" + "." * size) for n, size in zip(ids, sizes, strict=True)]
             rows.many("INSERT INTO name VALUES (?, ?)", names)
         with database.writing() as rows:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
-from tests.gateway.epcis.epcis_client import World, served
+from tests.gateway.epcis.epcis_client import Harness, served
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.conftest import nothing_unforeseen
 
@@ -19,8 +19,8 @@ def hospitals() -> Hospitals:
 
 
 @pytest.fixture
-async def world(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[World]:
+async def harness(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Harness]:
     async with served(
         hospitals, tmp_path, epcis=EpcisSettings(binding=False, hosts=("127.0.0.1",))
-    ) as world:
-        yield world
+    ) as harness:
+        yield harness

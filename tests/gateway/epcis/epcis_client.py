@@ -12,9 +12,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from client.epcis.keys import check_digit
-from tests.gateway.http.harness import Hospital, Reply, World, served
+from tests.gateway.http.harness import Harness, Hospital, Reply, served
 
-__all__ = ["Hospital", "Reply", "World", "served"]
+__all__ = ["Harness", "Hospital", "Reply", "served"]
 
 BASE = "/epcis"
 CONTEXT = "https://ref.gs1.org/standards/epcis/epcis-context.jsonld"
@@ -178,9 +178,9 @@ def bare(sent: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in sent.items() if name not in {"recordTime", "eventID"}}
 
 
-async def some(world: World) -> EpcisClient:
+async def some(harness: Harness) -> EpcisClient:
     """Three events of different kinds."""
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     await client.captured(
         event(
             1,

@@ -12,8 +12,8 @@ from gateway.epcis.service import captures, job_store, queries, subscriptions
 from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
+    Harness,
     Reply,
-    World,
     document,
     event,
     problem,
@@ -70,7 +70,7 @@ async def subscribe(client: EpcisClient, _: int) -> Reply:
     ids=["capture jobs", "named queries", "subscriptions"],
 )
 async def test_who_has_their_share_is_told_what_to_do_and_others_are_served(
-    world: World,
+    harness: Harness,
     monkeypatch: pytest.MonkeyPatch,
     limited: tuple[Any, str, int],
     add: Add,
@@ -79,26 +79,26 @@ async def test_who_has_their_share_is_told_what_to_do_and_others_are_served(
     fix: str,
 ) -> None:
     monkeypatch.setattr(*limited)
-    world.a.solo.is_ready = False  # so that no capture job ends
-    greedy, other = EpcisClient(world.a, GREEDY), EpcisClient(world.a, OTHER)
+    harness.a.solo.is_ready = False  # so that no capture job ends
+    greedy, other = EpcisClient(harness.a, GREEDY), EpcisClient(harness.a, OTHER)
     for number in range(SHARE):
         assert (await add(greedy, number)).status == created
     reply = await add(greedy, SHARE)
     found = problem(reply)
     assert (reply.status, found["code"], found["fix"]) == (*refused, fix)
     assert (await add(other, SHARE + 1)).status == created
-    world.a.solo.is_ready = True
+    harness.a.solo.is_ready = True
 
 
 async def test_finished_jobs_of_one_caller_displace_none_of_another(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(job_store, "JOBS_KEPT_MAX", LIMIT)
-    greedy, other = EpcisClient(world.a, GREEDY), EpcisClient(world.a, OTHER)
+    greedy, other = EpcisClient(harness.a, GREEDY), EpcisClient(harness.a, OTHER)
     await other.captured(event(0))
     for number in range(1, 2 * LIMIT):
         await greedy.captured(event(number))
-        world.clock.now_s += 1
+        harness.clock.now_s += 1
     assert len((await other.get("/capture")).document) == 1
     kept = (await greedy.get("/capture")).document
     assert len(kept) == LIMIT - 1
@@ -129,18 +129,18 @@ async def test_slow_receivers_of_one_caller_delay_no_delivery_to_another(
         receiving() as quick,
         served(
             hospitals, tmp_path, epcis=EpcisSettings(binding=False, hosts=("127.0.0.1",))
-        ) as world,
+        ) as harness,
     ):
         slow.answer = never
-        greedy, other = EpcisClient(world.a, GREEDY), EpcisClient(world.a, OTHER)
+        greedy, other = EpcisClient(harness.a, GREEDY), EpcisClient(harness.a, OTHER)
         await greedy.post("/queries", {"name": "all", "query": {}})
         for _ in range(2 * LIMIT):
             await subscribed(greedy, slow.url)
-        world.clock.now_s += 1
+        harness.clock.now_s += 1
         await greedy.captured(event(1))
         await until(lambda: held >= SHARE)
         await subscribed(other, quick.url)
-        world.clock.now_s += 1
+        harness.clock.now_s += 1
         await greedy.captured(event(2))
         await until(lambda: bool(quick.ids))
         assert held == SHARE

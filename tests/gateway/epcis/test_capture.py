@@ -19,7 +19,7 @@ from tests.gateway.epcis.epcis_client import (
     AS_SENT,
     PALLET,
     EpcisClient,
-    World,
+    Harness,
     bare,
     commissioned,
     document,
@@ -39,8 +39,8 @@ URN = "urn:epc:id:sgtin:9521141.001234.7"
 EXISTS = "epcisException:ResourceAlreadyExistsException"
 
 
-async def test_a_document_is_a_job_and_its_events_read_back(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_a_document_is_a_job_and_its_events_read_back(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     sent = [event(1, **{"own:note": {"own:depth": 1.50}}), event(2, bizStep="storing")]
     reply = await client.post("/capture", document(*sent))
     assert reply.status == 202
@@ -68,8 +68,8 @@ async def test_a_document_is_a_job_and_its_events_read_back(world: World) -> Non
     assert b'"own:depth":1.5}' in raw
 
 
-async def test_numbers_keep_their_digits(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_numbers_keep_their_digits(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     raw = json.dumps(document(event(1, **{"own:weight": 0}))).replace(
         '"own:weight": 0', '"own:weight": 1.500'
     )
@@ -80,8 +80,8 @@ async def test_numbers_keep_their_digits(world: World) -> None:
 
 
 async def test_all_of_it_or_nothing(hospitals: Hospitals, tmp_path: Path) -> None:
-    async with served(hospitals, tmp_path) as world:
-        client = EpcisClient(world.a)
+    async with served(hospitals, tmp_path) as harness:
+        client = EpcisClient(harness.a)
         job = await client.capture(commissioned(1), unpacking(2))
         assert (job["success"], job["running"], job["eventsCaptured"]) == (False, False, 0)
         (error,) = job["errors"]
@@ -93,8 +93,8 @@ async def test_all_of_it_or_nothing(hospitals: Hospitals, tmp_path: Path) -> Non
 
 
 async def test_as_much_of_it_as_can_be(hospitals: Hospitals, tmp_path: Path) -> None:
-    async with served(hospitals, tmp_path) as world:
-        client = EpcisClient(world.a)
+    async with served(hospitals, tmp_path) as harness:
+        client = EpcisClient(harness.a)
         sent = (unpacking(1), commissioned(2), unpacking(3))
         job = await client.capture(*sent, behaviour="proceed")
         assert (job["success"], job["eventsCaptured"]) == (False, 1)
@@ -106,16 +106,16 @@ async def test_as_much_of_it_as_can_be(hospitals: Hospitals, tmp_path: Path) -> 
 async def test_a_binding_node_says_why_one_event_is_refused(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
-    async with served(hospitals, tmp_path) as world:
-        reply = await EpcisClient(world.a).post("/events", document(unpacking(1)))
+    async with served(hospitals, tmp_path) as harness:
+        reply = await EpcisClient(harness.a).post("/events", document(unpacking(1)))
         found = problem(reply)
         assert (reply.status, found["code"]) == (422, "supply.unknown_item")
         assert found["field"].startswith("/epcisBody/eventList/0/")
         assert found["detail"]
 
 
-async def test_one_event_at_once(world: World) -> None:
-    client = EpcisClient(world.a, "clinician")
+async def test_one_event_at_once(harness: Harness) -> None:
+    client = EpcisClient(harness.a, "clinician")
     single = {"@context": document()["@context"], **event(7, epcList=[URN])}
     for _ in range(2):
         reply = await client.post("/events", single)
@@ -135,8 +135,8 @@ async def test_one_event_at_once(world: World) -> None:
     assert (two.status, problem(two)["code"]) == (400, "epcis.one_event")
 
 
-async def test_what_another_repository_answered_is_captured(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_what_another_repository_answered_is_captured(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     then = "2020-01-01T00:00:00.000Z"
     results = {
         "queryName": "theirs",
@@ -158,8 +158,8 @@ async def test_what_another_repository_answered_is_captured(world: World) -> Non
     assert found["field"] == "/epcisBody/queryResults/resultsBody/eventList/0/action"
 
 
-async def test_an_event_without_an_id_goes_by_its_hash(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_an_event_without_an_id_goes_by_its_hash(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     nameless = bare(event(1))
     (parsed,) = parse_document(json.dumps(document(nameless)).encode()).events
     for _ in range(2):
@@ -169,21 +169,21 @@ async def test_an_event_without_an_id_goes_by_its_hash(world: World) -> None:
         assert bare(found) == nameless
 
 
-async def test_the_same_event_again_is_no_second_one(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_the_same_event_again_is_no_second_one(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     await client.captured(event(1))
-    height = world.solo.store.tip().header.height  # type: ignore[union-attr]
+    height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
     await client.captured(event(1))
     respelled = event(1, epcList=["urn:epc:id:sgtin:9521141.001234.1"])
     assert (await client.capture(respelled))["success"]
     assert (await client.post("/events", document(event(1)))).status == 201
-    assert world.solo.store.tip().header.height == height  # type: ignore[union-attr]
+    assert harness.solo.store.tip().header.height == height  # type: ignore[union-attr]
     await client.captured(event(1), event(2))
     assert await client.ids("") == [event_id(1), event_id(2)]
 
 
-async def test_another_event_of_the_same_id_is_refused(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_another_event_of_the_same_id_is_refused(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     await client.captured(event(1))
     other = event(1, disposition="damaged")
     job = await client.capture(event(2), other)
@@ -197,7 +197,7 @@ async def test_another_event_of_the_same_id_is_refused(world: World) -> None:
     assert problem(reply)["type"] == EXISTS
     assert problem(reply)["detail"].endswith("the document on the chain differs")
     # A neighbour's event with that id is the neighbour's own.
-    neighbour = await EpcisClient(world.b).post("/events", document(other))
+    neighbour = await EpcisClient(harness.b).post("/events", document(other))
     assert (neighbour.status, neighbour.document["disposition"]) == (201, "damaged")
 
 
@@ -205,13 +205,13 @@ async def test_who_records_an_event_first_does_not_keep_it_from_taking_effect(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
     recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path) as world:
-        solo, session = world.solo, world.a.session
-        await world.b.stop()
+    async with served(hospitals, tmp_path) as harness:
+        solo, session = harness.solo, harness.a.session
+        await harness.b.stop()
         async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as b:
             await EpcisClient(b).captured(commissioned(1))
             for _ in range(2):
-                await EpcisClient(world.a).captured(commissioned(1))
+                await EpcisClient(harness.a).captured(commissioned(1))
             pallet = items.item(solo.store.state, parse_identifier(PALLET).text, 0)
             assert pallet is not None
             assert pallet.custody.custodian == "hospital-a"
@@ -223,14 +223,14 @@ async def test_who_records_an_event_first_does_not_keep_it_from_taking_effect(
 async def test_what_another_member_captured_is_refused_as_that(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
-    async with served(hospitals, tmp_path) as world:
-        await EpcisClient(world.a).captured(commissioned(1))
-        reply = await EpcisClient(world.b).post("/events", document(commissioned(1)))
+    async with served(hospitals, tmp_path) as harness:
+        await EpcisClient(harness.a).captured(commissioned(1))
+        reply = await EpcisClient(harness.b).post("/events", document(commissioned(1)))
         assert (reply.status, problem(reply)["code"]) == (409, "supply.captured_by_another")
 
 
-async def test_a_dispense_is_the_same_for_the_same_patient_only(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_a_dispense_is_the_same_for_the_same_patient_only(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     for patient, status in (("bed 12", 201), ("bed 12", 201), ("bed 14", 409), (None, 201)):
         headers = {} if patient is None else {"Medlock-Patient": patient}
         reply = await client.post("/events", document(event(1)), headers=headers)
@@ -238,8 +238,8 @@ async def test_a_dispense_is_the_same_for_the_same_patient_only(world: World) ->
         assert (status == 201) or "another patient" in problem(reply)["detail"]
 
 
-async def test_what_the_standard_allows_is_captured(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_what_the_standard_allows_is_captured(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     urn = "urn:epc:id:sgtin:9521141.001234.2"
     sent = [
         event(1, **{"own:truck": {"plate": "AB1"}}),
@@ -254,8 +254,8 @@ async def test_what_the_standard_allows_is_captured(world: World) -> None:
     assert (job["success"], job["eventsCaptured"]) == (True, 3), job
 
 
-async def test_a_document_that_contradicts_itself(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_a_document_that_contradicts_itself(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     twice = await client.post("/capture", document(event(1), event(1, disposition="damaged")))
     assert (twice.status, problem(twice)["code"]) == (400, "epcis.repeated_event_id")
     assert problem(twice)["field"] == "/epcisBody/eventList/1/eventID"
@@ -263,8 +263,8 @@ async def test_a_document_that_contradicts_itself(world: World) -> None:
     assert await client.ids("") == [event_id(1)]
 
 
-async def test_what_is_syntactically_wrong_captures_nothing(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_what_is_syntactically_wrong_captures_nothing(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     wrong = {name: value for name, value in event(2).items() if name != "action"}
     for path in ("/capture", "/events"):
         reply = await client.post(path, document(event(1), wrong))
@@ -291,18 +291,20 @@ async def test_what_is_syntactically_wrong_captures_nothing(world: World) -> Non
         (b" " * (4 << 20) + b" ", 413, "CaptureLimitExceededException"),
     ],
 )
-async def test_what_is_no_document(world: World, data: bytes, status: int, exception: str) -> None:
+async def test_what_is_no_document(
+    harness: Harness, data: bytes, status: int, exception: str
+) -> None:
     for path in ("/capture", "/events"):
-        reply = await EpcisClient(world.a).ask("POST", path, data=io.BytesIO(data))
+        reply = await EpcisClient(harness.a).ask("POST", path, data=io.BytesIO(data))
         assert reply.status == status, reply.body
         assert problem(reply)["type"] == f"epcisException:{exception}"
         if status == 413:
             assert "GS1-EPCIS-Capture-File-Size-Limit" in reply.headers
 
 
-async def test_what_was_sent_is_not_repeated(world: World) -> None:
+async def test_what_was_sent_is_not_repeated(harness: Harness) -> None:
     secret = "blood-of-anna"
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     for body in (
         document(event(1, action=secret)),
         document(event(1, eventID=secret)),
@@ -313,8 +315,8 @@ async def test_what_was_sent_is_not_repeated(world: World) -> None:
         assert secret.encode() not in reply.body
 
 
-async def test_other_media_types_and_headers(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_other_media_types_and_headers(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     body = json.dumps(document(event(1))).encode()
     xml = await client.ask("POST", "/capture", data=body, headers={"Content-Type": "text/xml"})
     assert (xml.status, problem(xml)["type"]) == (
@@ -339,8 +341,8 @@ async def test_other_media_types_and_headers(world: World) -> None:
         assert problem(refused)["field"] == f"header.{name.lower()}"
 
 
-async def test_too_many_events(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_too_many_events(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     many = [event(number) for number in range(EVENTS_MAX + 1)]
     reply = await client.post("/capture", document(*many))
     assert (reply.status, problem(reply)["type"]) == (
@@ -354,9 +356,9 @@ async def test_too_many_events(world: World) -> None:
     assert len(await client.ids("perPage=50")) == EVENTS_MAX + 1
 
 
-async def test_a_large_context_is_not_copied_into_every_event(world: World) -> None:
+async def test_a_large_context_is_not_copied_into_every_event(harness: Harness) -> None:
     """A request of a few mebibytes would become gigabytes in memory."""
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     sent = document(*(event(number) for number in range(20)))
     sent["@context"].append({"far": "https://example.org/" + "x" * 900_000})
     reply = await client.post("/capture", sent)
@@ -367,8 +369,8 @@ async def test_a_large_context_is_not_copied_into_every_event(world: World) -> N
 async def test_a_large_event_is_refused_with_the_limit(
     hospitals: Hospitals, tmp_path: Path, behaviour: str
 ) -> None:
-    async with served(hospitals, tmp_path) as world:
-        client = EpcisClient(world.a)
+    async with served(hospitals, tmp_path) as harness:
+        client = EpcisClient(harness.a)
         large = event(1, epcList=[f"{epc(1)}{number}" for number in range(NAMES_MAX + 1)])
         if behaviour == "proceed":
             job = await client.capture(commissioned(2), large, behaviour=behaviour)
@@ -384,11 +386,11 @@ async def test_a_large_event_is_refused_with_the_limit(
         assert found["detail"] == "at most 2,000 single items in one event"
 
 
-async def test_jobs_are_listed_for_whom_they_are(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_jobs_are_listed_for_whom_they_are(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     for number in range(5):
         await client.captured(event(number))
-        world.clock.now_s += 1
+        harness.clock.now_s += 1
     found, link = [], "/capture?perPage=2"
     pages = 0
     while link is not None:
@@ -399,7 +401,7 @@ async def test_jobs_are_listed_for_whom_they_are(world: World) -> None:
     assert (len(set(found)), pages) == (5, 3)
     created = [(await client.get(f"/capture/{each}")).document["createdAt"] for each in found]
     assert created == sorted(created, reverse=True)
-    other_caller = EpcisClient(world.a, "clinician")
+    other_caller = EpcisClient(harness.a, "clinician")
     assert (await other_caller.get("/capture")).document == []
     for name in (found[0], "0" * 32, "x", found[0].upper() + "0"):
         refused = await other_caller.get(f"/capture/{name}")
@@ -409,27 +411,27 @@ async def test_jobs_are_listed_for_whom_they_are(world: World) -> None:
         )
 
 
-async def test_a_job_waits_for_a_quorum(world: World) -> None:
-    client = EpcisClient(world.a)
-    world.a.solo.is_ready = False
+async def test_a_job_waits_for_a_quorum(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
+    harness.a.solo.is_ready = False
     reply = await client.post("/capture", document(event(1)))
     assert (await client.get(reply.headers["Location"])).document["running"]
     alone = await client.post("/events", document(event(2)))
     assert (alone.status, problem(alone)["code"]) == (503, "network.no_quorum")
     assert int(alone.headers["Retry-After"]) > 0
-    world.a.solo.is_ready = True
+    harness.a.solo.is_ready = True
     assert (await client.finished(reply.headers["Location"]))["success"]
 
 
 async def test_a_job_goes_on_after_a_restart(hospitals: Hospitals, tmp_path: Path) -> None:
     recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path, epcis=recording) as world:
-        solo, session = world.a.solo, world.a.session
-        client = EpcisClient(world.b)
-        world.b.solo.is_ready = False
+    async with served(hospitals, tmp_path, epcis=recording) as harness:
+        solo, session = harness.a.solo, harness.a.session
+        client = EpcisClient(harness.b)
+        harness.b.solo.is_ready = False
         reply = await client.post("/capture", document(event(1), event(2)))
         job = reply.headers["Location"].rpartition("/")[2]
-        await world.b.stop()
+        await harness.b.stop()
         async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as again:
             client = EpcisClient(again)
             done = await client.finished(f"/capture/{job}")
@@ -445,25 +447,25 @@ async def test_what_a_crash_left_on_the_chain_is_no_second_event(
 ) -> None:
     """The node stopped after the commit, before the job was updated."""
     recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path, epcis=recording) as world:
-        solo, session = world.a.solo, world.a.session
-        client = EpcisClient(world.b)
-        world.b.solo.is_ready = False
+    async with served(hospitals, tmp_path, epcis=recording) as harness:
+        solo, session = harness.a.solo, harness.a.session
+        client = EpcisClient(harness.b)
+        harness.b.solo.is_ready = False
         reply = await client.post("/capture", document(event(1), event(2)))
         job = reply.headers["Location"].rpartition("/")[2]
-        (unfinished,) = world.b.gateway.supply.jobs.running()
-        world.b.solo.is_ready = True
+        (unfinished,) = harness.b.gateway.supply.jobs.running()
+        harness.b.solo.is_ready = True
         assert (await client.finished(f"/capture/{job}"))["success"]
-        world.b.gateway.supply.jobs.put(unfinished)
-        await world.b.stop()
+        harness.b.gateway.supply.jobs.put(unfinished)
+        await harness.b.stop()
         async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as again:
             done = await EpcisClient(again).finished(f"/capture/{job}")
             assert (done["success"], done["eventsCaptured"]) == (True, 2)
             assert await EpcisClient(again).ids("") == [event_id(1), event_id(2)]
 
 
-async def test_every_real_document_comes_back(world: World, epcis: Path) -> None:
-    client = EpcisClient(world.a)
+async def test_every_real_document_comes_back(harness: Harness, epcis: Path) -> None:
+    client = EpcisClient(harness.a)
     sent: list[dict[str, object]] = []
     for path in sorted((epcis / "documents").iterdir()):
         reply = await client.ask("POST", "/capture", data=path.read_bytes())
@@ -487,9 +489,9 @@ async def _all(client: EpcisClient, **request: Any) -> list[dict[str, object]]:
     return found
 
 
-async def test_many_at_once(world: World) -> None:
-    """Concurrent callers of one organisation: their jobs stay separate."""
-    speakers = [EpcisClient(world.a, who) for who in ("service", "clinician", "administrator")]
+async def test_many_at_once(harness: Harness) -> None:
+    """Concurrent callers of one organization: their jobs stay separate."""
+    speakers = [EpcisClient(harness.a, who) for who in ("service", "clinician", "administrator")]
     await asyncio.gather(
         *(
             client.captured(*(event(100 * index + number) for number in range(10)))

@@ -22,7 +22,7 @@ from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from tests.gateway.epcis.epcis_client import (
     NAMESPACE,
     EpcisClient,
-    World,
+    Harness,
     encoded,
     event,
     event_id,
@@ -37,8 +37,8 @@ from tests.gateway.http.test_confidentiality import vote
 SECRET = "blood-of-anna"
 
 
-async def test_what_comes_meanwhile_is_not_on_pages_begun_before(world: World) -> None:
-    client = await some(world)
+async def test_what_comes_meanwhile_is_not_on_pages_begun_before(harness: Harness) -> None:
+    client = await some(harness)
     first = await client.get("/events?perPage=2")
     await client.captured(event(9))
     second = await client.get(next_link(first) or "")
@@ -47,27 +47,27 @@ async def test_what_comes_meanwhile_is_not_on_pages_begun_before(world: World) -
     assert len(await client.ids("")) == 4
 
 
-async def test_the_whole_consortium_reads(world: World) -> None:
-    await some(world)
-    await world.settled()
-    neighbour = EpcisClient(world.b)
+async def test_the_whole_consortium_reads(harness: Harness) -> None:
+    await some(harness)
+    await harness.settled()
+    neighbour = EpcisClient(harness.b)
     assert sorted(await neighbour.ids("")) == [event_id(1), event_id(2), event_id(3)]
     for each in ("inspecting", "packing", "storing"):
         assert events_in(await neighbour.get(f"/bizSteps/{each}/events"))
 
 
 async def test_a_suspended_member_gets_events_only_after_its_return(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await vote(world, OrganizationSuspend("hospital-b"))
-    await EpcisClient(world.a).captured(event(1))
-    await world.settled()
-    neighbour = EpcisClient(world.b)
+    await vote(harness, OrganizationSuspend("hospital-b"))
+    await EpcisClient(harness.a).captured(event(1))
+    await harness.settled()
+    neighbour = EpcisClient(harness.b)
     for path in ("/events", f"/events/{encoded(event_id(1))}", "/epcs", "/readPoints"):
         refused = await neighbour.get(path)
         assert (refused.status, refused.document.get("code")) == (403, "organization.suspended")
 
-    theirs = world.b.gateway.supply.events
+    theirs = harness.b.gateway.supply.events
     asked = AsyncMock(wraps=theirs.is_suspended)
     monkeypatch.setattr(theirs, "is_suspended", asked)
     monkeypatch.setattr(events, "RETRY_S", 0.01)
@@ -75,16 +75,16 @@ async def test_a_suspended_member_gets_events_only_after_its_return(
         subscriber = tasks.create_task(theirs.news(b"caller", Query(()), 0, 1, 10))
         await soon(lambda: subscriber.done() or asked.await_count > 1)
         assert not subscriber.done()
-        await vote(world, OrganizationReinstate("hospital-b"))
+        await vote(harness, OrganizationReinstate("hospital-b"))
     assert len(subscriber.result().events) == 1
     assert await neighbour.ids("") == [event_id(1)]
 
 
 async def test_what_differs_from_the_ledger_is_flagged(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Hospital A's transaction states another business step than its document."""
-    gateway = world.a.gateway
+    gateway = harness.a.gateway
     (parsed,) = parse_document(_document(event(1))).events
     place = Destination(gateway.submitter.owner, event_category())
 
@@ -97,9 +97,9 @@ async def test_what_differs_from_the_ledger_is_flagged(
         add_event(draft.builder, told, draft.key(place))
 
     await gateway.writer.write([place], compose)
-    await EpcisClient(world.a).captured(event(2))
-    await world.settled()
-    for there in (world.a, world.b):
+    await EpcisClient(harness.a).captured(event(2))
+    await harness.settled()
+    for there in (harness.a, harness.b):
         reply = await EpcisClient(there).get("/events")
         assert len(events_in(reply)) == 2
         assert reply.document["medlock:differsFromLedger"] == [event_id(1)]
@@ -109,8 +109,8 @@ async def test_what_differs_from_the_ledger_is_flagged(
     assert "contradicts the ledger" in caplog.text
 
 
-async def test_lists_speak_with_the_prefixes_of_the_client(world: World) -> None:
-    client, step = EpcisClient(world.a), f"{NAMESPACE}steps/weighing"
+async def test_lists_speak_with_the_prefixes_of_the_client(harness: Harness) -> None:
+    client, step = EpcisClient(harness.a), f"{NAMESPACE}steps/weighing"
     await client.captured(event(1, bizStep=step), event(2, bizStep="own:steps/weighing"))
     assert members_in(await client.get("/bizSteps?perPage=100")) == sorted({*BIZ_STEPS.words, step})
     declared = {
@@ -123,9 +123,9 @@ async def test_lists_speak_with_the_prefixes_of_the_client(world: World) -> None
     assert [each["eventID"] for each in events_in(found)] == [event_id(1), event_id(2)]
 
 
-async def test_a_digital_link_stays_the_one_that_it_is(world: World) -> None:
+async def test_a_digital_link_stays_the_one_that_it_is(harness: Harness) -> None:
     client, pack = (
-        EpcisClient(world.a),
+        EpcisClient(harness.a),
         "https://shop.example.org/01/09521141012345/21/7?linkType=all",
     )
     await client.captured(event(1, epcList=[pack]))
@@ -139,8 +139,8 @@ def _document(each: Any) -> bytes:
     return json.dumps({"@context": context, **each}, sort_keys=True).encode()
 
 
-async def test_nothing_of_an_event_is_in_clear_on_disk(world: World, tmp_path: Path) -> None:
-    client = EpcisClient(world.a)
+async def test_nothing_of_an_event_is_in_clear_on_disk(harness: Harness, tmp_path: Path) -> None:
+    client = EpcisClient(harness.a)
     await client.captured(event(1, **{"own:note": SECRET}))
     query = {"name": "mine", "query": {"EQ_bizStep": ["urn:own:secret-step"]}}
     assert (await client.post("/queries", query)).status == 201

@@ -11,7 +11,7 @@ from gateway.epcis.http.routes import EPCIS_ROUTES
 from node.api.routes.supply_routes import SUPPLY_ROUTES
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
-    World,
+    Harness,
     document,
     encoded,
     epc,
@@ -42,8 +42,8 @@ VALUES = {
 
 
 @pytest.mark.slow
-async def test_no_route_about_goods_tells_to_whom_they_were_given(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_no_route_about_goods_tells_to_whom_they_were_given(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     for number in (1, 2):
         given = event(
             number,
@@ -62,7 +62,7 @@ async def test_no_route_about_goods_tells_to_whom_they_were_given(world: World) 
         if route.method != "GET":
             continue
         path = PLACED.sub(lambda found: encoded(VALUES[found[1]]), route.path)
-        for hospital in (world.a, world.b):
+        for hospital in (harness.a, harness.b):
             for who in hospital.staff:
                 url = hospital.runner.url + path
                 reply = await EpcisClient(hospital, who).get(url)

@@ -25,31 +25,31 @@ STEPS = ("shipping", "receiving", "storing", "urn:own:step:weighing")
 PLACES = ("urn:epc:id:sgln:9521141.00001.0", "urn:epc:id:sgln:9521141.00001.A7")
 
 
-def some_event(chance: random.Random, index: int) -> dict[str, Any]:
+def some_event(rng: random.Random, index: int) -> dict[str, Any]:
     more: dict[str, Any] = {
-        "bizStep": chance.choice(STEPS),
-        "readPoint": {"id": chance.choice(PLACES)},
+        "bizStep": rng.choice(STEPS),
+        "readPoint": {"id": rng.choice(PLACES)},
         "epcList": [
-            f"urn:epc:id:sgtin:9521141.00123{chance.randrange(3)}.{chance.randrange(9)}"
-            for _ in range(chance.randrange(1, 4))
+            f"urn:epc:id:sgtin:9521141.00123{rng.randrange(3)}.{rng.randrange(9)}"
+            for _ in range(rng.randrange(1, 4))
         ],
         "quantityList": [
             {
-                "epcClass": f"urn:epc:class:lgtin:9521141.001234.L{chance.randrange(3)}",
-                "quantity": chance.randrange(5),
+                "epcClass": f"urn:epc:class:lgtin:9521141.001234.L{rng.randrange(3)}",
+                "quantity": rng.randrange(5),
                 "uom": "KGM",
             }
         ],
-        "own:note": {"own:depth": chance.randrange(4)},
+        "own:note": {"own:depth": rng.randrange(4)},
         "@context": [{"own": NAMESPACE}],
     }
-    if chance.random() < 0.5:
-        more["disposition"] = chance.choice(("damaged", "in_transit"))
-    if chance.random() < 0.2:
+    if rng.random() < 0.5:
+        more["disposition"] = rng.choice(("damaged", "in_transit"))
+    if rng.random() < 0.2:
         more["errorDeclaration"] = {"declarationTime": "2023-11-14T12:00:00Z"}
-    if chance.random() < 0.5:
+    if rng.random() < 0.5:
         more["sensorElementList"] = [
-            {"sensorReport": [{"type": "Temperature", "value": chance.randrange(9), "uom": "CEL"}]}
+            {"sensorReport": [{"type": "Temperature", "value": rng.randrange(9), "uom": "CEL"}]}
         ]
     return event(index % 600, **more)
 
@@ -88,8 +88,8 @@ def test_candidates_and_a_look_are_a_search(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By every plan, in every order, with equal times, and page by page."""
-    chance, index, bound = random.Random(1), EventIndex(database), 190
-    events = {n: _as_read(some_event(chance, chance.randrange(40) * 15)) for n in range(1, 200, 2)}
+    rng, index, bound = random.Random(1), EventIndex(database), 190
+    events = {n: _as_read(some_event(rng, rng.randrange(40) * 15)) for n in range(1, 200, 2)}
     facets = {n: facets_of(each) for n, each in events.items()}
     listings = [_listing(index, *each) for each in events.items()]
     index.add(listings)

@@ -22,8 +22,8 @@ from ledger.state import decoded
 from storage.errors import AttachmentMissing
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
+    Harness,
     Receiver,
-    World,
     document,
     event,
     event_id,
@@ -39,31 +39,31 @@ THREE = [event_id(1), event_id(2), event_id(3)]
 
 
 @pytest.fixture
-async def world(
+async def harness(
     hospitals: Hospitals, tmp_path: Path, engine: str, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
+) -> AsyncIterator[Harness]:
     for module, name in ((indexing, "RETRY_S"), (events, "RETRY_S"), (supply, "RETRY_S_MAX")):
         monkeypatch.setattr(module, name, 0.01)
-    async with served(hospitals, tmp_path, epcis=SETTINGS, engine=engine) as world:
-        yield world
+    async with served(hospitals, tmp_path, epcis=SETTINGS, engine=engine) as harness:
+        yield harness
 
 
-def restarted(world: World, path: Path) -> AbstractAsyncContextManager[Hospital]:
-    session, engine = world.b.session, world.b.gateway.database.engine
+def restarted(harness: Harness, path: Path) -> AbstractAsyncContextManager[Hospital]:
+    session, engine = harness.b.session, harness.b.gateway.database.engine
     return hospital(
-        world.hospitals, path, world.solo, "hospital-b", session, SETTINGS, engine=engine
+        harness.hospitals, path, harness.solo, "hospital-b", session, SETTINGS, engine=engine
     )
 
 
-def entry(world: World, number: int) -> EventEntry:
-    found = decoded(world.solo.store.state).read(event_key(number), EVENT)
+def entry(harness: Harness, number: int) -> EventEntry:
+    found = decoded(harness.solo.store.state).read(event_key(number), EVENT)
     assert found is not None
     return found
 
 
-def hide(world: World, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
+def hide(harness: Harness, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
     """As if an attachment were not fetched yet; returns what counts the attempts to read it."""
-    store = world.solo.attachments
+    store = harness.solo.attachments
     has, read, missing = store.has, store.read, Mock(side_effect=AttachmentMissing(digest))
     patch.setattr(store, "has", lambda each: each != digest and has(each))
     patch.setattr(store, "read", lambda each: missing() if each == digest else read(each))
@@ -71,24 +71,24 @@ def hide(world: World, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
 
 
 async def test_a_start_opens_no_event_unless_the_database_is_lost(
-    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await EpcisClient(world.a).captured(*map(stored, (1, 2, 3)))
-    await world.settled()
-    await world.b.stop()
+    await EpcisClient(harness.a).captured(*map(stored, (1, 2, 3)))
+    await harness.settled()
+    await harness.b.stop()
     compared = Mock(return_value=False)
     monkeypatch.setattr(supply.Supply, "_differs", compared)
     for opened in (0, 3):
-        async with restarted(world, tmp_path) as world.b:
-            await world.settled()
-            assert await EpcisClient(world.b).ids("EQ_bizStep=storing") == THREE
-            assert world.b.gateway.supply.document()["events"] == 3
+        async with restarted(harness, tmp_path) as harness.b:
+            await harness.settled()
+            assert await EpcisClient(harness.b).ids("EQ_bizStep=storing") == THREE
+            assert harness.b.gateway.supply.document()["events"] == 3
             assert compared.call_count == opened
         shutil.rmtree(tmp_path / "hospital-b" / "gateway")
 
 
 async def test_an_unconfirmed_delivery_is_repeated_after_a_restart_and_a_rebuild(
-    world: World, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(events, "LOOKED_AT_MAX", 2)
     tried = asyncio.Event()
@@ -98,17 +98,17 @@ async def test_an_unconfirmed_delivery_is_repeated_after_a_restart_and_a_rebuild
         return web.Response(status=500)
 
     receiver.answer = fail
-    await subscribed(EpcisClient(world.b), receiver)
-    await EpcisClient(world.a).captured(stored(1), event(7), event(8), event(9), stored(2))
+    await subscribed(EpcisClient(harness.b), receiver)
+    await EpcisClient(harness.a).captured(stored(1), event(7), event(8), event(9), stored(2))
     await until(tried.is_set)
-    await world.b.stop()
-    await EpcisClient(world.a).captured(stored(3))
-    async with restarted(world, tmp_path) as world.b:
-        await world.settled()
-        with world.b.gateway.database.writing() as rows:
+    await harness.b.stop()
+    await EpcisClient(harness.a).captured(stored(3))
+    async with restarted(harness, tmp_path) as harness.b:
+        await harness.settled()
+        with harness.b.gateway.database.writing() as rows:
             rows.run("DELETE FROM event_term WHERE number > 2")
-        reindex = world.b.runner.url + "/v1/gateway/reindex"
-        assert (await world.b.ask("POST", reindex, who="administrator")).document["events"] == 6
+        reindex = harness.b.runner.url + "/v1/gateway/reindex"
+        assert (await harness.b.ask("POST", reindex, who="administrator")).document["events"] == 6
         receiver.answer = None
         await until(lambda: event_id(3) in receiver.ids)
     assert receiver.ids == THREE
@@ -116,35 +116,35 @@ async def test_an_unconfirmed_delivery_is_repeated_after_a_restart_and_a_rebuild
 
 @pytest.mark.parametrize("late", ["document", "key"])
 async def test_subscribers_wait_for_an_event_that_is_fetched_late(
-    world: World, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, late: str
+    harness: Harness, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, late: str
 ) -> None:
-    await subscribed(EpcisClient(world.b), receiver)
-    await world.b.stop()
-    await EpcisClient(world.a).captured(stored(1))
-    name = document_name(entry(world, 1))
+    await subscribed(EpcisClient(harness.b), receiver)
+    await harness.b.stop()
+    await EpcisClient(harness.a).captured(stored(1))
+    name = document_name(entry(harness, 1))
     place = name.owner, name.category, name.author, name.epoch
-    epoch = patient_queries.epoch(world.solo.store.state, *place)
+    epoch = patient_queries.epoch(harness.solo.store.state, *place)
     assert epoch is not None
     with monkeypatch.context() as patch:
-        hide(world, patch, epoch.seals if late == "key" else entry(world, 1).content.ciphertext)
-        async with restarted(world, tmp_path) as world.b:
-            await EpcisClient(world.b).captured(stored(2), stored(3))
-            await world.settled()
-            assert await EpcisClient(world.b).ids("") == THREE[1:]
-            assert world.b.gateway.supply.document()["awaited_event"] == 1
-    async with restarted(world, tmp_path):
+        hide(harness, patch, epoch.seals if late == "key" else entry(harness, 1).content.ciphertext)
+        async with restarted(harness, tmp_path) as harness.b:
+            await EpcisClient(harness.b).captured(stored(2), stored(3))
+            await harness.settled()
+            assert await EpcisClient(harness.b).ids("") == THREE[1:]
+            assert harness.b.gateway.supply.document()["awaited_event"] == 1
+    async with restarted(harness, tmp_path):
         await until(lambda: len(receiver.ids) >= 3)
     assert receiver.ids == THREE
 
 
 async def test_subscribers_wait_for_a_document_that_was_lost_after_indexing(
-    world: World, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     await client.captured(*map(stored, (1, 2, 3)))
-    await world.settled()
+    await harness.settled()
     with monkeypatch.context() as patch:
-        missed = hide(world, patch, entry(world, 2).content.ciphertext)
+        missed = hide(harness, patch, entry(harness, 2).content.ciphertext)
         await subscribed(client, receiver, initialRecordTime="2000-01-01T00:00:00Z")
         await until(lambda: missed.called)
     await until(lambda: event_id(3) in receiver.ids)
@@ -152,17 +152,17 @@ async def test_subscribers_wait_for_a_document_that_was_lost_after_indexing(
 
 
 async def test_an_outage_of_the_database_is_a_503_and_loses_nothing(
-    world: World, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client, gateway = EpcisClient(world.b), world.b.gateway
+    client, gateway = EpcisClient(harness.b), harness.b.gateway
     subscription = await subscribed(client, receiver)
-    world.b.solo.is_ready = False
+    harness.b.solo.is_ready = False
     job = (await client.post("/capture", document(stored(3)))).headers["Location"]
-    before = list(gateway.supply.occupancy())
+    before = list(gateway.supply.usage())
     with monkeypatch.context() as patch:
         patch.setattr(gateway.database, "_begin", down)
-        await EpcisClient(world.a).captured(stored(1), stored(2))
-        world.b.solo.is_ready = True
+        await EpcisClient(harness.a).captured(stored(1), stored(2))
+        harness.b.solo.is_ready = True
         for reply in (
             *[await client.get(each) for each in ("/events", "/epcs", "/bizSteps", job)],
             *[await client.post(each, document(stored(9))) for each in ("/capture", "/events")],
@@ -174,7 +174,7 @@ async def test_an_outage_of_the_database_is_a_503_and_loses_nothing(
             await client.delete("/queries/stored"),
         ):
             assert (reply.status, problem(reply)["code"]) == (503, "database.unreachable")
-        assert list(gateway.supply.occupancy()) == before
+        assert list(gateway.supply.usage()) == before
     assert (await client.finished(job))["success"]
     await until(lambda: len(receiver.ids) >= 3)
     assert receiver.ids == await client.ids("") == THREE
@@ -185,10 +185,10 @@ def down(**_: Any) -> None:
 
 
 async def test_the_time_limit_stops_queries_but_no_capture_or_delivery(
-    world: World, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(event_index, "QUERY_S_MAX", 0)
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     await subscribed(client, receiver)
     await client.captured(stored(1))
     for path in ("/events", "/bizSteps", "/epcs"):
@@ -198,38 +198,38 @@ async def test_the_time_limit_stops_queries_but_no_capture_or_delivery(
 
 
 async def test_an_event_that_cannot_be_indexed_stops_no_other(
-    world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def differs(raw: bytes, *_: Any) -> bool:
         if event_id(9).encode() in raw:
             raise OverflowError
         return False
 
-    indexer = world.b.gateway.supply.indexer
+    indexer = harness.b.gateway.supply.indexer
     monkeypatch.setattr(indexer, "_differs", differs)
     monkeypatch.setattr(indexing, "TERMS_MAX", 20)
-    await EpcisClient(world.a).captured(*map(event, (1, 9, 2, 3)))
-    await world.settled()
-    assert await EpcisClient(world.b).ids("") == THREE
+    await EpcisClient(harness.a).captured(*map(event, (1, 9, 2, 3)))
+    await harness.settled()
+    assert await EpcisClient(harness.b).ids("") == THREE
     assert indexer.progress == (4, 4, 3)
     assert "event 2 is not indexed: OverflowError" in caplog.text
 
 
 async def test_patients_leave_no_trace_in_the_index_or_in_finished_jobs(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client, there = EpcisClient(world.a), world.a.gateway.supply
+    client, there = EpcisClient(harness.a), harness.a.gateway.supply
     added = Mock(wraps=there.index.add)
     monkeypatch.setattr(there.index, "add", added)
-    await world.liz()
-    await world.settled()
+    await harness.liz()
+    await harness.settled()
     assert not added.called, "blocks without events cost no write"
     given = event(1, bizStep="dispensing", disposition="dispensed")
     reply = await client.post("/capture", document(given), headers={"Medlock-Patient": "Liz Conn"})
     assert (await client.finished(reply.headers["Location"]))["success"]
-    (job,) = there.jobs.page(world.a.staff["service"].principal, None, 9)
+    (job,) = there.jobs.page(harness.a.staff["service"].principal, None, 9)
     assert not job.to_do
     assert b"Liz Conn" not in JOB.encode(job)
-    with world.a.gateway.database.reading() as rows:
+    with harness.a.gateway.database.reading() as rows:
         keys = {key for (key,) in rows.all("SELECT key FROM event_term")}
     assert keys == there.index.listing(1, given, 0, 0, differs=False).keys

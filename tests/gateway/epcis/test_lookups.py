@@ -35,8 +35,8 @@ async def client(
 ) -> AsyncIterator[EpcisClient]:
     """Hospital A with these events, for tests that only read."""
     recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path_factory.mktemp("shelves"), epcis=recording) as world:
-        yield await some(world)
+    async with served(hospitals, tmp_path_factory.mktemp("shelves"), epcis=recording) as harness:
+        yield await some(harness)
 
 
 @pytest.mark.parametrize(

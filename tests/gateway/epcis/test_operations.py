@@ -11,8 +11,8 @@ import pytest
 from gateway.epcis.http.routes import EPCIS_ROUTES
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
+    Harness,
     Reply,
-    World,
     document,
     encoded,
     epc,
@@ -305,8 +305,8 @@ class OperationRunner:
 @pytest.mark.parametrize(
     "media_type", ["application/json", "application/ld+json", "application/json; charset=utf-8"]
 )
-async def test_every_operation_of_the_standard(world: World, media_type: str) -> None:
-    runner = OperationRunner(EpcisClient(world.a), media_type)
+async def test_every_operation_of_the_standard(harness: Harness, media_type: str) -> None:
+    runner = OperationRunner(EpcisClient(harness.a), media_type)
     for operation in OPERATIONS:
         await runner.do(operation)
     for operation in (*DISCOVERY, *ENDS):
@@ -410,8 +410,8 @@ REFUSALS = (
 )
 
 
-async def test_every_refusal_of_the_standard(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_every_refusal_of_the_standard(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     await client.capture(*TWO["epcisBody"]["eventList"])
     assert (await client.post("/queries", NEW)).status == 201
     for each in REFUSALS:

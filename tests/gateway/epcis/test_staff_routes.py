@@ -36,11 +36,11 @@ async def deliver(market: Market) -> None:
 
 async def recall(market: Market) -> None:
     """The note is sealed to hospital B only."""
-    world = market.world
-    builder = world.builder(world.a.staff["administrator"])
-    note = builder.note("Glass", builder.sender.author, (world.b.gateway.submitter.recipient,))
+    harness = market.harness
+    builder = harness.builder(harness.a.staff["administrator"])
+    note = builder.note("Glass", builder.sender.author, (harness.b.gateway.submitter.recipient,))
     builder.add(RecallOpen(RECALL, (f"01/{PRODUCT}",), False, "I", note))
-    await world.finish(builder)
+    await harness.finish(builder)
 
 
 async def ask(client: EpcisClient, path: str, who: str = "clinician", **more: Any) -> Reply:
@@ -50,7 +50,7 @@ async def ask(client: EpcisClient, path: str, who: str = "clinician", **more: An
 
 def with_a_visitor(market: Market) -> None:
     """A clinician of a third member signs in at hospital B."""
-    there = market.world.b
+    there = market.harness.b
     there.staff = {**there.staff, "visitor": market.third.hospital.staff["clinician"]}
 
 
@@ -112,7 +112,7 @@ async def test_only_those_who_may_search_patients_find_them(
 
     (match,) = (await ask(market.b, path, body=body)).document["matches"]
     assert match["patient"] == PATIENT
-    assert f"{market.world.b.staff['clinician'].principal.hex()} searched" in caplog.text
+    assert f"{market.harness.b.staff['clinician'].principal.hex()} searched" in caplog.text
     assert "CANARY" not in caplog.text
     (match,) = (await ask(market.b, path, body={"patients": ["bed 1"]})).document["matches"]
     assert (match["patient"], match["readable"]) == (None, True)

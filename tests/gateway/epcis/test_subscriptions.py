@@ -19,8 +19,8 @@ from gateway.epcis.service.stored_queries import SUBSCRIPTION
 from gateway.epcis.service.supply import SUBSCRIPTIONS_SHELF, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
+    Harness,
     Receiver,
-    World,
     event,
     event_id,
     events_in,
@@ -67,8 +67,8 @@ async def subscribed(client: EpcisClient, receiver: Receiver, **more: Any) -> st
 # Named queries.
 
 
-async def test_a_query_has_a_name(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_a_query_has_a_name(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     await client.captured(stored(1), event(2), stored(3))
     reply = await client.post("/queries", STORED)
     assert (reply.status, reply.headers["Location"]) == (201, f"{client.base}/queries/stored")
@@ -116,14 +116,14 @@ async def test_a_query_has_a_name(world: World) -> None:
         {"name": "x", "query": {}, "more": 1},
     ],
 )
-async def test_what_is_no_query(world: World, body: Any) -> None:
-    reply = await EpcisClient(world.a).post("/queries", body)
+async def test_what_is_no_query(harness: Harness, body: Any) -> None:
+    reply = await EpcisClient(harness.a).post("/queries", body)
     assert reply.status == 400
     assert problem(reply)["field"]
 
 
-async def test_only_its_maker_or_an_operator_deletes_a_query(world: World) -> None:
-    clinician, service = EpcisClient(world.a, "clinician"), EpcisClient(world.a, "service")
+async def test_only_its_maker_or_an_operator_deletes_a_query(harness: Harness) -> None:
+    clinician, service = EpcisClient(harness.a, "clinician"), EpcisClient(harness.a, "service")
     await service.post("/queries", STORED)
     refused = await clinician.delete("/queries/stored")
     assert (refused.status, problem(refused)["type"]) == (403, "epcisException:SecurityException")
@@ -137,12 +137,12 @@ async def test_only_its_maker_or_an_operator_deletes_a_query(world: World) -> No
 # Webhooks.
 
 
-async def test_a_webhook_is_told_what_comes(world: World, receiver: Receiver) -> None:
-    client = EpcisClient(world.a)
+async def test_a_webhook_is_told_what_comes(harness: Harness, receiver: Receiver) -> None:
+    client = EpcisClient(harness.a)
     await client.captured(stored(1))
-    await world.settled()
+    await harness.settled()
     location = await subscribed(client, receiver, signatureToken=TOKEN)
-    world.clock.now_s += 1
+    harness.clock.now_s += 1
     await client.captured(event(2), stored(3))
     await client.captured(stored(4))
     await until(lambda: len(receiver.ids) == 2)
@@ -163,7 +163,7 @@ async def test_a_webhook_is_told_what_comes(world: World, receiver: Receiver) ->
     assert (await client.delete(location)).status == 204
     assert (await client.get(location)).status == 404
     await client.captured(stored(5))
-    await world.settled()
+    await harness.settled()
     assert receiver.ids == [event_id(3), event_id(4)]
 
 
@@ -176,9 +176,9 @@ async def test_a_webhook_is_told_what_comes(world: World, receiver: Receiver) ->
     ],
 )
 async def test_a_webhook_is_told_in_the_form_that_it_wants(
-    world: World, receiver: Receiver, asked: str | None, said: str, pack: str
+    harness: Harness, receiver: Receiver, asked: str | None, said: str, pack: str
 ) -> None:
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     reply = await client.post(
         "/queries/stored/subscriptions",
@@ -187,7 +187,7 @@ async def test_a_webhook_is_told_in_the_form_that_it_wants(
     )
     assert reply.document["epcFormat"] == said
     assert "lastNotifiedAt" not in reply.document
-    world.clock.now_s += 1
+    harness.clock.now_s += 1
     await client.captured(event(3, bizStep="storing", epcList=[URN]))
     await until(lambda: len(receiver.received) == 1)
     results = receiver.documents[0]["epcisBody"]["queryResults"]
@@ -206,24 +206,24 @@ async def test_a_webhook_is_told_in_the_form_that_it_wants(
 
 
 async def test_what_was_recorded_before_where_it_is_wanted(
-    world: World, receiver: Receiver
+    harness: Harness, receiver: Receiver
 ) -> None:
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     await client.captured(stored(1))
-    await world.settled()
+    await harness.settled()
     await subscribed(client, receiver, initialRecordTime="2020-01-01T00:00:00Z")
     await until(lambda: receiver.ids == [event_id(1)])
 
 
-async def test_a_receiver_that_cannot_is_tried_again(world: World, receiver: Receiver) -> None:
-    client = EpcisClient(world.a)
+async def test_a_receiver_that_cannot_is_tried_again(harness: Harness, receiver: Receiver) -> None:
+    client = EpcisClient(harness.a)
     location = await subscribed(client, receiver)
 
     async def broken(_: web.Request) -> web.StreamResponse:
         return web.Response(status=500)
 
     receiver.answer = broken
-    world.clock.now_s += 1
+    harness.clock.now_s += 1
     await client.captured(stored(1))
 
     async def trouble() -> Any:
@@ -242,8 +242,8 @@ async def test_a_receiver_that_cannot_is_tried_again(world: World, receiver: Rec
     assert "deliveryError" not in (await client.get(location)).document
 
 
-async def test_no_redirect_is_followed(world: World, receiver: Receiver) -> None:
-    client = EpcisClient(world.a)
+async def test_no_redirect_is_followed(harness: Harness, receiver: Receiver) -> None:
+    client = EpcisClient(harness.a)
     location = await subscribed(client, receiver)
     led: list[str] = []
 
@@ -252,7 +252,7 @@ async def test_no_redirect_is_followed(world: World, receiver: Receiver) -> None
         raise web.HTTPTemporaryRedirect(receiver.url + "/inside")
 
     receiver.answer = redirecting
-    world.clock.now_s += 1
+    harness.clock.now_s += 1
     await client.captured(stored(1))
     await until(lambda: len(led) > 1)
     assert set(led) == {"/hook"}
@@ -260,8 +260,8 @@ async def test_no_redirect_is_followed(world: World, receiver: Receiver) -> None
     assert found["code"] == "epcis.receiver_307"
 
 
-async def test_a_receiver_that_wants_less_at_once(world: World, receiver: Receiver) -> None:
-    client = EpcisClient(world.a)
+async def test_a_receiver_that_wants_less_at_once(harness: Harness, receiver: Receiver) -> None:
+    client = EpcisClient(harness.a)
     await subscribed(client, receiver)
     sizes: list[int] = []
 
@@ -272,24 +272,24 @@ async def test_a_receiver_that_wants_less_at_once(world: World, receiver: Receiv
         return web.Response(status=413 if len(events) > 1 else 200)
 
     receiver.answer = choosy
-    world.clock.now_s += 1
+    harness.clock.now_s += 1
     await client.captured(*(stored(number) for number in range(4)))
     await until(lambda: sizes.count(1) == 4)
     assert max(sizes) > 1
 
 
-async def test_a_schedule(world: World, receiver: Receiver) -> None:
+async def test_a_schedule(harness: Harness, receiver: Receiver) -> None:
     """Blocks have the time of the test clock, which only the test moves."""
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     await subscribed(client, receiver, stream=None, schedule={"minute": "0/10"}, reportIfEmpty=True)
-    world.clock.now_s += 1
+    harness.clock.now_s += 1
     await client.captured(stored(1))
-    await world.settled()
+    await harness.settled()
     assert receiver.received == []
-    world.clock.now_s += 600
+    harness.clock.now_s += 600
     await until(lambda: len(receiver.received) == 1)
     assert receiver.ids == [event_id(1)]
-    world.clock.now_s += 600
+    harness.clock.now_s += 600
     await until(lambda: len(receiver.received) == 2)
     assert receiver.ids == [event_id(1)]
 
@@ -303,17 +303,17 @@ async def test_a_subscription_outlives_a_restart(
     hospitals: Hospitals, tmp_path: Path, receiver: Receiver
 ) -> None:
     recording = EpcisSettings(binding=False, hosts=("127.0.0.1",))
-    async with served(hospitals, tmp_path, epcis=recording) as world:
-        solo, session = world.b.solo, world.b.session
-        location = await subscribed(EpcisClient(world.b), receiver)
-        world.clock.now_s += 1
-        await EpcisClient(world.b).captured(stored(1))
+    async with served(hospitals, tmp_path, epcis=recording) as harness:
+        solo, session = harness.b.solo, harness.b.session
+        location = await subscribed(EpcisClient(harness.b), receiver)
+        harness.clock.now_s += 1
+        await EpcisClient(harness.b).captured(stored(1))
         # Until the confirmation is stored, a restart rightly sends the event again.
-        await until(lambda: has_stored_a_delivery(world.b))
+        await until(lambda: has_stored_a_delivery(harness.b))
         assert receiver.ids == [event_id(1)]
-        await world.settled()
-        await world.b.stop()
-        await EpcisClient(world.a).captured(stored(2))
+        await harness.settled()
+        await harness.b.stop()
+        await EpcisClient(harness.a).captured(stored(2))
         async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as again:
             await until(lambda: len(receiver.ids) > 1)
             assert receiver.ids == [event_id(1), event_id(2)]
@@ -348,8 +348,8 @@ async def test_a_subscription_outlives_a_restart(
         {"secret": "x"},
     ],
 )
-async def test_what_is_no_subscription(world: World, change: dict[str, Any]) -> None:
-    client = EpcisClient(world.a)
+async def test_what_is_no_subscription(harness: Harness, change: dict[str, Any]) -> None:
+    client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     body = {"dest": "http://127.0.0.1:1/", "stream": True, **change}
     reply = await client.post(
@@ -364,8 +364,8 @@ async def test_what_is_no_subscription(world: World, change: dict[str, Any]) -> 
 async def test_only_hosts_that_the_operator_lists_are_told(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
-    async with served(hospitals, tmp_path, epcis=EpcisSettings(binding=False)) as world:
-        client = EpcisClient(world.a)
+    async with served(hospitals, tmp_path, epcis=EpcisSettings(binding=False)) as harness:
+        client = EpcisClient(harness.a)
         await client.post("/queries", STORED)
         for target in ("https://127.0.0.1/", "https://10.0.0.7/", "http://example.org/"):
             reply = await client.post(
@@ -385,11 +385,11 @@ async def listening(client: EpcisClient, query: str) -> aiohttp.ClientWebSocketR
     )
 
 
-async def test_a_web_socket_hears_what_comes(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_a_web_socket_hears_what_comes(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     await client.captured(stored(1))
-    await world.settled()
+    await harness.settled()
     async with await listening(client, "stream=true") as socket:
         await client.captured(event(2), stored(3))
         heard = json.loads((await socket.receive(timeout=10)).data)
@@ -399,11 +399,11 @@ async def test_a_web_socket_hears_what_comes(world: World) -> None:
         assert (await socket.receive(timeout=10)).type is aiohttp.WSMsgType.CLOSE
 
 
-async def test_a_web_socket_hears_what_was(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_a_web_socket_hears_what_was(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     await client.captured(stored(1))
-    await world.settled()
+    await harness.settled()
     query = "stream=true&initialRecordTime=2020-01-01T00:00:00Z"
     async with await listening(client, query) as socket:
         heard = json.loads((await socket.receive(timeout=10)).data)
@@ -421,8 +421,8 @@ async def test_a_web_socket_hears_what_was(world: World) -> None:
         "stream=true&stream=true",
     ],
 )
-async def test_a_web_socket_that_is_not_understood(world: World, query: str) -> None:
-    client = EpcisClient(world.a)
+async def test_a_web_socket_that_is_not_understood(harness: Harness, query: str) -> None:
+    client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
         await listening(client, query)

@@ -3,7 +3,7 @@
 from gateway.epcis.http.routes import EPCIS_ROUTES
 from node.api.auth.access import Scope
 from node.api.server.limits import URL_BYTES_MAX
-from tests.gateway.epcis.epcis_client import EpcisClient, World, members_in, problem
+from tests.gateway.epcis.epcis_client import EpcisClient, Harness, members_in, problem
 from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
 
 CAPTURE = {"captureEvents", "listCaptureJobs", "getCaptureJob", "captureEvent"}
@@ -59,9 +59,9 @@ def _path(pattern: str) -> str:
     ).removeprefix("/epcis")
 
 
-async def test_nobody_else_comes_in(world: World) -> None:
+async def test_nobody_else_comes_in(harness: Harness) -> None:
     for route in EPCIS_ROUTES:
-        client = EpcisClient(world.a, "auditor")
+        client = EpcisClient(harness.a, "auditor")
         unauthenticated = await client.ask(route.method, _path(route.path), who=None)
         found = problem(unauthenticated)
         assert (unauthenticated.status, found["type"]) == (401, "epcisException:SecurityException")
@@ -75,8 +75,8 @@ async def test_nobody_else_comes_in(world: World) -> None:
             assert (reply.status, problem(reply)["code"]) == (403, "auth.scope"), route.name
 
 
-async def test_options_tell_what_is_spoken(world: World) -> None:
-    client = EpcisClient(world.a, "auditor")
+async def test_options_tell_what_is_spoken(harness: Harness) -> None:
+    client = EpcisClient(harness.a, "auditor")
     for path in sorted(PATHS):
         reply = await client.ask("OPTIONS", _path(f"/epcis{path}"))
         assert reply.status == 204, path
@@ -96,8 +96,8 @@ async def test_options_tell_what_is_spoken(world: World) -> None:
             assert reply.headers["GS1-Capture-Error-Behaviour"] == "all"
 
 
-async def test_other_methods_and_bodies(world: World) -> None:
-    client = EpcisClient(world.a)
+async def test_other_methods_and_bodies(harness: Harness) -> None:
+    client = EpcisClient(harness.a)
     reply = await client.ask("PUT", "/capture")
     assert (reply.status, problem(reply)["code"]) == (405, "http.method_not_allowed")
     assert "POST" in reply.headers["Allow"]
@@ -108,23 +108,23 @@ async def test_other_methods_and_bodies(world: World) -> None:
 
 
 async def test_a_url_that_is_too_long_is_refused_in_the_words_of_its_interface(
-    world: World,
+    harness: Harness,
 ) -> None:
     long = "x" * URL_BYTES_MAX
-    client = EpcisClient(world.a)
+    client = EpcisClient(harness.a)
     reply = await client.get(f"/events?EQ_bizStep={long}")
     assert (reply.status, problem(reply)["type"]) == (414, "epcisException:URITooLongException")
-    fhir = await world.a.get(f"/Patient?name={long}")
+    fhir = await harness.a.get(f"/Patient?name={long}")
     assert (fhir.status, fhir.reason) == (414, "http.url_too_long")
-    node = await world.a.ask("GET", f"{world.a.runner.url}/openapi.json?x={long}", who=None)
+    node = await harness.a.ask("GET", f"{harness.a.runner.url}/openapi.json?x={long}", who=None)
     assert (node.status, node.document["code"]) == (414, "http.url_too_long")
     longest = await client.get(f"/events?EQ_bizStep={'x' * (URL_BYTES_MAX - 30)}")
     assert (longest.status, problem(longest)["code"]) == (400, "epcis.wrong_value")
 
 
-async def test_the_description_knows_them(world: World) -> None:
-    url = world.a.runner.url + "/openapi.json"
-    paths = (await EpcisClient(world.a).get(url, who=None)).document["paths"]
+async def test_the_description_knows_them(harness: Harness) -> None:
+    url = harness.a.runner.url + "/openapi.json"
+    paths = (await EpcisClient(harness.a).get(url, who=None)).document["paths"]
     for route in EPCIS_ROUTES:
         operation = paths[route.path][route.method.lower()]
         for status in ("400", "404", "406", "414", "422", "429", "500", "503"):

@@ -21,7 +21,7 @@ from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
-    World,
+    Harness,
     commissioned,
     document,
     encoded,
@@ -51,21 +51,21 @@ class Traders(Hospitals):
 class Market:
     """`third` is not a party to the trade between A and B."""
 
-    world: World
+    harness: Harness
     third: EpcisClient
 
     @property
     def a(self) -> EpcisClient:
-        return EpcisClient(self.world.a)
+        return EpcisClient(self.harness.a)
 
     @property
     def b(self) -> EpcisClient:
-        return EpcisClient(self.world.b)
+        return EpcisClient(self.harness.b)
 
     async def settled(self) -> None:
-        await self.world.settled()
+        await self.harness.settled()
         attended = self.third.hospital.gateway.document()
-        tip = self.world.solo.store.tip()
+        tip = self.harness.solo.store.tip()
         assert tip is not None
         events_there = self.third.hospital.gateway.supply.indexer
         number = max(
@@ -76,26 +76,26 @@ class Market:
         assert attended
 
     def entry(self, number: int) -> Any:
-        return decoded(self.world.solo.store.state).read(event_key(number), EVENT)
+        return decoded(self.harness.solo.store.state).read(event_key(number), EVENT)
 
     def item(self, name: str) -> Any:
-        return decoded(self.world.solo.store.state).read(item_key(name), ITEM)
+        return decoded(self.harness.solo.store.state).read(item_key(name), ITEM)
 
     async def hide(self) -> bytes:
         """A registers the product; returns the key for its serial numbers."""
-        service = self.world.a.staff["service"]
-        builder = self.world.builder(service)
+        service = self.harness.a.staff["service"]
+        builder = self.harness.builder(service)
         action = ProductRegister(PRODUCT, None, 0, None, True, None, None)
-        secret = builder.register_product(action, (self.world.a.gateway.submitter.recipient,))
-        await self.world.finish(builder)
+        secret = builder.register_product(action, (self.harness.a.gateway.submitter.recipient,))
+        await self.harness.finish(builder)
         return secret
 
     async def share(self, secret: bytes, member: str) -> None:
-        members = queries.members(self.world.solo.store.state)
+        members = queries.members(self.harness.solo.store.state)
         (reader,) = (each for each in members if each.id == member)
-        builder = self.world.builder(self.world.a.staff["service"])
+        builder = self.harness.builder(self.harness.a.staff["service"])
         builder.share_product(PRODUCT, secret, member, organization_recipient(reader))
-        await self.world.finish(builder)
+        await self.harness.finish(builder)
 
 
 @contextmanager
@@ -117,13 +117,13 @@ async def market(
 ) -> AsyncIterator[Market]:
     settings: EpcisSettings = request.param
     async with (
-        served(traders, tmp_path, epcis=settings) as world,
-        hospital(traders, tmp_path, world.solo, THIRD, world.a.session, settings) as there,
+        served(traders, tmp_path, epcis=settings) as harness,
+        hospital(traders, tmp_path, harness.solo, THIRD, harness.a.session, settings) as there,
     ):
-        for member, who in ((A, world.a), (B, world.b), (THIRD, there)):
+        for member, who in ((A, harness.a), (B, harness.b), (THIRD, there)):
             number = names.gln({A: "manufacturer", B: "hospital-b", THIRD: "wholesaler"}[member])
-            await world.submit(who.staff["service"], PartyRegister(number))
-        yield Market(world, EpcisClient(there))
+            await harness.submit(who.staff["service"], PartyRegister(number))
+        yield Market(harness, EpcisClient(there))
 
 
 def shipment(number: int, **more: Any) -> dict[str, Any]:
@@ -182,8 +182,8 @@ async def test_an_event_of_an_earlier_epoch_is_known_and_can_be_declared_wrong(
 ) -> None:
     await market.a.captured(commissioned(1))
     assert (await market.a.post("/events", document(shipment(2)), headers=PARTIES)).status == 201
-    new = await market.world.b.gateway.service_keys.prepare_organization_key()
-    await market.world.submit(market.world.b.staff["administrator"], OrganizationRekey(new, 0))
+    new = await market.harness.b.gateway.service_keys.prepare_organization_key()
+    await market.harness.submit(market.harness.b.staff["administrator"], OrganizationRekey(new, 0))
     wrong = shipment(2, errorDeclaration={"declarationTime": "2023-11-14T22:13:20Z"})
     with no_complaint(caplog):
         for each in (wrong, wrong, shipment(2)):
@@ -197,7 +197,7 @@ async def test_it_is_once_as_well_where_the_index_is_behind(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await market.a.captured(commissioned(1))
-    there = market.world.a.gateway.supply.index
+    there = market.harness.a.gateway.supply.index
     monkeypatch.setattr(there, "find", lambda *_, **__: [])
     for _ in range(2):
         reply = await market.a.post("/events", document(shipment(2)), headers=PARTIES)
@@ -287,10 +287,10 @@ async def test_a_key_that_was_shared_wrongly_is_as_good_as_none(
 ) -> None:
     secret = await market.hide()
     await market.a.captured(commissioning())
-    builder = market.world.builder(market.world.a.staff["service"])
+    builder = market.harness.builder(market.harness.a.staff["service"])
     third = market.third.hospital.gateway.submitter.recipient
     builder.share_product(PRODUCT, secret, B, third)
-    await market.world.finish(builder)
+    await market.harness.finish(builder)
     sent = events.receiving("hospital-b", [PACK], AT_MS)
     reply = await market.b.post("/events", events.document([sent], AT_MS))
     assert problem(reply)["code"] == "product.key_not_shared"

@@ -164,7 +164,7 @@ def test_a_resource_about_two_patients_is_refused() -> None:
     ]
 
 
-def test_what_is_shared_belongs_to_the_organisation() -> None:
+def test_what_is_shared_belongs_to_the_organization() -> None:
     request = bundle(
         post(patient(), PATIENT),
         post({"resourceType": "Organization", "name": "x"}, ifNoneExist="identifier=a"),

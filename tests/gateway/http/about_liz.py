@@ -3,7 +3,7 @@
 from typing import Any
 
 LIZ = {"reference": "urn:uuid:00000000-0000-4000-8000-000000000000"}
-"""The first resource of the bundle, as in `http_world.transaction`."""
+"""The first resource of the bundle, as in `http_harness.transaction`."""
 _SAID = {"text": "x"}
 _CLAIM = {
     "status": "active",

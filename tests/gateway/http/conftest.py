@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import World, served
+from tests.gateway.http.harness import Harness, served
 
 
 @pytest.fixture(scope="session")
@@ -15,9 +15,9 @@ def hospitals() -> Hospitals:
 
 
 @pytest.fixture
-async def world(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[World]:
-    async with served(hospitals, tmp_path) as world:
-        yield world
+async def harness(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Harness]:
+    async with served(hospitals, tmp_path) as harness:
+        yield harness
 
 
 @pytest.fixture(autouse=True)

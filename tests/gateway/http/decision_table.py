@@ -9,7 +9,7 @@ from ledger.access.decision import Actor, Decision
 from ledger.schema.consent import AccessedContent, AccessEntry
 from ledger.schema.fields import Purpose
 from tests.gateway.http.about_liz import resources
-from tests.gateway.http.harness import Hospital, World, transaction
+from tests.gateway.http.harness import Harness, Hospital, transaction
 
 MARK = "CANARYxx"
 """In each record. Also valid base64, for a Binary."""
@@ -33,14 +33,14 @@ class Person:
 class Table:
     """Liz's records at hospital A. She lets hospital B do research, and one clinician of A not."""
 
-    world: World
+    harness: Harness
     liz: bytes
     people: list[Person]
     seen: bytes = b""
 
     def new_accesses(self) -> list[AccessEntry]:
         """Those since the last call."""
-        state = self.world.solo.store.state
+        state = self.harness.solo.store.state
         found = patient_queries.accesses_of(state, self.liz, 10_000, self.seen)
         if found:
             self.seen = found[-1][0]
@@ -48,11 +48,11 @@ class Table:
 
     def decision(self, person: Person, record: bytes, purpose: Purpose) -> Decision:
         """The ledger's."""
-        state, wallet = self.world.solo.store.state, person.wallet
+        state, wallet = self.harness.solo.store.state, person.wallet
         target = patient_queries.target(state, record)
         assert target is not None
         actor = Actor(wallet.principal, wallet.organization)
-        at_ms = self.world.a.gateway.submitter.next_block_ms()
+        at_ms = self.harness.a.gateway.submitter.next_block_ms()
         return patient_queries.decision(state, actor, target, purpose, at_ms)
 
     def is_permitted(self, person: Person, record: bytes, purpose: Purpose) -> bool:
@@ -65,7 +65,7 @@ class Table:
         decision = self.decision(person, record, purpose)
         entry = (person.wallet.principal, purpose, decision.basis, decision.cited)
         assert {(each.actor, each.purpose, each.basis, each.cited) for each in found} <= {entry}
-        target = patient_queries.target(self.world.solo.store.state, record)
+        target = patient_queries.target(self.harness.solo.store.state, record)
         assert target is not None
         whole = AccessedContent(target.category, target.author)
         covers = [record in (each.records or (record,)) for each in found if whole in each.contents]
@@ -73,20 +73,20 @@ class Table:
         return bool(found)
 
 
-async def decision_table(world: World) -> Table:
+async def decision_table(harness: Harness) -> Table:
     """Registers Liz with a record of each type."""
-    reply = await world.a.post("", transaction(*resources(MARK)))
+    reply = await harness.a.post("", transaction(*resources(MARK)))
     assert reply.status == 200, reply.body
     liz = bytes.fromhex(reply.document["entry"][0]["response"]["location"].split("/")[1][:32])
-    wallet = world.wallet(liz)
-    await world.grant(wallet, purposes=("HRESCH",))
-    builder = world.builder(wallet)
-    denied = world.a.staff["clinician"].principal
+    wallet = harness.wallet(liz)
+    await harness.grant(wallet, purposes=("HRESCH",))
+    builder = harness.builder(wallet)
+    denied = harness.a.staff["clinician"].principal
     builder.grant_consent(liz, denied, Provision("deny", purposes=("HRESCH",)))
-    await world.finish(builder)
+    await harness.finish(builder)
     people = [
         Person(f"{each.member}-{kind}", each, wallet)
-        for each in (world.a, world.b)
+        for each in (harness.a, harness.b)
         for kind, wallet in each.staff.items()
     ]
-    return Table(world, liz, people)
+    return Table(harness, liz, people)

@@ -164,7 +164,7 @@ class Hospital:
 
 
 @dataclass
-class World:
+class Harness:
     hospitals: Hospitals
     solo: Solo
     a: Hospital
@@ -243,7 +243,7 @@ async def served(
     epcis: EpcisSettings = DEFAULTS,
     oidc: OidcSettings | None = None,
     engine: str = "sqlite",
-) -> AsyncIterator[World]:
+) -> AsyncIterator[Harness]:
     solo = Solo(hospitals, path, Clock())  # type: ignore[arg-type]
     solo.autocommit = True
     async with AsyncExitStack() as opened:
@@ -256,7 +256,7 @@ async def served(
             )
             for member in ("hospital-a", "hospital-b")
         ]
-        yield World(hospitals, solo, *opened_hospitals)
+        yield Harness(hospitals, solo, *opened_hospitals)
 
 
 @asynccontextmanager

@@ -11,15 +11,15 @@ from client.wallets.wallet import card, new_wallet
 from gateway.fhir.model.identity import instant
 from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
-from tests.gateway.http.harness import Hospital, World, patient, transaction
+from tests.gateway.http.harness import Harness, Hospital, patient, transaction
 
 PATH = "/v1/gateway/accesses"
 GIVEN_KEYS = "/v1/gateway/given-keys"
 
 
-async def test_accesses_are_flagged(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    names = {world.a.staff["clinician"].principal: "Dr Bo Lind", bytes(16): "Anna MÜLLER, nurse"}
-    monkeypatch.setattr(world.a.gateway.staff_names, "current", lambda: names)
+async def test_accesses_are_flagged(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = {harness.a.staff["clinician"].principal: "Dr Bo Lind", bytes(16): "Anna MÜLLER, nurse"}
+    monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: names)
     rows = [
         ("Lindqvist", 29, "clinician", []),
         ("Stone", 31, "clinician", ["no_encounter"]),
@@ -30,17 +30,17 @@ async def test_accesses_are_flagged(world: World, monkeypatch: pytest.MonkeyPatc
         ("Wood", 31, "service", []),
     ]
     for family, days_ago, reader, _ in rows:
-        at = instant(world.clock.now_ms - days_ago * DAY_MS)
+        at = instant(harness.clock.now_ms - days_ago * DAY_MS)
         encounter = {
             "resourceType": "Encounter",
             "status": "finished",
             "class": {"code": "AMB"},
             "period": {"start": at, "end": at},
         }
-        made = await world.a.post("", transaction(patient(family), encounter))
+        made = await harness.a.post("", transaction(patient(family), encounter))
         located = made.document["entry"][0]["response"]["location"]
-        assert (await world.a.get(f"/{located}", who=reader)).status == 200
-    reply = await world.a.get(world.a.runner.url + PATH, who="auditor")
+        assert (await harness.a.get(f"/{located}", who=reader)).status == 200
+    reply = await harness.a.get(harness.a.runner.url + PATH, who="auditor")
     assert [(each["name"], each["flags"]) for each in reply.document["accesses"]] == [
         ("Dr Bo Lind" if reader == "clinician" else None, flags) for _, _, reader, flags in rows
     ]
@@ -48,11 +48,11 @@ async def test_accesses_are_flagged(world: World, monkeypatch: pytest.MonkeyPatc
 
 
 async def test_activations_and_recoveries_are_listed_with_who_signed(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    submitter, phone = world.a.gateway.submitter, new_wallet("patient", None, os.urandom)
+    submitter, phone = harness.a.gateway.submitter, new_wallet("patient", None, os.urandom)
     signer, keys = submitter.wallet.principal, card(phone)
-    monkeypatch.setattr(world.a.gateway.staff_names, "current", lambda: {signer: "Front desk"})
+    monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: {signer: "Front desk"})
     builder = submitter.builder()
     builder.register_without_keys(keys.id, submitter.recipient)
     for kind in (PatientActivate, RecoveryOpen):
@@ -60,7 +60,7 @@ async def test_activations_and_recoveries_are_listed_with_who_signed(
     builder.approve_by(keys.id, phone.signing_key)
     await submitter.commit(builder)
 
-    async def listed(query: str, at: Hospital = world.a) -> Any:
+    async def listed(query: str, at: Hospital = harness.a) -> Any:
         return (await at.get(f"{at.runner.url}{GIVEN_KEYS}?{query}", who="auditor")).document
 
     found = (await listed(""))["given_keys"]
@@ -73,13 +73,13 @@ async def test_activations_and_recoveries_are_listed_with_who_signed(
     assert (await listed(f"from={at_ms}&until={at_ms + 1}"))["given_keys"] == found
     for query in (f"from={at_ms + 1}", f"until={at_ms}"):
         assert (await listed(query))["given_keys"] == []
-    assert (await listed("", world.b))["given_keys"] == []
+    assert (await listed("", harness.b))["given_keys"] == []
 
 
 @pytest.mark.parametrize("path", [PATH, GIVEN_KEYS])
-async def test_only_the_own_privacy_officers_may_ask(world: World, path: str) -> None:
-    url = world.a.runner.url + path
+async def test_only_the_own_privacy_officers_may_ask(harness: Harness, path: str) -> None:
+    url = harness.a.runner.url + path
     for who in ("clinician", "service", "administrator"):
-        assert (await world.a.get(url, who=who)).status == 403
-    foreign = replace(world.a, staff=world.b.staff, tokens={})
+        assert (await harness.a.get(url, who=who)).status == 403
+    foreign = replace(harness.a, staff=harness.b.staff, tokens={})
     assert (await foreign.get(url, who="auditor")).document["code"] == "auth.organization"

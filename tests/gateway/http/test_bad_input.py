@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.http.harness import JSON, World, patient
+from tests.gateway.http.harness import JSON, Harness, patient
 
 CANARY = "Zzyzx"
 
@@ -36,19 +36,19 @@ BODIES = (
 )
 
 
-async def test_bodies(world: World) -> None:
-    tip = world.solo.store.tip()
+async def test_bodies(harness: Harness) -> None:
+    tip = harness.solo.store.tip()
     for body, statuses in BODIES:
-        reply = await world.a.ask("POST", "/Patient", data=body, headers=JSON)
+        reply = await harness.a.ask("POST", "/Patient", data=body, headers=JSON)
         assert reply.status in statuses, (body, reply.body)
         assert reply.issue["expression"]
         assert CANARY not in reply.body.decode()
-    assert world.solo.store.tip() == tip
+    assert harness.solo.store.tip() == tip
 
 
-async def test_too_much(world: World) -> None:
+async def test_too_much(harness: Harness) -> None:
     body = json.dumps(patient("x" * (9 << 20))).encode()
-    reply = await world.a.ask("POST", "/Patient", data=io.BytesIO(body), headers=JSON)
+    reply = await harness.a.ask("POST", "/Patient", data=io.BytesIO(body), headers=JSON)
     assert reply.status == 413
     assert reply.issue["code"] == "too-long"
 
@@ -74,32 +74,32 @@ REQUESTS: tuple[tuple[str, str, dict[str, str], int], ...] = (
 )
 
 
-async def test_requests(world: World) -> None:
-    tip = world.solo.store.tip()
+async def test_requests(harness: Harness) -> None:
+    tip = harness.solo.store.tip()
     for method, path, headers, status in REQUESTS:
         body = b"{}" if method == "POST" else b""
-        reply = await world.a.ask(method, path, headers=headers, data=body)
+        reply = await harness.a.ask(method, path, headers=headers, data=body)
         assert reply.status == status, (method, path, headers, reply.body)
         assert reply.issue["expression"]
-    assert world.solo.store.tip() == tip
+    assert harness.solo.store.tip() == tip
 
 
-async def test_json_in_every_spelling(world: World) -> None:
+async def test_json_in_every_spelling(harness: Harness) -> None:
     for accept in (
         "application/fhir+json",
         "application/json;q=0.5, application/fhir+xml;q=0",
         "application/fhir+xml, */*;q=0.1",
     ):
-        assert (await world.a.get("/Patient?name=liz", headers={"Accept": accept})).status == 200
+        assert (await harness.a.get("/Patient?name=liz", headers={"Accept": accept})).status == 200
     for form in ("json", "application/json", "application/fhir+json"):
-        assert (await world.a.get(f"/Patient?name=liz&_format={form}")).status == 200
+        assert (await harness.a.get(f"/Patient?name=liz&_format={form}")).status == 200
 
 
-async def test_a_token_of_too_little_scope_opens_nothing(world: World) -> None:
-    made = (await world.a.post("/Patient", patient("Liz"))).document
+async def test_a_token_of_too_little_scope_opens_nothing(harness: Harness) -> None:
+    made = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{made['id']}"
     scope = "system/Patient.s"
-    assert (await world.a.get("/Patient?name=liz", scope=scope)).status == 200
+    assert (await harness.a.get("/Patient?name=liz", scope=scope)).status == 200
     for method, where in (
         ("GET", path),
         ("GET", f"{path}/_history"),
@@ -107,43 +107,43 @@ async def test_a_token_of_too_little_scope_opens_nothing(world: World) -> None:
         ("GET", "/Observation"),
         ("DELETE", path),
     ):
-        reply = await world.a.ask(method, where, scope=scope)
+        reply = await harness.a.ask(method, where, scope=scope)
         assert (reply.status, reply.reason) == (403, "auth.scope"), where
         assert "insufficient_scope" in reply.headers["WWW-Authenticate"]
-    assert (await world.a.post("/Patient", patient("Ann"), scope=scope)).status == 403
-    assert (await world.a.put(path, made, scope=scope)).status == 403
+    assert (await harness.a.post("/Patient", patient("Ann"), scope=scope)).status == 403
+    assert (await harness.a.put(path, made, scope=scope)).status == 403
 
 
-async def test_without_a_quorum_only_ones_own_is_read(world: World) -> None:
-    _, wallet = await world.liz()
-    own = (await world.a.get("/Observation", who="service")).resources[0]["id"]
-    await world.grant(wallet)
-    world.a.solo.is_ready = world.b.solo.is_ready = False
-    assert (await world.a.get(f"/Observation/{own}")).status == 200
-    reply = await world.b.get(f"/Observation/{own}")
+async def test_without_a_quorum_only_ones_own_is_read(harness: Harness) -> None:
+    _, wallet = await harness.liz()
+    own = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
+    await harness.grant(wallet)
+    harness.a.solo.is_ready = harness.b.solo.is_ready = False
+    assert (await harness.a.get(f"/Observation/{own}")).status == 200
+    reply = await harness.b.get(f"/Observation/{own}")
     assert (reply.status, reply.issue["code"]) == (503, "transient")
     assert "Retry-After" in reply.headers
-    write = await world.a.post("/Patient", patient("Ann"))
+    write = await harness.a.post("/Patient", patient("Ann"))
     assert (write.status, write.reason) == (503, "network.no_quorum")
-    world.a.solo.is_ready = world.b.solo.is_ready = True
+    harness.a.solo.is_ready = harness.b.solo.is_ready = True
 
 
 async def test_what_is_clinical_is_in_no_log_metric_or_block(
-    world: World, caplog: pytest.LogCaptureFixture, tmp_path: Path
+    harness: Harness, caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
     caplog.set_level("DEBUG")
-    made = await world.a.post("/Patient", patient(CANARY))
+    made = await harness.a.post("/Patient", patient(CANARY))
     assert made.status == 201
     for path in (f"/Patient?name={CANARY}", f"/Patient?colour={CANARY}", f"/Patient/{CANARY}"):
-        await world.a.get(path)
-    await world.a.post("/Patient", patient(CANARY, gender=CANARY))
-    metrics = await world.a.get(world.a.runner.url + "/metrics", who="administrator")
+        await harness.a.get(path)
+    await harness.a.post("/Patient", patient(CANARY, gender=CANARY))
+    metrics = await harness.a.get(harness.a.runner.url + "/metrics", who="administrator")
     assert b"/fhir/R4/{type}" in metrics.body
     assert CANARY not in metrics.body.decode()
     ours = [each for each in caplog.records if each.name.startswith("medlock")]
     assert not [each for each in ours if CANARY in repr(vars(each))]
     assert not await asyncio.to_thread(lambda: files_with(tmp_path, CANARY.encode()))
-    for _, raw in world.solo.store.state.scan(b""):
+    for _, raw in harness.solo.store.state.scan(b""):
         assert CANARY.encode() not in raw
 
 

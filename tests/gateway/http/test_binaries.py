@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from gateway.fhir.http.binary_parts import BinaryParts
-from tests.gateway.http.harness import World
+from tests.gateway.http.harness import Harness
 
 
 def raw(pseudonym: bytes, media_type: str = "application/pdf") -> dict[str, str]:
@@ -16,62 +16,64 @@ def raw(pseudonym: bytes, media_type: str = "application/pdf") -> dict[str, str]
     }
 
 
-async def test_bytes_come_back(world: World) -> None:
-    pseudonym, wallet = await world.liz()
+async def test_bytes_come_back(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
     for size in (1, 2, 3, 300_001):
         sent = os.urandom(size)
-        path = await stored(world, pseudonym, sent)
-        back = await world.a.get(path)
+        path = await stored(harness, pseudonym, sent)
+        back = await harness.a.get(path)
         assert (back.status, back.headers["Content-Type"]) == (200, "application/pdf")
         assert back.body == sent
-        fhir = await world.a.get(path, headers={"Accept": "application/fhir+json"})
+        fhir = await harness.a.get(path, headers={"Accept": "application/fhir+json"})
         assert b64decode(fhir.document["data"]) == sent
         assert fhir.document["id"] == path.removeprefix("/Binary/")
         assert fhir.document["securityContext"]["reference"] == f"Patient/{pseudonym.hex()}"
-    assert (await world.b.get(path)).status == 403
-    await world.grant(wallet)
-    assert (await world.b.get(path)).body == sent
+    assert (await harness.b.get(path)).status == 403
+    await harness.grant(wallet)
+    assert (await harness.b.get(path)).body == sent
 
 
-async def stored(world: World, pseudonym: bytes, sent: bytes) -> str:
-    made = await world.a.ask("POST", "/Binary", data=sent, headers=raw(pseudonym))
+async def stored(harness: Harness, pseudonym: bytes, sent: bytes) -> str:
+    made = await harness.a.ask("POST", "/Binary", data=sent, headers=raw(pseudonym))
     assert made.status == 201, made.body
     return f"/Binary/{made.headers['Location'].split('/')[-3]}"
 
 
-async def test_as_fhir(world: World) -> None:
-    pseudonym, _ = await world.liz()
+async def test_as_fhir(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
     resource = {
         "resourceType": "Binary",
         "contentType": "text/plain",
         "securityContext": {"reference": f"Patient/{pseudonym.hex()}"},
         "data": b64encode(b"as it is").decode(),
     }
-    made = await world.a.post("/Binary", resource)
+    made = await harness.a.post("/Binary", resource)
     assert made.status == 201, made.body
     path = f"/Binary/{made.document['id']}"
-    assert (await world.a.get(path)).body == b"as it is"
-    deleted = await world.a.delete(path)
+    assert (await harness.a.get(path)).body == b"as it is"
+    deleted = await harness.a.delete(path)
     assert deleted.status == 204, deleted.body
-    assert (await world.a.get(path)).status == 410
+    assert (await harness.a.get(path)).status == 410
 
 
-async def test_what_is_wrong(world: World) -> None:
-    pseudonym, _ = await world.liz()
-    nobody = await world.a.ask("POST", "/Binary", data=b"x", headers={"Content-Type": "text/plain"})
+async def test_what_is_wrong(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
+    nobody = await harness.a.ask(
+        "POST", "/Binary", data=b"x", headers={"Content-Type": "text/plain"}
+    )
     assert (nobody.status, nobody.issue["expression"]) == (400, ["http.x-security-context"])
-    reply = await world.a.ask("POST", "/Binary", data=b"x", headers=raw(bytes(16)))
+    reply = await harness.a.ask("POST", "/Binary", data=b"x", headers=raw(bytes(16)))
     assert reply.status in {404, 422}, reply.body
-    none = await world.a.ask("POST", "/Binary", data=b"", headers=raw(pseudonym))
+    none = await harness.a.ask("POST", "/Binary", data=b"", headers=raw(pseudonym))
     assert none.status == 411
-    odd = await world.a.ask("POST", "/Binary", data=b"x", headers=raw(pseudonym, "x"))
+    odd = await harness.a.ask("POST", "/Binary", data=b"x", headers=raw(pseudonym, "x"))
     assert odd.status == 415
-    observation = (await world.a.get("/Observation", who="service")).resources[0]["id"]
-    assert (await world.a.get(f"/Binary/{observation}")).status == 404
+    observation = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
+    assert (await harness.a.get(f"/Binary/{observation}")).status == 404
 
 
-async def test_whatever_is_accepted_can_be_read_in_both_forms(world: World) -> None:
-    pseudonym, _ = await world.liz()
+async def test_whatever_is_accepted_can_be_read_in_both_forms(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
     inner = {
         "extension": [{"url": "urn:x", "valueAttachment": {"contentType": "x/y", "data": "AAAA"}}]
     }
@@ -90,14 +92,14 @@ async def test_whatever_is_accepted_can_be_read_in_both_forms(world: World) -> N
             "securityContext": context,
             **members,
         }
-        made = await world.a.post("/Binary", sent)
+        made = await harness.a.post("/Binary", sent)
         assert made.status == 201, made.body
         path = f"/Binary/{made.document['id']}"
-        assert (await world.a.get(path)).body == content
-        assert (await world.a.get(f"{path}?_format=json")).document == sent | made.document
+        assert (await harness.a.get(path)).body == content
+        assert (await harness.a.get(f"{path}?_format=json")).document == sent | made.document
 
 
-async def test_a_piece_may_end_anywhere_in_the_data(world: World) -> None:
+async def test_a_piece_may_end_anywhere_in_the_data(harness: Harness) -> None:
     head, rest = b'{"contentType":"x/y","data":"', rb'aGV\r\ns bG8=\n","resourceType":"Binary"}'
 
     async def pieces(cut: int) -> AsyncIterator[bytes]:
@@ -105,18 +107,20 @@ async def test_a_piece_may_end_anywhere_in_the_data(world: World) -> None:
         yield rest[cut:]
 
     for cut in range(len(rest)):
-        parts = BinaryParts(pieces(cut), world.a.solo)
+        parts = BinaryParts(pieces(cut), harness.a.solo)
         await parts.open()
         assert b"".join([each async for each in parts.as_bytes()]) == b"hello"
 
 
-async def test_any_type_but_fhirs_asks_for_the_content_which_runs_no_script(world: World) -> None:
-    pseudonym, _ = await world.liz()
-    current = await stored(world, pseudonym, b"%PDF")
+async def test_any_type_but_fhirs_asks_for_the_content_which_runs_no_script(
+    harness: Harness,
+) -> None:
+    pseudonym, _ = await harness.liz()
+    current = await stored(harness, pseudonym, b"%PDF")
     for path in (current, f"{current}/_history/1"):
         for accept in ("application/pdf", "image/*", "application/pdf, application/json;q=0.1"):
             for method, body in (("HEAD", b""), ("GET", b"%PDF")):
-                reply = await world.a.ask(method, path, headers={"Accept": accept})
+                reply = await harness.a.ask(method, path, headers={"Accept": accept})
                 assert (reply.headers["Content-Type"], reply.body) == ("application/pdf", body)
                 assert reply.headers["Content-Security-Policy"].startswith("sandbox;")
-        assert (await world.a.get(path, headers={"Accept": "application/fhir+xml"})).status == 406
+        assert (await harness.a.get(path, headers={"Accept": "application/fhir+xml"})).status == 406

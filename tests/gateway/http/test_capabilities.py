@@ -12,7 +12,7 @@ from gateway.fhir.model.patches import JSON_PATCH
 from node.api.server.bodies import FORM
 from tests.gateway.fhir.test_patches import fhirpath
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.harness import Hospital, World, patient
+from tests.gateway.http.harness import Harness, Hospital, patient
 from tests.gateway.http.test_ledger_types import proposed
 
 pytestmark = pytest.mark.long
@@ -142,10 +142,12 @@ class Client:
 
 
 @pytest.mark.parametrize("way", ["http", "batch", "transaction"])
-async def test_what_is_announced_works(world: World, way: str) -> None:
+async def test_what_is_announced_works(harness: Harness, way: str) -> None:
     """With one type for each set of promises: the types of a set share their code."""
-    (rest,) = (await world.a.get("/metadata", who=None)).document["rest"]
-    client = Client(world.a, way, (await world.a.post("/Patient", patient("Ann"))).document["id"])
+    (rest,) = (await harness.a.get("/metadata", who=None)).document["rest"]
+    client = Client(
+        harness.a, way, (await harness.a.post("/Patient", patient("Ann"))).document["id"]
+    )
     made = await client.send(201, "POST Observation", client.example("Observation"))
     await client.read({*rest["compartment"], *(each["code"] for each in rest["interaction"])}, made)
     by_promises: dict[str, Any] = {}

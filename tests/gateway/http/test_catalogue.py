@@ -22,43 +22,47 @@ from ledger.access import patient_queries
 from node.backend import Busy
 from tests.gateway.epcis.test_interruptions import hide
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import World, observation, patient, served
+from tests.gateway.http.harness import Harness, observation, patient, served
 
 
 @pytest.fixture
-async def world(hospitals: Hospitals, tmp_path: Path, engine: str) -> AsyncIterator[World]:
-    async with served(hospitals, tmp_path, engine=engine) as world:
-        yield world
+async def harness(hospitals: Hospitals, tmp_path: Path, engine: str) -> AsyncIterator[Harness]:
+    async with served(hospitals, tmp_path, engine=engine) as harness:
+        yield harness
 
 
-async def put_directly(world: World, pseudonym: bytes, *contents: bytes) -> list[bytes]:
+async def put_directly(harness: Harness, pseudonym: bytes, *contents: bytes) -> list[bytes]:
     """Hospital A writes without its gateway, which would check the contents."""
-    builder = world.builder(world.a.staff["service"])
-    recipients = (recipient(world.wallet(pseudonym)), world.a.gateway.submitter.recipient)
+    builder = harness.builder(harness.a.staff["service"])
+    recipients = (recipient(harness.wallet(pseudonym)), harness.a.gateway.submitter.recipient)
     key = builder.open_category(pseudonym, recipients)
     records = [builder.put(each, key) for each in contents]
-    await world.finish(builder)
+    await harness.finish(builder)
     return records
 
 
-async def test_an_endless_search_is_stopped(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_endless_search_is_stopped(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     endless = "WITH RECURSIVE n (id) AS (SELECT 1 UNION ALL SELECT id FROM n) SELECT id FROM n"
     with monkeypatch.context() as patch:
         patch.setattr(Matches, "select", endless)
         patch.setattr(record_index, "SEARCH_S_MAX", 0.1)
-        reply = await world.a.get("/Observation?_summary=count", who="service")
+        reply = await harness.a.get("/Observation?_summary=count", who="service")
     assert (reply.status, reply.reason) == (400, "search.too_costly")
     assert reply.issue["code"] == "too-costly"
-    assert (await world.a.get("/Observation", who="service")).document["total"] == 0
+    assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
-async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(world: World) -> None:
-    released, turns = Event(), world.a.gateway.search_turns
-    caller = world.a.staff["service"].principal
+async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(
+    harness: Harness,
+) -> None:
+    released, turns = Event(), harness.a.gateway.search_turns
+    caller = harness.a.staff["service"].principal
     slow = [asyncio.create_task(turns.run(caller, released.wait)) for _ in range(THREADS)]
     try:
         headers = {"If-None-Exist": "identifier=1"}
-        reply = await world.a.post("/Patient", patient("Conn"), who="service", headers=headers)
+        reply = await harness.a.post("/Patient", patient("Conn"), who="service", headers=headers)
     finally:
         released.set()
         await asyncio.gather(*slow)
@@ -66,28 +70,28 @@ async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(wor
 
 
 async def test_a_replaced_version_counts_in_no_search_while_the_index_lags(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pseudonym, wallet = await world.liz()
-    await world.grant(wallet)
+    pseudonym, wallet = await harness.liz()
+    await harness.grant(wallet)
     monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
 
     async def counted() -> Any:
-        return (await world.b.get("/Observation?_summary=count", who="service")).document["total"]
+        return (await harness.b.get("/Observation?_summary=count", who="service")).document["total"]
 
     for method in ("PUT", "DELETE"):
-        (found,) = (await world.b.get(f"/Observation?patient={pseudonym.hex()}")).resources
+        (found,) = (await harness.b.get(f"/Observation?patient={pseudonym.hex()}")).resources
         assert await counted() == 1
         path, amended = f"/Observation/{found['id']}", found | {"status": "amended"}
-        reply = await (world.a.put(path, amended) if method == "PUT" else world.a.delete(path))
+        reply = await (harness.a.put(path, amended) if method == "PUT" else harness.a.delete(path))
         assert reply.status in {200, 204}, reply.body
         assert await counted() == 0
 
 
-async def test_no_content_stops_the_index(world: World) -> None:
-    pseudonym, _ = await world.liz()
+async def test_no_content_stops_the_index(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
     records = await put_directly(
-        world,
+        harness,
         pseudonym,
         b"not JSON",
         rb'{"resourceType":"Obser\u0000vation"}',
@@ -96,21 +100,21 @@ async def test_no_content_stops_the_index(world: World) -> None:
         rb'{"resourceType":"Observation","id":"\u0000","valueString":"\u0000"}',
         b'{"resourceType":"Observation","valueQuantity":{"value":1e9999}}',
     )
-    await world.settled()
-    known = await asyncio.to_thread(world.a.gateway.catalogue.known, records)
+    await harness.settled()
+    known = await asyncio.to_thread(harness.a.gateway.catalogue.known, records)
     assert [known[each].type for each in records] == [""] * 4 + ["Observation"] * 2
     for query, total in (("value-string=%00", 1), ("_id=%00", 0), ("code:text=%00", 0)):
-        reply = await world.a.get(f"/Observation?{query}&_summary=count", who="service")
+        reply = await harness.a.get(f"/Observation?{query}&_summary=count", who="service")
         assert (reply.status, reply.document["total"]) == (200, total)
 
 
 async def test_rows_and_cursor_change_together(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pseudonym, _ = await world.liz()
+    pseudonym, _ = await harness.liz()
     monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
-    records, ours = await put_directly(world, pseudonym, content), world.a.gateway.catalogue
+    records, ours = await put_directly(harness, pseudonym, content), harness.a.gateway.catalogue
 
     def stored() -> tuple[list[bytes], bool]:
         return list(ours.known(records)), ours.cursor(record_index.CURSOR) == 1_000
@@ -128,19 +132,19 @@ async def test_rows_and_cursor_change_together(
 
 
 async def test_a_record_whose_key_is_not_fetched_yet_is_not_skipped(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pseudonym, _ = await world.liz()
-    await world.settled()
+    pseudonym, _ = await harness.liz()
+    await harness.settled()
     monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
-    records, ours = await put_directly(world, pseudonym, b"{}"), world.a.gateway.catalogue
-    await world.settled()
-    await asyncio.to_thread(world.a.gateway.vault.forget, pseudonym)
-    state = world.solo.store.state
+    records, ours = await put_directly(harness, pseudonym, b"{}"), harness.a.gateway.catalogue
+    await harness.settled()
+    await asyncio.to_thread(harness.a.gateway.vault.forget, pseudonym)
+    state = harness.solo.store.state
     name = name_of(records[0], queries.record(state, records[0]))
     epoch = patient_queries.epoch(state, name.owner, name.category, name.author, name.epoch)
     with monkeypatch.context() as patch:
-        hide(world, patch, epoch.seals)
+        hide(harness, patch, epoch.seals)
         with pytest.raises(Busy):
             await ours.index(records)
     await ours.index(records)
@@ -148,13 +152,13 @@ async def test_a_record_whose_key_is_not_fetched_yet_is_not_skipped(
 
 
 async def test_large_records_are_not_all_in_memory_at_once(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pseudonym, _ = await world.liz()
-    await world.settled()
-    add = Mock(wraps=world.a.gateway.catalogue.add)
-    monkeypatch.setattr(world.a.gateway.catalogue, "add", add)
+    pseudonym, _ = await harness.liz()
+    await harness.settled()
+    add = Mock(wraps=harness.a.gateway.catalogue.add)
+    monkeypatch.setattr(harness.a.gateway.catalogue, "add", add)
     monkeypatch.setattr(record_index, "BATCH_BYTES", 2_000)
-    await put_directly(world, pseudonym, *[bytes(1_000)] * 5)
-    await world.settled()
+    await put_directly(harness, pseudonym, *[bytes(1_000)] * 5)
+    await harness.settled()
     assert [len(each.args[0]) for each in add.call_args_list] == [2, 2, 1]

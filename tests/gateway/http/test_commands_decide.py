@@ -22,7 +22,7 @@ from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
-from tests.gateway.http.harness import SECRET, World
+from tests.gateway.http.harness import SECRET, Harness
 
 PLAN = Path(__file__).parents[3] / "configs" / "samples" / "story" / "care-plan.json"
 
@@ -87,12 +87,12 @@ def test_every_command_about_patients_has_a_row() -> None:
 class Desk:
     """Runs commands as one of the people, at their own hospital's node."""
 
-    def __init__(self, world: World, terminal: Terminal) -> None:
-        self._world = world
+    def __init__(self, harness: Harness, terminal: Terminal) -> None:
+        self._harness = harness
         self._terminal = terminal
 
     async def run(self, person: Person, *arguments: object) -> Outcome:
-        self._world.clock.now_s = time.time()  # commands sign with the real time
+        self._harness.clock.now_s = time.time()  # commands sign with the real time
         whose = ("--api", person.hospital.runner.url, "--as", person.name)
         return await asyncio.to_thread(self._terminal.run, *arguments, *whose, "--json")
 
@@ -102,11 +102,11 @@ class Desk:
         return outcome.document
 
 
-def keep_wallets(path: Path, world: World, people: list[Person]) -> None:
+def keep_wallets(path: Path, harness: Harness, people: list[Person]) -> None:
     """As a test network keeps them."""
-    genesis = world.hospitals.genesis
+    genesis = harness.hospitals.genesis
     names = tuple(each.id for each in genesis.members)
-    node = TestnetNode("hospital-a", "hospital-a", "hospital", world.a.runner.url, "")
+    node = TestnetNode("hospital-a", "hospital-a", "hospital", harness.a.runner.url, "")
     network = (genesis.chain_id, genesis.hash.hex(), None, 0, names, (node,))
     save_testnet(Testnet(path, *network))
     (path / "wallets").mkdir()
@@ -118,17 +118,17 @@ def keep_wallets(path: Path, world: World, people: list[Person]) -> None:
 
 @pytest.mark.slow
 async def test_commands_give_each_person_the_ledgers_decision(
-    world: World, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    world.clock.now_s = time.time()
-    table = await decision_table(world)
+    harness.clock.now_s = time.time()
+    table = await decision_table(harness)
     path = tmp_path / "commands"
     path.mkdir()
-    patient = Person("patient", world.a, world.wallet(table.liz))
+    patient = Person("patient", harness.a, harness.wallet(table.liz))
     people = [*table.people, patient]
-    keep_wallets(path, world, people)
-    desk = Desk(world, Terminal(capsys))
-    with settings(path, world.a.runner.url):
+    keep_wallets(path, harness, people)
+    desk = Desk(harness, Terminal(capsys))
+    with settings(path, harness.a.runner.url):
         named = {each.name: each for each in people}
         about = ("--patient", table.liz.hex())
         clinician = named["hospital-a-clinician"]
@@ -170,7 +170,9 @@ async def check_opening(
                 if permitted:
                     told.add(person.name)
     readers = {
-        f"{each.member}-{kind}" for each in (table.world.a, table.world.b) for kind in READER_KINDS
+        f"{each.member}-{kind}"
+        for each in (table.harness.a, table.harness.b)
+        for kind in READER_KINDS
     }
     assert told == readers | {"patient"}
 
@@ -178,14 +180,14 @@ async def check_opening(
 async def check_telling(
     desk: Desk, table: Table, people: list[Person], places: dict[str, str]
 ) -> None:
-    state = table.world.solo.store.state
+    state = table.harness.solo.store.state
     refused = set()
     for command, arguments in TELLING.items():
         given = [each.format(**places) for each in arguments]
         for person in people:
             table.new_accesses()
             outcome = await desk.run(person, *command.split(), *given)
-            at_ms = table.world.a.gateway.submitter.next_block_ms()
+            at_ms = table.harness.a.gateway.submitter.next_block_ms()
             known = person.kind in {"patient", "administrator", "service"} or may_know_of(
                 state, person.wallet.principal, table.liz, at_ms
             )

@@ -11,64 +11,66 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from tests.gateway.http.harness import World, observation, patient, transaction
+from tests.gateway.http.harness import Harness, observation, patient, transaction
 from tests.gateway.http.test_records import read, record_of
 
 
-async def vote(world: World, subject: Subject) -> None:
+async def vote(harness: Harness, subject: Subject) -> None:
     """The two other members decide about hospital B."""
-    voters = [world.hospitals.staff[each]["administrator"] for each in ("hospital-a", "wholesaler")]
-    builder = world.builder(voters[0])
+    voters = [
+        harness.hospitals.staff[each]["administrator"] for each in ("hospital-a", "wholesaler")
+    ]
+    builder = harness.builder(voters[0])
     proposal = builder.open_proposal(subject)
-    await world.finish(builder)
+    await harness.finish(builder)
     for voter in voters:
-        await world.submit(voter, ProposalVote(proposal, "for"))
+        await harness.submit(voter, ProposalVote(proposal, "for"))
 
 
-async def test_a_suspended_member_opens_neither_records_nor_notes(world: World) -> None:
-    pseudonym, liz = await world.liz()
-    await world.grant(liz)
-    builder = world.builder(world.a.staff["clinician"])
-    reason = builder.note("unconscious", pseudonym, (world.b.gateway.submitter.recipient,))
+async def test_a_suspended_member_opens_neither_records_nor_notes(harness: Harness) -> None:
+    pseudonym, liz = await harness.liz()
+    await harness.grant(liz)
+    builder = harness.builder(harness.a.staff["clinician"])
+    reason = builder.note("unconscious", pseudonym, (harness.b.gateway.submitter.recipient,))
     builder.open_emergency(pseudonym, reason)
-    await world.finish(builder)
-    url = f"{world.b.runner.url}/v1/patients/{pseudonym.hex()}/notes/{reason.hex()}"
+    await harness.finish(builder)
+    url = f"{harness.b.runner.url}/v1/patients/{pseudonym.hex()}/notes/{reason.hex()}"
 
     async def statuses() -> tuple[int, int]:
-        record = await read(world.b, record_of(world, pseudonym))
-        return record.status, (await world.b.get(url, who="auditor")).status
+        record = await read(harness.b, record_of(harness, pseudonym))
+        return record.status, (await harness.b.get(url, who="auditor")).status
 
-    await vote(world, OrganizationSuspend("hospital-b"))
+    await vote(harness, OrganizationSuspend("hospital-b"))
     assert await statuses() == (403, 404)
-    await vote(world, OrganizationReinstate("hospital-b"))
+    await vote(harness, OrganizationReinstate("hospital-b"))
     assert await statuses() == (200, 200)
 
 
 async def test_no_file_log_metric_or_error_has_personal_data_or_keys(
-    world: World, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    harness: Harness, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, "medlock")
     person, code = patient("Canary"), {"coding": [{"system": "urn:test", "code": "canary"}]}
-    made = await world.a.post("", transaction(person, observation(code=code)))
+    made = await harness.a.post("", transaction(person, observation(code=code)))
     pseudonym = bytes.fromhex(made.document["entry"][0]["response"]["location"].split("/")[1][:32])
-    await world.grant(world.wallet(pseudonym))
-    assert b"Canary" in (await world.b.get(f"/Patient/{pseudonym.hex()}/$everything")).body
-    assert (await world.a.get("/Patient?family=Canary")).resources
+    await harness.grant(harness.wallet(pseudonym))
+    assert b"Canary" in (await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")).body
+    assert (await harness.a.get("/Patient?family=Canary")).resources
     refusals = [
-        await world.a.post("/Patient", person | {"gender": "Canary"}),
-        await world.a.post("/Patient", person | {"birthDate": "2001-01-01"}),
-        await world.a.get("/Patient?birthdate=Canary"),
-        await world.a.get("/Patient/Canary"),
+        await harness.a.post("/Patient", person | {"gender": "Canary"}),
+        await harness.a.post("/Patient", person | {"birthDate": "2001-01-01"}),
+        await harness.a.get("/Patient?birthdate=Canary"),
+        await harness.a.get("/Patient/Canary"),
     ]
     assert all(400 <= each.status < 500 for each in refusals)
-    metrics = await world.a.get(f"{world.a.runner.url}/metrics", who="service")
+    metrics = await harness.a.get(f"{harness.a.runner.url}/metrics", who="service")
     assert b"medlock_http_requests" in metrics.body
-    key = (await world.a.gateway.writer.key_for(pseudonym)).secret
-    await world.settled()
-    await world.a.stop()
-    await world.b.stop()
+    key = (await harness.a.gateway.writer.key_for(pseudonym)).secret
+    await harness.settled()
+    await harness.a.stop()
+    await harness.b.stop()
 
-    store = world.solo.store
+    store = harness.solo.store
     blocks = [store.block(height + 1) for height in range(store.tip().header.height)]
     places = contents_of(tmp_path) | {
         "blocks": b"".join(raw for block in blocks for raw in block.transactions),

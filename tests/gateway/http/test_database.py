@@ -25,8 +25,8 @@ from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event
 from tests.gateway.following import soon
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import (
+    Harness,
     Hospital,
-    World,
     hospital,
     observation,
     patient,
@@ -41,9 +41,9 @@ RECORDING = EpcisSettings(binding=False)
 
 
 @pytest.fixture
-async def world(
+async def harness(
     hospitals: Hospitals, tmp_path: Path, engine: str, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
+) -> AsyncIterator[Harness]:
     """Also checks that no transaction runs in the event loop."""
     leave_unencrypted(monkeypatch)
     monkeypatch.setattr(standby, "LOOK_S", 0.01)
@@ -58,17 +58,17 @@ async def world(
         return begin(database, writes=writes)
 
     monkeypatch.setattr(Database, "_begin", off_the_loop)
-    async with served(hospitals, tmp_path, epcis=RECORDING, engine=engine) as world:
-        yield world
+    async with served(hospitals, tmp_path, epcis=RECORDING, engine=engine) as harness:
+        yield harness
 
 
 @contextmanager
-def failing(world: World, code: str) -> Iterator[None]:
+def failing(harness: Harness, code: str) -> Iterator[None]:
     """Hospital A's database has a problem, across restarts too."""
-    begin, ours = Database._begin, type(world.a.gateway.database)
+    begin, ours = Database._begin, type(harness.a.gateway.database)
 
     def refuse(database: Database, *, writes: bool) -> Any:
-        is_ours = isinstance(database, ours) and database is not world.b.gateway.database
+        is_ours = isinstance(database, ours) and database is not harness.b.gateway.database
         if is_ours and (writes or code != "database.full"):
             raise DatabaseProblem(code)
         return begin(database, writes=writes)
@@ -78,17 +78,17 @@ def failing(world: World, code: str) -> Iterator[None]:
         yield
 
 
-def again(world: World, path: Path) -> AbstractAsyncContextManager[Hospital]:
-    a, engine = world.a, world.a.gateway.database.engine
+def again(harness: Harness, path: Path) -> AbstractAsyncContextManager[Hospital]:
+    a, engine = harness.a, harness.a.gateway.database.engine
     return hospital(
-        world.hospitals, path, world.solo, a.member, a.session, RECORDING, engine=engine
+        harness.hospitals, path, harness.solo, a.member, a.session, RECORDING, engine=engine
     )
 
 
-async def recovered(world: World) -> None:
-    await world.settled()
-    await soon(lambda: world.a.gateway.database.problem is None, WAIT_S)
-    assert world.a.gateway.document()["failures"]["count"] == 0
+async def recovered(harness: Harness) -> None:
+    await harness.settled()
+    await soon(lambda: harness.a.gateway.database.problem is None, WAIT_S)
+    assert harness.a.gateway.document()["failures"]["count"] == 0
 
 
 async def created(there: Hospital, resource: Any, status: int = 201) -> bytes:
@@ -97,80 +97,80 @@ async def created(there: Hospital, resource: Any, status: int = 201) -> bytes:
     return bytes.fromhex(reply.document["id"])
 
 
-async def erase(world: World, pseudonym: bytes) -> bytes:
+async def erase(harness: Harness, pseudonym: bytes) -> bytes:
     case = new_case_id(pseudonym, bytes(16))
-    await world.submit(world.wallet(pseudonym), ErasureRequest(case, None, None))
-    while patient_queries.erasure(world.solo.store.state, case).status != "erased":
-        await world.submit(world.a.staff["administrator"], ErasureApprove(case))
+    await harness.submit(harness.wallet(pseudonym), ErasureRequest(case, None, None))
+    while patient_queries.erasure(harness.solo.store.state, case).status != "erased":
+        await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     return case
 
 
 async def test_a_gateway_starts_without_its_database_and_releases_keys(
-    world: World, tmp_path: Path
+    harness: Harness, tmp_path: Path
 ) -> None:
-    record = await created(world.a, patient("Liz"))
-    await world.grant(world.wallet(record[:16]))
-    await world.a.stop()
+    record = await created(harness.a, patient("Liz"))
+    await harness.grant(harness.wallet(record[:16]))
+    await harness.a.stop()
     async with AsyncExitStack() as running:
-        with failing(world, "database.unreachable"):
-            world.a = await running.enter_async_context(again(world, tmp_path))
+        with failing(harness, "database.unreachable"):
+            harness.a = await running.enter_async_context(again(harness, tmp_path))
             for reply in (
-                await world.a.get("/Patient?family=Liz"),
-                await world.a.post("/Patient", patient("Liz")),
-                await EpcisClient(world.a).get("/events"),
+                await harness.a.get("/Patient?family=Liz"),
+                await harness.a.post("/Patient", patient("Liz")),
+                await EpcisClient(harness.a).get("/events"),
             ):
                 assert (reply.status, reply.headers["Retry-After"]) == (503, "5"), reply.body
                 assert b"check that the server runs" in reply.body
-            for there in (world.a, world.b):
+            for there in (harness.a, harness.b):
                 assert (await there.get(f"/Patient/{record.hex()}")).status == 200
-            assert (await world.a.get(f"/Observation/{record.hex()}")).status == 404
-        await recovered(world)
-        assert len((await world.a.get("/Patient?family=Liz")).resources) == 1
+            assert (await harness.a.get(f"/Observation/{record.hex()}")).status == 404
+        await recovered(harness)
+        assert len((await harness.a.get("/Patient?family=Liz")).resources) == 1
 
 
 async def test_an_erasure_waits_for_the_database_and_is_not_set_aside(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "medlock.gateway")
-    pseudonym, _ = await world.liz()
-    with failing(world, "database.unreachable"):
-        case = await erase(world, pseudonym)
+    pseudonym, _ = await harness.liz()
+    with failing(harness, "database.unreachable"):
+        case = await erase(harness, pseudonym)
         await soon(lambda: caplog.text.count("erasure waits") > 1, WAIT_S)
-        assert not attested(world, case)
-    await recovered(world)
-    assert attested(world, case)
+        assert not attested(harness, case)
+    await recovered(harness)
+    assert attested(harness, case)
 
 
 async def test_a_write_that_only_the_chain_has_is_acknowledged_and_not_overlooked(
-    world: World,
+    harness: Harness,
 ) -> None:
-    await world.liz()
-    await world.settled()
-    with failing(world, "database.full"):
-        record = await created(world.a, patient("Ames", "2"))
-        assert (await world.a.post("/Patient", patient("Ames", "2"))).reason == "database.full"
-        assert (await world.a.get("/Patient?family=Ames")).reason == "database.full"
-        assert (await world.a.get(f"/Patient/{record.hex()}")).status == 200
-    await recovered(world)
-    assert len((await world.a.get("/Patient?family=Ames")).resources) == 1
-    assert (await created(world.a, patient("Ames", "2"), 200)) == record
+    await harness.liz()
+    await harness.settled()
+    with failing(harness, "database.full"):
+        record = await created(harness.a, patient("Ames", "2"))
+        assert (await harness.a.post("/Patient", patient("Ames", "2"))).reason == "database.full"
+        assert (await harness.a.get("/Patient?family=Ames")).reason == "database.full"
+        assert (await harness.a.get(f"/Patient/{record.hex()}")).status == 200
+    await recovered(harness)
+    assert len((await harness.a.get("/Patient?family=Ames")).resources) == 1
+    assert (await created(harness.a, patient("Ames", "2"), 200)) == record
 
 
 async def test_a_deleted_database_is_whole_again_from_the_chain(
-    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def found() -> list[Any]:
         asked = ("/Patient?given=Anna", "/Observation?code=8302-2&patient.family=Liz")
-        return [(await world.a.get(each)).resources for each in asked]
+        return [(await harness.a.get(each)).resources for each in asked]
 
-    liz, _ = await world.liz()
-    erased = (await created(world.a, patient("Gone", "2")))[:16]
-    await erase(world, erased)
-    await EpcisClient(world.a).captured(event(1))
-    await world.settled()
+    liz, _ = await harness.liz()
+    erased = (await created(harness.a, patient("Gone", "2")))[:16]
+    await erase(harness, erased)
+    await EpcisClient(harness.a).captured(event(1))
+    await harness.settled()
     before = await found()
     assert list(map(len, before)) == [1, 1]
-    await world.a.stop()
+    await harness.a.stop()
     shutil.rmtree(tmp_path / "hospital-a" / "gateway")
     consume, may_index = CatalogueUpdater.consume, asyncio.Event()
 
@@ -180,45 +180,45 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
 
     monkeypatch.setattr(CatalogueUpdater, "consume", held)
     monkeypatch.setattr(index_status, "WAIT_S", 0.1)
-    async with again(world, tmp_path) as world.a:
-        assert (await world.a.get("/Patient?given=Anna")).reason == "gateway.behind"
-        assert (await world.a.post("/Patient", patient("Liz"))).reason == "gateway.behind"
+    async with again(harness, tmp_path) as harness.a:
+        assert (await harness.a.get("/Patient?given=Anna")).reason == "gateway.behind"
+        assert (await harness.a.post("/Patient", patient("Liz"))).reason == "gateway.behind"
         may_index.set()
-        await recovered(world)
+        await recovered(harness)
         assert await found() == before
-        assert await EpcisClient(world.a).ids("") == [event_id(1)]
-        assert (await created(world.a, patient("Liz"), 200))[:16] == liz
-        assert (await created(world.a, patient("Gone", "2")))[:16] != erased
+        assert await EpcisClient(harness.a).ids("") == [event_id(1)]
+        assert (await created(harness.a, patient("Liz"), 200))[:16] == liz
+        assert (await created(harness.a, patient("Gone", "2")))[:16] != erased
 
 
 async def test_a_node_that_lost_its_chain_too_answers_from_no_partial_index(
-    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await world.liz()
-    await EpcisClient(world.a).captured(event(1))
-    await world.a.stop()
+    await harness.liz()
+    await EpcisClient(harness.a).captured(event(1))
+    await harness.a.stop()
     shutil.rmtree(tmp_path / "hospital-a" / "gateway")
     for consumer in (CatalogueUpdater, EventIndexer):
         monkeypatch.setattr(consumer, "consume", lambda *_: asyncio.Event().wait())
     async with AsyncExitStack() as running:
         with monkeypatch.context() as fetching:
-            fetching.setattr(type(world.solo), "can_commit", lambda _: False)
+            fetching.setattr(type(harness.solo), "can_commit", lambda _: False)
             fetching.setattr(index_status.Readiness, "_tip_height", lambda _: 0)
-            world.a = await running.enter_async_context(again(world, tmp_path))
-            await world.a.gateway.readiness.current()
+            harness.a = await running.enter_async_context(again(harness, tmp_path))
+            await harness.a.gateway.readiness.current()
         monkeypatch.setattr(index_status, "WAIT_S", 0.1)
         for reply in (
-            await world.a.get("/Patient?given=Anna"),
-            await world.a.post("/Patient", patient("Liz")),
-            await EpcisClient(world.a).get("/events"),
+            await harness.a.get("/Patient?given=Anna"),
+            await harness.a.post("/Patient", patient("Liz")),
+            await EpcisClient(harness.a).get("/events"),
         ):
             assert (reply.status, b"still indexing" in reply.body) == (503, True), reply.body
 
 
-async def test_a_database_that_comes_and_goes_ends_no_task(world: World) -> None:
+async def test_a_database_that_comes_and_goes_ends_no_task(harness: Harness) -> None:
     """Each chain of calls that leads to a transaction fails the first time."""
     begin, seen = Database._begin, set()
-    ours, epcis = world.a.gateway.database, EpcisClient(world.a)
+    ours, epcis = harness.a.gateway.database, EpcisClient(harness.a)
 
     def refuse_once(database: Database, *, writes: bool) -> Any:
         place = tuple((frame.f_code, line) for frame, line in traceback.walk_stack(None))
@@ -236,19 +236,19 @@ async def test_a_database_that_comes_and_goes_ends_no_task(world: World) -> None
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Database, "_begin", refuse_once)
-        liz = (await retried(world.a.post, "/Patient", patient("Liz"))).document["id"]
-        await retried(world.a.post, "/Observation", observation(f"Patient/{liz}"))
+        liz = (await retried(harness.a.post, "/Patient", patient("Liz"))).document["id"]
+        await retried(harness.a.post, "/Observation", observation(f"Patient/{liz}"))
         await retried(epcis.post, "/capture", document(event(1)))
-        wallet = world.wallet(bytes.fromhex(liz)[:16])
-        consent = await world.grant(wallet, valid_until_ms=world.clock.now_ms + 86_400_000)
-        await retried(world.b.get, f"/Patient/{liz}")
-        await world.revoke(wallet, consent)
+        wallet = harness.wallet(bytes.fromhex(liz)[:16])
+        consent = await harness.grant(wallet, valid_until_ms=harness.clock.now_ms + 86_400_000)
+        await retried(harness.b.get, f"/Patient/{liz}")
+        await harness.revoke(wallet, consent)
         for search in ("/Patient?family=Liz", f"/Observation?patient={liz}"):
-            assert len((await retried(world.a.get, search)).resources) == 1
-        await erase(world, wallet.principal)
-        await soon(lambda: world.a.gateway.document()["epcis"]["events"] == 1, WAIT_S)
-        await recovered(world)
-    assert not world.a.following.done()
+            assert len((await retried(harness.a.get, search)).resources) == 1
+        await erase(harness, wallet.principal)
+        await soon(lambda: harness.a.gateway.document()["epcis"]["events"] == 1, WAIT_S)
+        await recovered(harness)
+    assert not harness.a.following.done()
 
 
 def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
@@ -259,24 +259,28 @@ def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
         return {name: rows.all(f'SELECT * FROM "{name}"') for (name,) in rows.all(asked)}
 
 
-async def test_an_erasure_leaves_no_row_and_in_sqlite_no_byte(world: World, tmp_path: Path) -> None:
+async def test_an_erasure_leaves_no_row_and_in_sqlite_no_byte(
+    harness: Harness, tmp_path: Path
+) -> None:
     async def tables() -> list[dict[str, list[tuple[Any, ...]]]]:
-        for each in (world.a, world.b):
+        for each in (harness.a, harness.b):
             assert (await each.get("/Practitioner?name=x")).status == 200
-        await world.settled()
-        both = (world.a.gateway.database, world.b.gateway.database)
+        await harness.settled()
+        both = (harness.a.gateway.database, harness.b.gateway.database)
         return [await asyncio.to_thread(all_rows, each) for each in both]
 
     def files() -> bytes:
-        return b"".join(on_disk(tmp_path / each.member / "gateway") for each in (world.a, world.b))
+        return b"".join(
+            on_disk(tmp_path / each.member / "gateway") for each in (harness.a, harness.b)
+        )
 
-    await world.liz()
+    await harness.liz()
     before = await tables()
     notes = [observation(code={"text": f"canary {number}"}) for number in range(40)]
-    reply = await world.a.post("", transaction(patient("canary", "canary"), *notes))
+    reply = await harness.a.post("", transaction(patient("canary", "canary"), *notes))
     pseudonym = bytes.fromhex(reply.document["entry"][0]["response"]["location"].split("/")[1])[:16]
-    await world.grant(world.wallet(pseudonym), valid_until_ms=world.clock.now_ms + 86_400_000)
-    assert (await world.b.get(f"/Patient/{pseudonym.hex()}/$everything")).status == 200
+    await harness.grant(harness.wallet(pseudonym), valid_until_ms=harness.clock.now_ms + 86_400_000)
+    assert (await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")).status == 200
     ours, _ = await tables()
     sealed = {
         row[-1]
@@ -286,10 +290,10 @@ async def test_an_erasure_leaves_no_row_and_in_sqlite_no_byte(world: World, tmp_
     }
     assert len(sealed) == 3
     traces = {b"canary", *sealed}
-    if world.a.gateway.database.engine == "sqlite":
+    if harness.a.gateway.database.engine == "sqlite":
         assert all(each in files() for each in traces)
-    await erase(world, pseudonym)
-    await world.settled()
+    await erase(harness, pseudonym)
+    await harness.settled()
     assert not any(each in files() for each in (*traces, pseudonym, pseudonym.hex().encode()))
     for was, now in zip(before, await tables(), strict=True):
         assert not any(name.startswith("sqlite_stat") for name in now)

@@ -22,7 +22,7 @@ from client.fhir_json import canonical, parse
 from client.transport import Answer, Call
 from client.wallets.wallet import save_wallet
 from tests.client.harness import FAST
-from tests.gateway.http.harness import Hospital, World, observation, patient, transaction
+from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
 from tests.gateway.http.test_repairs import ask, duplicates
 
 PASSPHRASE = b"correct horse"
@@ -43,28 +43,28 @@ class Person:
     steady: bool = True
     pseudonyms: set[str] = field(default_factory=set)
 
-    def resource(self, chance: random.Random) -> Any:
+    def resource(self, rng: random.Random) -> Any:
         """The Patient, with a policy that everybody shares, and identifiers in any order."""
         record_number = patient("")["identifier"][0]
         identifiers = [record_number | {"value": each} for each in self.numbers]
         identifiers.append({"system": "http://insurer.example/policy", "value": "P1"})
-        chance.shuffle(identifiers)
+        rng.shuffle(identifiers)
         return patient(self.family, birthDate=self.birth_date, gender=self.sex) | {
             "identifier": identifiers
         }
 
 
-def people(chance: random.Random) -> list[Person]:
+def people(rng: random.Random) -> list[Person]:
     """Few numbers, names and dates, so that much is the same; yet any two people are told apart by
     number, or by birth date, sex or family name."""
     made: list[Person] = []
     while len(made) < PEOPLE:
         new = Person(
             len(made),
-            chance.choice(([], ["1"], ["2"], ["3"], ["2", "4"])),
-            chance.choice(("Ames", "Brook")),
-            chance.choice(("1970-05-17", "2001-01-01")),
-            chance.choice(("female", "male")),
+            rng.choice(([], ["1"], ["2"], ["3"], ["2", "4"])),
+            rng.choice(("Ames", "Brook")),
+            rng.choice(("1970-05-17", "2001-01-01")),
+            rng.choice(("female", "male")),
         )
         if all(differ(new, other) for other in made):
             made.append(new)
@@ -103,8 +103,8 @@ class HospitalTransport:
 class History:
     """Writes about people at random, and remembers whose each record is."""
 
-    world: World
-    chance: random.Random
+    harness: Harness
+    rng: random.Random
     path: Path
     people: list[Person]
     records: dict[str, Person] = field(default_factory=dict)
@@ -123,7 +123,7 @@ class History:
             assert len(person.pseudonyms) == 1, "one person has two"
 
     async def observe(self, person: Person, record: str) -> None:
-        reply = await self.world.a.post("/Observation", observation(f"Patient/{record}"))
+        reply = await self.harness.a.post("/Observation", observation(f"Patient/{record}"))
         assert reply.status == 201, reply.body
         self.observations[person.name].add(reply.document["id"])
 
@@ -137,31 +137,29 @@ class History:
             "identifier=http://insurer.example/policy|P1",
             f"family={person.family}",
         )
-        condition = self.chance.choice(conditions)
+        condition = self.rng.choice(conditions)
         headers = {"If-None-Exist": condition} if condition else {}
-        resource = person.resource(self.chance)
-        reply = await self.world.a.post("/Patient", resource, headers=headers)
+        resource = person.resource(self.rng)
+        reply = await self.harness.a.post("/Patient", resource, headers=headers)
         assert reply.status in {200, 201, *REFUSED}, reply.body
         if reply.status < 400:
             self.admitted(person, reply.document["id"])
             await self.observe(person, reply.document["id"])
 
     async def bundle(self, person: Person) -> None:
-        other = self.chance.choice([each for each in self.people if each is not person])
+        other = self.rng.choice([each for each in self.people if each is not person])
         urn = "urn:uuid:00000000-0000-4000-8000-00000000000"
         made = transaction(
-            person.resource(self.chance),
-            other.resource(self.chance),
+            person.resource(self.rng),
+            other.resource(self.rng),
             observation(f"{urn}0"),
             observation(f"{urn}1"),
         )
-        if self.chance.random() < 0.3:
-            query = self.chance.choice(
-                ("identifier=http://insurer.example/policy|P1", "gender=male")
-            )
+        if self.rng.random() < 0.3:
+            query = self.rng.choice(("identifier=http://insurer.example/policy|P1", "gender=male"))
             made["entry"][0]["request"] = {"method": "PUT", "url": f"Patient?{query}"}
         # Software may write on any condition; people name somebody.
-        reply = await self.world.a.post("", made, who="service")
+        reply = await self.harness.a.post("", made, who="service")
         assert reply.status in {200, *REFUSED}, reply.body
         if reply.status == 200:
             ids = [each["response"]["location"].split("/")[1] for each in reply.document["entry"]]
@@ -171,10 +169,10 @@ class History:
 
     async def batch(self, person: Person) -> None:
         """Each entry for itself, at the same time."""
-        others = self.chance.sample(self.people, 2)
+        others = self.rng.sample(self.people, 2)
         whose = [person, *others]
-        made = transaction(*(each.resource(self.chance) for each in whose), kind="batch")
-        reply = await self.world.a.post("", made)
+        made = transaction(*(each.resource(self.rng) for each in whose), kind="batch")
+        reply = await self.harness.a.post("", made)
         assert reply.status == 200, reply.body
         for each, entry in zip(whose, reply.document["entry"], strict=True):
             answer = entry["response"]
@@ -184,18 +182,18 @@ class History:
 
     async def command(self, person: Person) -> None:
         """`medlock record put`, sometimes for a pseudonym that is somebody else's."""
-        wallet = self.world.hospitals.staff["hospital-a"]["service"]
+        wallet = self.harness.hospitals.staff["hospital-a"]["service"]
         file = self.path / "author.wallet"
         if not file.exists():
             save_wallet(file, wallet, PASSPHRASE, random.Random(1).randbytes, FAST)
         unlocked = UnlockedWallet(wallet, file, PASSPHRASE)
-        endpoint = Endpoint(Address(self.world.a.runner.url, None, 5.0), unlocked, None)
-        transport: Any = HospitalTransport(self.world.a)
-        submitter = BundleSubmitter(endpoint, Api(transport), file, self.world.hospitals.network)
+        endpoint = Endpoint(Address(self.harness.a.runner.url, None, 5.0), unlocked, None)
+        transport: Any = HospitalTransport(self.harness.a)
+        submitter = BundleSubmitter(endpoint, Api(transport), file, self.harness.hospitals.network)
         claimed = None
-        if self.records and self.chance.random() < 0.3:
-            claimed = bytes.fromhex(self.chance.choice(list(self.records))[:32])
-        raw = json.dumps(person.resource(self.chance)).encode()
+        if self.records and self.rng.random() < 0.3:
+            claimed = bytes.fromhex(self.rng.choice(list(self.records))[:32])
+        raw = json.dumps(person.resource(self.rng)).encode()
         where = Destination(claimed)
         try:
             done = await submitter.put(read_bundle(raw), where)
@@ -203,15 +201,15 @@ class History:
             if refusal.status != 409:
                 raise
             return
-        await self.world.settled()
+        await self.harness.settled()
         self.admitted(person, done["records"][0]["id"])
 
     async def update(self, person: Person) -> None:
         """Of a Patient who may be somebody else."""
         if self.records:
-            record = self.chance.choice(list(self.records))
-            resource = person.resource(self.chance) | {"id": record}
-            reply = await self.world.a.put(f"/Patient/{record}", resource)
+            record = self.rng.choice(list(self.records))
+            resource = person.resource(self.rng) | {"id": record}
+            reply = await self.harness.a.put(f"/Patient/{record}", resource)
             assert reply.status in {200, *REFUSED}, reply.body
             if reply.status == 200:
                 self.admitted(person, record)
@@ -224,10 +222,10 @@ class History:
         person.steady = False
         before, person.family = person.family, f"Name {next(self.files)}"
         for record in own:
-            current = await self.world.a.get(f"/Patient/{record}")
-            resource = person.resource(self.chance) | {"id": record}
+            current = await self.harness.a.get(f"/Patient/{record}")
+            resource = person.resource(self.rng) | {"id": record}
             headers = {"If-Match": current.headers["ETag"]}
-            reply = await self.world.a.put(f"/Patient/{record}", resource, headers=headers)
+            reply = await self.harness.a.put(f"/Patient/{record}", resource, headers=headers)
             assert reply.status == 200, (before, reply.body)
 
     async def delete(self, person: Person) -> None:
@@ -235,8 +233,8 @@ class History:
         # `separate` needs two people at the end.
         if own and len({each.name for each in self.records.values()}) > 2:
             person.steady = False
-            record = self.chance.choice(own)
-            assert (await self.world.a.delete(f"/Patient/{record}")).status == 204
+            record = self.rng.choice(own)
+            assert (await self.harness.a.delete(f"/Patient/{record}")).status == 204
             del self.records[record]
 
     async def run(self) -> None:
@@ -246,7 +244,7 @@ class History:
             *(self.command, self.update, self.update, self.correct, self.delete),
         ]
         for _ in range(STEPS):
-            await self.chance.choice(ways)(self.chance.choice(self.people))
+            await self.rng.choice(ways)(self.rng.choice(self.people))
 
     # Repairs.
 
@@ -257,40 +255,40 @@ class History:
             if not person.numbers:
                 person.numbers = [f"late {person.name}"]
         for record, person in self.records.items():
-            resource = person.resource(self.chance) | {"id": record}
-            reply = await self.world.a.put(f"/Patient/{record}", resource)
+            resource = person.resource(self.rng) | {"id": record}
+            reply = await self.harness.a.put(f"/Patient/{record}", resource)
             assert reply.status == 200, reply.body
         expected = defaultdict(set)
         for record, person in self.records.items():
             expected[person.name].add(record[:32])
-        while offered := [each for each in await duplicates(self.world) if not each["differs"]]:
+        while offered := [each for each in await duplicates(self.harness) if not each["differs"]]:
             pair = {"patient": offered[0]["patient"], "into": offered[0]["other"]}
             whose = [name for name, ids in expected.items() if set(pair.values()) <= ids]
             assert len(whose) == 1, "two people are offered as one"
-            merged = await ask(self.world, "merge", pair)
+            merged = await ask(self.harness, "merge", pair)
             if merged.status != 200:  # the id that has keys must remain
                 assert merged.document["code"] == "patient.merge_loses_keys"
                 reverse = {"patient": pair["into"], "into": pair["patient"]}
-                assert (await ask(self.world, "merge", reverse)).status == 200
+                assert (await ask(self.harness, "merge", reverse)).status == 200
 
     async def found(self, record: str) -> set[str]:
-        reply = await self.world.a.get(f"/Observation?patient={record}&_count=500")
+        reply = await self.harness.a.get(f"/Observation?patient={record}&_count=500")
         return {each["id"] for each in reply.resources}
 
     async def separate(self) -> None:
         """Puts what is one person's under the pseudonym of another, and has it separated."""
         records = {person.name: record for record, person in self.records.items()}
-        (_, first), (other, _) = self.chance.sample(sorted(records.items()), 2)
+        (_, first), (other, _) = self.rng.sample(sorted(records.items()), 2)
         before = await self.found(first)
-        patient_ = canonical(parse(json.dumps(self.people[other].resource(self.chance)).encode()))
-        written = await self.world.a.gateway.writer.put(bytes.fromhex(first[:32]), patient_)
+        patient_ = canonical(parse(json.dumps(self.people[other].resource(self.rng)).encode()))
+        written = await self.harness.a.gateway.writer.put(bytes.fromhex(first[:32]), patient_)
         wrong = written.outcome.hex()
-        await self.world.settled()
-        made = await self.world.a.post("/Observation", observation(f"Patient/{wrong}"))
+        await self.harness.settled()
+        made = await self.harness.a.post("/Observation", observation(f"Patient/{wrong}"))
         mixed = made.document["id"]
         assert mixed in await self.found(first)
         asked = {"patient": first[:32], "other": None, "records": [wrong]}
-        done = await ask(self.world, "separate", asked)
+        done = await ask(self.harness, "separate", asked)
         assert done.status == 200, done.body
         assert set(done.document["moved"]) == {wrong, mixed}
         assert await self.found(first) == before
@@ -300,11 +298,11 @@ class History:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_records_of_two_people_never_mix_and_repairs_leave_each_their_own(
-    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+    harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    monkeypatch.setattr(bundle_submission, "now_ms", lambda: world.clock.now_ms)
-    chance = random.Random(seed)
-    history = History(world, chance, tmp_path, people(chance))
+    monkeypatch.setattr(bundle_submission, "now_ms", lambda: harness.clock.now_ms)
+    rng = random.Random(seed)
+    history = History(harness, rng, tmp_path, people(rng))
     await history.run()
     assert history.accepted > PEOPLE, "most writes are honest"
     await history.merge_all()

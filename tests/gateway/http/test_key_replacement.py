@@ -24,15 +24,15 @@ from ledger.state import decoded
 from node.operator.errors import OperatorError
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
-from tests.gateway.http.harness import SECRET, World, observation
+from tests.gateway.http.harness import SECRET, Harness, observation
 from tests.gateway.http.test_commands_decide import keep_wallets
 
 
 class Desk:
     """Runs commands at hospital B's node; the wallets of its staff are named by their kind."""
 
-    def __init__(self, world: World, path: Path, terminal: Terminal) -> None:
-        self._world, self._path, self._terminal = world, path, terminal
+    def __init__(self, harness: Harness, path: Path, terminal: Terminal) -> None:
+        self._harness, self._path, self._terminal = harness, path, terminal
 
     def keep(self, name: str, wallet: Wallet) -> None:
         save_wallet(self._path / f"{name}.wallet", wallet, SECRET, os.urandom, FAST)
@@ -51,55 +51,55 @@ class Desk:
 
 @pytest.fixture
 async def desk(
-    world: World, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> AsyncIterator[Desk]:
     async def keep_time() -> None:
         """Commands sign with the real time."""
         while True:
-            world.clock.now_s = time.time()
+            harness.clock.now_s = time.time()
             await asyncio.sleep(0.01)
 
     path = tmp_path / "commands"
     path.mkdir()
-    keep_wallets(path, world, [])
-    desk = Desk(world, path / "wallets", Terminal(capsys))
-    for kind, wallet in world.b.staff.items():
+    keep_wallets(path, harness, [])
+    desk = Desk(harness, path / "wallets", Terminal(capsys))
+    for kind, wallet in harness.b.staff.items():
         desk.keep(kind, wallet)
     ticking = asyncio.create_task(keep_time())
-    with settings(path, world.b.runner.url):
+    with settings(path, harness.b.runner.url):
         yield desk
     ticking.cancel()
 
 
-def is_current(world: World, wallet: Wallet) -> bool:
+def is_current(harness: Harness, wallet: Wallet) -> bool:
     """True if the ledger has the keys that `wallet` uses, and no others."""
-    entry, public = queries.principal(world.solo.store.state, wallet.principal), card(wallet)
+    entry, public = queries.principal(harness.solo.store.state, wallet.principal), card(wallet)
     assert entry is not None
     signing = [each.public_key for each in entry.signing_keys]
     return (signing, entry.encryption_key) == ([public.signing_key], public.encryption_key)
 
 
-async def test_every_kind_of_principal_replaces_its_own_keys(world: World, desk: Desk) -> None:
-    _, liz = await world.liz()
+async def test_every_kind_of_principal_replaces_its_own_keys(harness: Harness, desk: Desk) -> None:
+    _, liz = await harness.liz()
     proxy = new_wallet("proxy", None, os.urandom)
-    builder = world.builder(liz)
+    builder = harness.builder(liz)
     builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
-    await world.finish(builder)
+    await harness.finish(builder)
     kinds: Any = ("administrator", "auditor", "clinician", "device", "service")
     staff = [new_wallet(kind, "hospital-b", os.urandom) for kind in kinds]
-    builder = world.builder(world.b.staff["administrator"])
+    builder = harness.builder(harness.b.staff["administrator"])
     for each in staff:
         builder.enrol(card(each))
-    await world.finish(builder)
+    await harness.finish(builder)
     for old in (liz, proxy, *staff):
         desk.keep(f"own-{old.kind}", old)
         await desk.ok(f"principal rotate-key --as own-{old.kind}")
         new = desk.wallet(f"own-{old.kind}")
-        assert is_current(world, new)
+        assert is_current(harness, new)
         assert new.signing_seed != old.signing_seed
         assert new.encryption_keys[1:] == old.encryption_keys
     listed = (await desk.ok("principal list --as administrator"))["staff"]
-    everybody = (*staff, *world.b.staff.values())
+    everybody = (*staff, *harness.b.staff.values())
     assert sorted(each["id"] for each in listed) == sorted(
         each.principal.hex() for each in everybody
     )
@@ -107,7 +107,7 @@ async def test_every_kind_of_principal_replaces_its_own_keys(world: World, desk:
 
 @pytest.mark.parametrize("committed", [False, True])
 async def test_an_interrupted_replacement_loses_no_key(
-    world: World, desk: Desk, *, committed: bool
+    harness: Harness, desk: Desk, *, committed: bool
 ) -> None:
     commit = Session.commit
 
@@ -120,44 +120,44 @@ async def test_an_interrupted_replacement_loses_no_key(
         patch.setattr(Session, "commit", interrupted)
         assert "the power fails" in (await desk.run("principal rotate-key --as clinician")).err
     copied = desk.wallet("clinician")
-    assert is_current(world, copied) != committed
+    assert is_current(harness, copied) != committed
     await desk.ok("principal rotate-key --as clinician")
-    assert is_current(world, desk.wallet("clinician"))
+    assert is_current(harness, desk.wallet("clinician"))
     assert desk.wallet("clinician").signing_seed not in copied.pending_signing_seeds
 
 
 async def test_a_running_gateway_gets_new_keys_even_if_a_thief_was_first(
-    world: World, desk: Desk
+    harness: Harness, desk: Desk
 ) -> None:
     assert "--gateway" in (await desk.run("principal rotate-key --as service")).err
-    desk.keep("foreign", world.a.staff["service"])
+    desk.keep("foreign", harness.a.staff["service"])
     assert "not the node of" in (await desk.run("principal rotate-key --as foreign")).err
     assert (
         "auth.administrator" in (await desk.run("principal rotate-key --gateway --as service")).err
     )
-    stolen, thief = world.b.staff["service"], new_wallet("service", "hospital-b", os.urandom)
-    builder = world.builder(stolen)
+    stolen, thief = harness.b.staff["service"], new_wallet("service", "hospital-b", os.urandom)
+    builder = harness.builder(stolen)
     builder.rotate_keys(stolen.principal, thief.signing_key, None, 0)
-    await world.finish(builder)
-    assert not world.b.gateway.document()["keys"]["has_service_key"]
+    await harness.finish(builder)
+    assert not harness.b.gateway.document()["keys"]["has_service_key"]
     await desk.ok("principal rotate-key --gateway --as administrator")
-    assert is_current(world, world.b.gateway.submitter.wallet)
-    await world.b.gateway.writer.put(stolen.author, b"{}")
+    assert is_current(harness, harness.b.gateway.submitter.wallet)
+    await harness.b.gateway.writer.put(stolen.author, b"{}")
 
 
-async def test_a_gateway_takes_up_its_new_keys_by_itself(world: World) -> None:
-    new = await world.b.gateway.service_keys.prepare_service_keys()
-    await world.b.gateway.service_keys.prepare_service_keys()
+async def test_a_gateway_takes_up_its_new_keys_by_itself(harness: Harness) -> None:
+    new = await harness.b.gateway.service_keys.prepare_service_keys()
+    await harness.b.gateway.service_keys.prepare_service_keys()
     rotation = KeyRotate(new.id, new.signing_key, new.encryption_key, 0)
-    await world.submit(world.b.staff["administrator"], rotation)
-    assert card(world.b.gateway.submitter.builder().sender) == new
-    await world.settled()
-    assert card(world.b.gateway.submitter.wallet) == new
+    await harness.submit(harness.b.staff["administrator"], rotation)
+    assert card(harness.b.gateway.submitter.builder().sender) == new
+    await harness.settled()
+    assert card(harness.b.gateway.submitter.wallet) == new
 
 
-def opens(world: World, wallet: Wallet, record: bytes) -> bool:
+def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
     """True if `wallet` opens a seal of the record's category key, given a copy of the chain."""
-    state = decoded(world.solo.store.state)
+    state = decoded(harness.solo.store.state)
     entry, target = queries.record(state, record), patient_queries.target(state, record)
     assert entry is not None
     assert entry.content is not None
@@ -166,33 +166,33 @@ def opens(world: World, wallet: Wallet, record: bytes) -> bool:
     epoch = patient_queries.epoch(state, *place)
     assert epoch is not None
     release = state.read(release_key(*place, wallet.author), RELEASE)
-    raw = world.solo.attachments.read(epoch.seals if release is None else release.sealed)
+    raw = harness.solo.attachments.read(epoch.seals if release is None else release.sealed)
     try:
         open_category_key(
-            raw, CategoryName(*place), world.hospitals.genesis.chain_id, wallet.keyring()
+            raw, CategoryName(*place), harness.hospitals.genesis.chain_id, wallet.keyring()
         )
     except (NotForUs, Tampered):
         return False
     return True
 
 
-async def test_the_old_key_of_an_organisation_opens_nothing_that_anybody_writes_later(
-    world: World, desk: Desk
+async def test_the_old_key_of_an_organization_opens_nothing_that_anybody_writes_later(
+    harness: Harness, desk: Desk
 ) -> None:
-    liz, her_wallet = await world.liz()
-    await world.grant(her_wallet)
+    liz, her_wallet = await harness.liz()
+    await harness.grant(her_wallet)
     about_liz = json.dumps(observation(f"Patient/{liz.hex()}")).encode()
-    stolen = world.b.staff["service"]
+    stolen = harness.b.staff["service"]
 
     async def read(records: list[bytes]) -> None:
         for each in records:
-            reply = await world.b.get(f"{world.b.runner.url}/v1/records/{each.hex()}/content")
+            reply = await harness.b.get(f"{harness.b.runner.url}/v1/records/{each.hex()}/content")
             assert reply.status == 200, reply.body
 
     async def write() -> list[bytes]:
         records = [
             (await gateway.writer.put(owner, about_liz)).outcome
-            for gateway in (world.a.gateway, world.b.gateway)
+            for gateway in (harness.a.gateway, harness.b.gateway)
             for owner in (liz, gateway.submitter.owner)
         ]
         await read(records)
@@ -201,24 +201,24 @@ async def test_the_old_key_of_an_organisation_opens_nothing_that_anybody_writes_
     earlier = await write()
     await desk.ok("organization rotate-key --as administrator")
     later = await write()
-    assert [opens(world, stolen, each) for each in earlier + later] == [True] * 4 + [False] * 4
-    assert all(opens(world, world.b.gateway.submitter.wallet, each) for each in earlier + later)
+    assert [opens(harness, stolen, each) for each in earlier + later] == [True] * 4 + [False] * 4
+    assert all(opens(harness, harness.b.gateway.submitter.wallet, each) for each in earlier + later)
     await read(earlier)
     assert "rekey_too_soon" in (await desk.run("organization rotate-key --as administrator")).err
-    assert world.b.gateway.submitter.wallet.organization_keys[1:] == stolen.organization_keys
-    assert world.b.gateway.document()["keys"]["overlap"]
-    world.clock.now_s += 3_601
-    assert not world.b.gateway.document()["keys"]["overlap"]
+    assert harness.b.gateway.submitter.wallet.organization_keys[1:] == stolen.organization_keys
+    assert harness.b.gateway.document()["keys"]["overlap"]
+    harness.clock.now_s += 3_601
+    assert not harness.b.gateway.document()["keys"]["overlap"]
 
 
-async def test_an_organisation_without_a_gateway_names_its_service_wallet(
-    world: World, desk: Desk
+async def test_an_organization_without_a_gateway_names_its_service_wallet(
+    harness: Harness, desk: Desk
 ) -> None:
-    for kind, wallet in world.hospitals.staff["wholesaler"].items():
+    for kind, wallet in harness.hospitals.staff["wholesaler"].items():
         desk.keep(f"other-{kind}", wallet)
     command = "organization rotate-key --as other-administrator"
     for wrong in ("", "--service-wallet service", "--service-wallet other-auditor"):
         assert "E070" in (await desk.run(f"{command} {wrong}")).err
     await desk.ok(f"{command} --service-wallet other-service")
     new, _ = desk.wallet("other-service").organization_keys
-    assert queries.members(world.solo.store.state)[-1].encryption_key == new.public
+    assert queries.members(harness.solo.store.state)[-1].encryption_key == new.public

@@ -12,7 +12,7 @@ import pytest
 from gateway.fhir.model.names import CATEGORY
 from gateway.records import writing
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import World, observation, patient, served, transaction
+from tests.gateway.http.harness import Harness, observation, patient, served, transaction
 
 NO_WALLETS = {"Prefer": "no-demo-wallet"}
 COUNTED = ("gateway.fhir.model.", "gateway.fhir.http.", "gateway.records.known_patients")
@@ -43,12 +43,14 @@ async def test_no_function_runs_for_each_pair_of_entries(
     counts = {}
     threading.setprofile(note)
     try:
-        async with served(hospitals, tmp_path) as world:
+        async with served(hospitals, tmp_path) as harness:
             for count in (2, 20, 80):
                 calls.clear()
-                reply = await world.a.post("", admissions(count), who="service", headers=NO_WALLETS)
+                reply = await harness.a.post(
+                    "", admissions(count), who="service", headers=NO_WALLETS
+                )
                 assert reply.status == 200, reply.body
-                await world.settled()
+                await harness.settled()
                 counts[count] = Counter(calls)
     finally:
         threading.setprofile(None)
@@ -58,19 +60,21 @@ async def test_no_function_runs_for_each_pair_of_entries(
 
 
 async def test_categories_are_opened_and_attachments_announced_together(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(writing, "OPENED_AT_ONCE_MAX", 15)
-    reply = await world.a.post("", transaction(*(patient("Many", str(each)) for each in range(20))))
+    reply = await harness.a.post(
+        "", transaction(*(patient("Many", str(each)) for each in range(20)))
+    )
     assert reply.status == 200, reply.body
     summary = {"tag": [{"system": CATEGORY, "code": "emergency-summary"}]}
     more = {"meta": summary, "note": [{"text": "x" * 14_000}]}
     places = [each["response"]["location"] for each in reply.document["entry"]]
     bundle = transaction(*(observation(each.partition("/_history")[0], **more) for each in places))
-    await world.settled()
-    submit, announce = Mock(wraps=world.a.solo.submit), Mock()
-    monkeypatch.setattr(world.a.solo, "submit", submit)
-    monkeypatch.setattr(world.a.solo, "announce", announce)
-    reply = await world.a.post("", bundle, who="service")
+    await harness.settled()
+    submit, announce = Mock(wraps=harness.a.solo.submit), Mock()
+    monkeypatch.setattr(harness.a.solo, "submit", submit)
+    monkeypatch.setattr(harness.a.solo, "announce", announce)
+    reply = await harness.a.post("", bundle, who="service")
     assert reply.status == 200, reply.body
     assert (submit.call_count, announce.call_count) == (3, 1)

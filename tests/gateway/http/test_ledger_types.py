@@ -5,7 +5,7 @@ from typing import Any
 
 from chain.receipt import RECEIPT
 from ledger.access import patient_queries
-from tests.gateway.http.harness import World
+from tests.gateway.http.harness import Harness
 
 
 def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:
@@ -36,61 +36,61 @@ def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:
     }
 
 
-async def test_consents_are_found_and_read(world: World) -> None:
-    pseudonym, wallet = await world.liz()
-    await world.grant(wallet)
-    found = await world.b.get(f"/Consent?patient={pseudonym.hex()}")
+async def test_consents_are_found_and_read(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    await harness.grant(wallet)
+    found = await harness.b.get(f"/Consent?patient={pseudonym.hex()}")
     assert found.document["total"] == 1, found.body
     consent = found.resources[0]
     assert (consent["status"], consent["provision"]["type"]) == ("active", "permit")
-    read = await world.b.get(f"/Consent/{consent['id']}")
+    read = await harness.b.get(f"/Consent/{consent['id']}")
     assert read.document == consent
-    assert (await world.b.get(f"/Consent?_id={consent['id']}")).document["total"] == 1
-    assert (await world.b.get("/Consent?status=inactive", who="service")).document["total"] == 0
-    assert (await world.b.get("/Consent", who="service")).document["total"] == 1
-    assert (await world.b.get(f"/Consent/{'A' * 64}")).status == 404
+    assert (await harness.b.get(f"/Consent?_id={consent['id']}")).document["total"] == 1
+    assert (await harness.b.get("/Consent?status=inactive", who="service")).document["total"] == 0
+    assert (await harness.b.get("/Consent", who="service")).document["total"] == 1
+    assert (await harness.b.get(f"/Consent/{'A' * 64}")).status == 404
 
 
-async def test_a_consent_that_others_post_asks_the_patient(world: World) -> None:
-    pseudonym, _ = await world.liz()
-    reply = await world.b.post("/Consent", proposed(pseudonym))
+async def test_a_consent_that_others_post_asks_the_patient(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
+    reply = await harness.b.post("/Consent", proposed(pseudonym))
     assert reply.status == 201, reply.body
     assert reply.document["status"] == "proposed"
-    (asked,) = patient_queries.requests_of(world.solo.store.state, pseudonym, 10)
+    (asked,) = patient_queries.requests_of(harness.solo.store.state, pseudonym, 10)
     assert asked[1].organization == "hospital-b"
-    assert (await world.b.get(f"/Consent/{reply.document['id']}")).status == 200
-    assert (await world.b.get("/Consent?status=proposed", who="service")).document["total"] == 1
-    granted = await world.b.post("/Consent", proposed(pseudonym, status="active"))
+    assert (await harness.b.get(f"/Consent/{reply.document['id']}")).status == 200
+    assert (await harness.b.get("/Consent?status=proposed", who="service")).document["total"] == 1
+    granted = await harness.b.post("/Consent", proposed(pseudonym, status="active"))
     assert (granted.status, granted.reason) == (403, "consent.not_patient")
-    reply = await world.b.post("/Consent", proposed(bytes(16)))
+    reply = await harness.b.post("/Consent", proposed(bytes(16)))
     assert reply.status in {404, 422}, reply.body
 
 
-async def test_accesses_are_found_and_nobody_writes_them(world: World) -> None:
-    pseudonym, wallet = await world.liz()
-    await world.grant(wallet)
-    await world.b.get(f"/Patient/{pseudonym.hex()}/$everything")
-    found = await world.a.get(f"/AuditEvent?patient=Patient/{pseudonym.hex()}&_sort=-date")
-    assert found.document["total"] == len(world.accesses(pseudonym)) > 0, found.body
+async def test_accesses_are_found_and_nobody_writes_them(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    await harness.grant(wallet)
+    await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
+    found = await harness.a.get(f"/AuditEvent?patient=Patient/{pseudonym.hex()}&_sort=-date")
+    assert found.document["total"] == len(harness.accesses(pseudonym)) > 0, found.body
     event = found.resources[0]
-    assert (await world.a.get(f"/AuditEvent/{event['id']}")).document == event
+    assert (await harness.a.get(f"/AuditEvent/{event['id']}")).document == event
     assert event["purposeOfEvent"][0]["coding"][0]["code"] == "TREAT"
-    posted = await world.a.post("/AuditEvent", {k: v for k, v in event.items() if k != "id"})
+    posted = await harness.a.post("/AuditEvent", {k: v for k, v in event.items() if k != "id"})
     assert (posted.status, posted.reason) == (405, "fhir.unsupported_interaction")
-    deleted = await world.a.delete(f"/AuditEvent/{event['id']}")
+    deleted = await harness.a.delete(f"/AuditEvent/{event['id']}")
     assert deleted.status == 405
 
 
-async def test_a_privacy_officer_finds_what_the_own_staff_has_read(world: World) -> None:
+async def test_a_privacy_officer_finds_what_the_own_staff_has_read(harness: Harness) -> None:
     """By person and time, and without naming a patient."""
-    pseudonym, wallet = await world.liz()
-    await world.grant(wallet)
-    for side in (world.a, world.b):
+    pseudonym, wallet = await harness.liz()
+    await harness.grant(wallet)
+    for side in (harness.a, harness.b):
         await side.get(f"/Patient/{pseudonym.hex()}/$everything")
-    theirs = [each for each in world.accesses(pseudonym) if each.organization == "hospital-b"]
-    found = await world.b.get("/AuditEvent", who="auditor")
+    theirs = [each for each in harness.accesses(pseudonym) if each.organization == "hospital-b"]
+    found = await harness.b.get("/AuditEvent", who="auditor")
     assert found.document["total"] == len(theirs) > 0, found.body
-    reader = world.b.staff["clinician"].principal.hex()
+    reader = harness.b.staff["clinician"].principal.hex()
     recorded = found.resources[0]["recorded"]
     for query, total in (
         (f"agent:identifier=urn:medlock:principal|{reader}", len(theirs)),
@@ -99,59 +99,59 @@ async def test_a_privacy_officer_finds_what_the_own_staff_has_read(world: World)
         (f"date=lt{recorded[:10]}", 0),
         ("date=ge2999", 0),
     ):
-        found = await world.b.get(f"/AuditEvent?{query}", who="auditor")
+        found = await harness.b.get(f"/AuditEvent?{query}", who="auditor")
         assert found.document["total"] == total, (query, found.body)
-    refused = await world.b.get("/AuditEvent")
+    refused = await harness.b.get("/AuditEvent")
     assert (refused.status, refused.reason) == (403, "search.no_patient"), "a clinician"
 
 
 async def test_what_consents_accesses_and_origins_refer_to_comes_along_for_who_may_see_it(
-    world: World,
+    harness: Harness,
 ) -> None:
-    pseudonym, wallet = await world.liz()
-    consent = await world.grant(wallet)
-    await world.b.get(f"/Patient/{pseudonym.hex()}/$everything")
+    pseudonym, wallet = await harness.liz()
+    consent = await harness.grant(wallet)
+    await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
     for asked in (
         f"/Consent?patient={pseudonym.hex()}&_include=Consent:patient",
         f"/AuditEvent?patient={pseudonym.hex()}&_include=AuditEvent:patient:Patient",
     ):
-        for side in (world.a, world.b):
-            logged = len(world.accesses(pseudonym))
+        for side in (harness.a, harness.b):
+            logged = len(harness.accesses(pseudonym))
             along = await side.get(asked)
             assert along.status == 200, along.body
             modes = [each["search"]["mode"] for each in along.document["entry"]]
             assert modes == ["match"] * along.document["total"] + ["include"]
             assert along.resources[-1]["resourceType"] == "Patient"
-            assert len(world.accesses(pseudonym)) == logged + 1, "what comes along is logged"
+            assert len(harness.accesses(pseudonym)) == logged + 1, "what comes along is logged"
     origins = f"/Provenance?patient={pseudonym.hex()}&_include=Provenance:target"
-    along = await world.a.get(origins)
+    along = await harness.a.get(origins)
     assert [each["resourceType"] for each in along.resources].count("Provenance") == 2
     assert {"Patient", "Observation"} < {each["resourceType"] for each in along.resources}
 
-    await world.revoke(wallet, consent)
-    hidden = await world.b.get(f"/Consent?patient={pseudonym.hex()}&_include=Consent:patient")
+    await harness.revoke(wallet, consent)
+    hidden = await harness.b.get(f"/Consent?patient={pseudonym.hex()}&_include=Consent:patient")
     assert [each["resourceType"] for each in hidden.resources] == ["Consent"], "it names them"
-    logged = await world.b.get(f"/AuditEvent?patient={pseudonym.hex()}")
+    logged = await harness.b.get(f"/AuditEvent?patient={pseudonym.hex()}")
     assert (logged.document["total"], logged.resources) == (0, [])
-    event = (await world.a.get(f"/AuditEvent?patient={pseudonym.hex()}")).resources[0]
-    assert (await world.b.get(f"/AuditEvent/{event['id']}")).status == 404
+    event = (await harness.a.get(f"/AuditEvent?patient={pseudonym.hex()}")).resources[0]
+    assert (await harness.b.get(f"/AuditEvent/{event['id']}")).status == 404
     for refused in ("_revinclude=AuditEvent:entity", "_include:iterate=Consent:patient"):
-        reply = await world.a.get(f"/Consent?patient={pseudonym.hex()}&{refused}")
+        reply = await harness.a.get(f"/Consent?patient={pseudonym.hex()}&{refused}")
         assert (reply.status, reply.reason) == (400, "search.unsupported"), refused
 
 
-async def test_provenance_carries_the_receipt(world: World) -> None:
-    pseudonym, _ = await world.liz()
-    record = (await world.a.get("/Observation", who="service")).resources[0]["id"]
-    found = await world.a.get(f"/Provenance?target=Observation/{record}")
+async def test_provenance_carries_the_receipt(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
+    record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
+    found = await harness.a.get(f"/Provenance?target=Observation/{record}")
     assert found.document["total"] == 1, found.body
     origin = found.resources[0]
     assert origin["target"] == [{"reference": f"Observation/{record}/_history/1"}]
     receipt = RECEIPT.decode(b64decode(origin["signature"][0]["data"]))
     assert receipt.header.height > 0
-    assert (await world.a.get(f"/Provenance/{origin['id']}")).document == origin
-    along = await world.a.get("/Observation?_revinclude=Provenance:target", who="service")
+    assert (await harness.a.get(f"/Provenance/{origin['id']}")).document == origin
+    along = await harness.a.get("/Observation?_revinclude=Provenance:target", who="service")
     assert [each["resourceType"] for each in along.resources] == ["Observation", "Provenance"]
-    assert (await world.a.get(f"/Provenance?patient={pseudonym.hex()}")).document["total"] == 2
-    assert (await world.a.get("/Provenance")).status == 400
-    assert (await world.b.get(f"/Provenance/{origin['id']}")).status == 403
+    assert (await harness.a.get(f"/Provenance?patient={pseudonym.hex()}")).document["total"] == 2
+    assert (await harness.a.get("/Provenance")).status == 400
+    assert (await harness.b.get(f"/Provenance/{origin['id']}")).status == 403

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from client.wallets.wallet import recipient
 from gateway.records import reading
 from gateway.records.record_index_follower import CatalogueUpdater
-from tests.gateway.http.harness import Reply, World, observation
+from tests.gateway.http.harness import Harness, Reply, observation
 
 LISTS = (
     "/Patient/{}/$everything",
@@ -30,16 +30,16 @@ def warnings(reply: Reply) -> list[str]:
 @pytest.mark.parametrize("path", LISTS)
 @pytest.mark.parametrize("fault", ["no key", "another key", "spoilt later", "too large"])
 async def test_the_others_are_listed_with_a_warning(
-    world: World, fault: str, path: str, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, fault: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pseudonym, wallet = await world.liz()
+    pseudonym, wallet = await harness.liz()
     path = path.format(pseudonym.hex())
-    before = await world.a.get(path)
+    before = await harness.a.get(path)
     assert before.resources
     assert warnings(before) == []
 
-    builder = world.builder(world.a.staff["service"])
-    ours = () if fault == "no key" else (world.a.gateway.submitter.recipient,)
+    builder = harness.builder(harness.a.staff["service"])
+    ours = () if fault == "no key" else (harness.a.gateway.submitter.recipient,)
     key = builder.open_category(pseudonym, (recipient(wallet), *ours))
     wrong = replace(key, secret=bytes(32))
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
@@ -49,25 +49,25 @@ async def test_the_others_are_listed_with_a_warning(
         monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 10_000)
         content += b" " * 10_000
     first = builder.put(content, wrong if fault == "another key" else key, pseudonym + bytes(16))
-    await world.finish(builder)
+    await harness.finish(builder)
     if fault == "spoilt later":
-        await world.a.get(path)
-        builder = world.builder(world.a.staff["service"])
+        await harness.a.get(path)
+        builder = harness.builder(harness.a.staff["service"])
         builder.amend(first, 2, content, wrong)
-        await world.finish(builder)
+        await harness.finish(builder)
 
-    after = await world.a.get(path)
+    after = await harness.a.get(path)
     assert after.status == 200, after.body
     assert {each["id"] for each in after.resources} >= {each["id"] for each in before.resources}
     assert warnings(after) == ["search.incomplete"]
-    assert (await world.a.get(f"/Patient/{pseudonym.hex()}")).status == 200
+    assert (await harness.a.get(f"/Patient/{pseudonym.hex()}")).status == 200
 
 
-async def test_nothing_found_is_never_said_while_records_are_unavailable(world: World) -> None:
-    pseudonym, wallet = await world.liz()
-    builder = world.builder(world.a.staff["service"])
+async def test_nothing_found_is_never_said_while_records_are_unavailable(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    builder = harness.builder(harness.a.staff["service"])
     builder.put(b"{}", builder.open_category(pseudonym, (recipient(wallet),)))
-    await world.finish(builder)
+    await harness.finish(builder)
     for path in ("/Condition?patient={}", "/Patient/{}/$everything?_type=Condition"):
-        reply = await world.a.get(path.format(pseudonym.hex()))
+        reply = await harness.a.get(path.format(pseudonym.hex()))
         assert (reply.status, reply.reason) == (503, "key.not_found")

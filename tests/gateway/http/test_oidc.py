@@ -20,7 +20,7 @@ from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
 from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import Hospital, Reply, World, served
+from tests.gateway.http.harness import Harness, Hospital, Reply, served
 from tests.support.identity_provider import (
     CLIENT_ID,
     CLIENT_SECRET,
@@ -41,29 +41,29 @@ def provider() -> Iterator[IdentityProvider]:
 
 
 @pytest.fixture
-async def world(
+async def harness(
     hospitals: Hospitals, tmp_path: Path, provider: IdentityProvider
-) -> AsyncIterator[World]:
+) -> AsyncIterator[Harness]:
     roles: Any = {"clinician": ("doctors",), "auditor": ("privacy",), "administrator": ("it",)}
     oidc = OidcSettings(provider.issuer, CLIENT_ID, CLIENT_SECRET, (), "name", "realm.roles", roles)
-    async with served(hospitals, tmp_path, oidc=oidc) as world:
-        provider.clock = world.clock
-        delegation = LeaseDelegate(world.a.staff["service"].principal, ("auditor", "clinician"))
-        await world.submit(world.a.staff["administrator"], delegation)
-        yield world
+    async with served(hospitals, tmp_path, oidc=oidc) as harness:
+        provider.clock = harness.clock
+        delegation = LeaseDelegate(harness.a.staff["service"].principal, ("auditor", "clinician"))
+        await harness.submit(harness.a.staff["administrator"], delegation)
+        yield harness
 
 
 class Browser:
     """Does what the sign-in page does, at hospital A."""
 
-    def __init__(self, world: World, provider: IdentityProvider) -> None:
-        self._world, self._provider = world, provider
+    def __init__(self, harness: Harness, provider: IdentityProvider) -> None:
+        self._harness, self._provider = harness, provider
         self.wallet = new_wallet("clinician", "hospital-a", os.urandom)
         self.session = ""
 
     async def post(self, step: str, **body: str) -> Reply:
-        url = f"{self._world.a.runner.url}/auth/oidc/{step}"
-        return await self._world.a.ask("POST", url, who=None, json=body or None)
+        url = f"{self._harness.a.runner.url}/auth/oidc/{step}"
+        return await self._harness.a.ask("POST", url, who=None, json=body or None)
 
     async def come_back(self, user: str = "ada") -> dict[str, str]:
         begun = (await self.post("begin")).document
@@ -90,34 +90,34 @@ class Browser:
 
 
 @pytest.fixture
-def browser(world: World, provider: IdentityProvider) -> Browser:
-    return Browser(world, provider)
+def browser(harness: Harness, provider: IdentityProvider) -> Browser:
+    return Browser(harness, provider)
 
 
 async def test_the_first_sign_in_enrols_and_the_patient_learns_the_name(
-    world: World, provider: IdentityProvider, browser: Browser, tmp_path: Path
+    harness: Harness, provider: IdentityProvider, browser: Browser, tmp_path: Path
 ) -> None:
-    liz, her_wallet = await world.liz()
+    liz, her_wallet = await harness.liz()
     await browser.sign_in()
-    assert await browser.get(world.a, f"/fhir/R4/Patient/{liz.hex()}/$everything") == 200
-    await world.settled()
-    entry = patient_queries.reader(world.solo.store.state, liz, browser.wallet.principal)
+    assert await browser.get(harness.a, f"/fhir/R4/Patient/{liz.hex()}/$everything") == 200
+    await harness.settled()
+    entry = patient_queries.reader(harness.solo.store.state, liz, browser.wallet.principal)
     assert entry is not None
-    raw, chain_id = world.solo.attachments.read(entry.note), world.hospitals.genesis.chain_id
+    raw, chain_id = harness.solo.attachments.read(entry.note), harness.hospitals.genesis.chain_id
     assert open_note(raw, chain_id, liz, her_wallet.keyring()) == NAME
     files = list((tmp_path / "hospital-a" / "gateway").glob("gateway.db*"))
     assert files
     assert not [each for each in files if NAME.encode() in each.read_bytes()]
-    another = Browser(world, provider)
+    another = Browser(harness, provider)
     await another.sign_in()
     assert another.wallet.principal == browser.wallet.principal
 
 
 @pytest.mark.parametrize("refusal", ["oidc.not_accepted", "oidc.no_role", "oidc.provider_failed"])
 async def test_who_is_no_longer_accepted_can_do_nothing_five_minutes_later_at_any_node(
-    world: World, provider: IdentityProvider, browser: Browser, refusal: str
+    harness: Harness, provider: IdentityProvider, browser: Browser, refusal: str
 ) -> None:
-    liz, _ = await world.liz()
+    liz, _ = await harness.liz()
     await browser.sign_in()
     if refusal == "oidc.not_accepted":
         del provider.accounts["ada"]
@@ -128,58 +128,58 @@ async def test_who_is_no_longer_accepted_can_do_nothing_five_minutes_later_at_an
 
     async def write() -> None:
         request = AccessRequest(liz + os.urandom(16), ("TREAT",), (), None, None)
-        await world.submit(browser.wallet, request)
+        await harness.submit(browser.wallet, request)
 
-    world.clock.now_s += 100
+    harness.clock.now_s += 100
     await browser.renew()
-    world.clock.now_s += 100
+    harness.clock.now_s += 100
     assert await browser.renew() == refusal
     # Tokens that would outlast the five minutes.
-    assert [await browser.get(each) for each in (world.a, world.b)] == [200, 200]
+    assert [await browser.get(each) for each in (harness.a, harness.b)] == [200, 200]
     await write()
-    world.clock.now_s += 100
-    assert [await browser.get(each) for each in (world.a, world.b)] == [401, 401]
-    world.b.tokens.clear()
+    harness.clock.now_s += 100
+    assert [await browser.get(each) for each in (harness.a, harness.b)] == [401, 401]
+    harness.b.tokens.clear()
     with pytest.raises(AssertionError, match=r"auth\.not_verified"):
-        await browser.get(world.b)
+        await browser.get(harness.b)
     with pytest.raises(InvalidMessage, match="unknown_sender"):
         await write()
 
 
 @pytest.mark.parametrize("refreshed", [{}, {"id_token": None}])
 async def test_a_lease_is_renewed_once_however_often_it_is_asked_for(
-    world: World, provider: IdentityProvider, browser: Browser, refreshed: dict[str, Any]
+    harness: Harness, provider: IdentityProvider, browser: Browser, refreshed: dict[str, Any]
 ) -> None:
     await browser.sign_in()
     provider.key, provider.changes["/token"] = new_key(), refreshed
-    world.clock.now_s += 200
-    before = world.solo.status()["height"]
+    harness.clock.now_s += 200
+    before = harness.solo.status()["height"]
     assert await asyncio.gather(*(browser.renew() for _ in range(3))) == ["ok"] * 3
-    assert world.solo.status()["height"] == before + 1
-    world.clock.now_s += 200
-    assert await browser.get(world.b) == 200
-    world.clock.now_s += SESSION_MS / 1_000
+    assert harness.solo.status()["height"] == before + 1
+    harness.clock.now_s += 200
+    assert await browser.get(harness.b) == 200
+    harness.clock.now_s += SESSION_MS / 1_000
     assert await browser.renew() == "oidc.not_accepted"
 
 
 async def test_a_privacy_officer_without_a_wallet_reads_sealed_notes(
-    world: World, provider: IdentityProvider, browser: Browser
+    harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
-    liz, _ = await world.liz()
-    builder = world.builder(world.b.staff["clinician"])
-    note = builder.note("unconscious", liz, (world.a.gateway.submitter.recipient,))
+    liz, _ = await harness.liz()
+    builder = harness.builder(harness.b.staff["clinician"])
+    note = builder.note("unconscious", liz, (harness.a.gateway.submitter.recipient,))
     builder.add(AccessRequest(liz + os.urandom(16), ("TREAT",), (), None, note))
-    await world.finish(builder)
+    await harness.finish(builder)
     provider.accounts["ada"]["realm"] = {"roles": "privacy"}
     assert (await browser.finish(), await browser.renew("auditor")) == ("ok", "ok")
-    assert await browser.get(world.a, f"/v1/patients/{liz.hex()}/notes/{note.hex()}") == 200
+    assert await browser.get(harness.a, f"/v1/patients/{liz.hex()}/notes/{note.hex()}") == 200
 
 
-async def test_signing_out_ends_the_key_at_once(world: World, browser: Browser) -> None:
+async def test_signing_out_ends_the_key_at_once(harness: Harness, browser: Browser) -> None:
     await browser.sign_in()
-    assert await browser.get(world.b) == 200
+    assert await browser.get(harness.b) == 200
     assert (await browser.post("end", session=browser.session)).status == 204
-    assert (await browser.get(world.b), await browser.renew()) == (401, "oidc.not_accepted")
+    assert (await browser.get(harness.b), await browser.renew()) == (401, "oidc.not_accepted")
 
 
 async def test_a_kind_needs_a_role_and_a_delegation(
@@ -196,7 +196,7 @@ async def test_a_kind_needs_a_role_and_a_delegation(
 
 
 async def test_a_code_serves_only_the_browser_that_asked_for_it(
-    world: World, browser: Browser
+    harness: Harness, browser: Browser
 ) -> None:
     for stolen in (["code"], ["state"], ["code", "state"]):
         own, other = await browser.come_back(), await browser.come_back()
@@ -205,7 +205,7 @@ async def test_a_code_serves_only_the_browser_that_asked_for_it(
             == "oidc.not_accepted"
         )
     late = await browser.come_back()
-    world.clock.now_s += TICKET_MS / 1_000
+    harness.clock.now_s += TICKET_MS / 1_000
     assert await browser.finish(late) == "oidc.not_accepted"
 
 
@@ -236,7 +236,7 @@ async def test_an_id_token_is_checked(provider: IdentityProvider, browser: Brows
 
 
 async def test_a_provider_that_misbehaves_signs_nobody_in(
-    world: World, provider: IdentityProvider, browser: Browser
+    harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
     del provider.accounts["ada"]["name"]
     faults: list[Any] = [
@@ -254,29 +254,29 @@ async def test_a_provider_that_misbehaves_signs_nobody_in(
     for fault in faults:
         provider.changes = {}
         back = await browser.come_back()
-        world.clock.now_s += CACHE_S + 1
+        harness.clock.now_s += CACHE_S + 1
         provider.changes = fault
         assert await browser.finish(back) == "oidc.provider_failed", str(fault)[:80]
 
 
 async def test_who_signs_in_all_the_time_loses_only_their_own_sessions(
-    world: World, provider: IdentityProvider, browser: Browser
+    harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
     await browser.finish()
     provider.accounts["greedy"] = provider.accounts["ada"]
-    greedy = Browser(world, provider)
+    greedy = Browser(harness, provider)
     for _ in range(SIGNING_KEYS_MAX + 2):
         assert await greedy.finish(await greedy.come_back("greedy")) == "ok"
-    held = {each.name: each.held for each in world.a.gateway.occupancy()}
+    held = {each.name: each.held for each in harness.a.gateway.usage()}
     assert (held["staff sessions"], await browser.renew()) == (SIGNING_KEYS_MAX + 1, "ok")
 
 
 async def test_a_member_that_takes_somebodys_id_does_not_keep_them_out(
-    world: World, browser: Browser
+    harness: Harness, browser: Browser
 ) -> None:
-    sessions = world.a.gateway.staff_sessions
+    sessions = harness.a.gateway.staff_sessions
     assert sessions is not None
-    builder = world.builder(world.b.staff["administrator"])
+    builder = harness.builder(harness.b.staff["administrator"])
     builder.enrol(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
-    await world.finish(builder)
+    await harness.finish(builder)
     await browser.sign_in()

@@ -23,7 +23,7 @@ from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
 from tests.gateway.http.about_liz import ABOUT_LIZ
 from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
-from tests.gateway.http.harness import Reply, World, patient
+from tests.gateway.http.harness import Harness, Reply, patient
 
 ROUTE_OF = {
     "read": "readResource",
@@ -93,25 +93,25 @@ async def asked(person: Person, route: str, purpose: Purpose, **names: str) -> R
 
 
 @pytest.fixture
-async def table(world: World) -> Table:
-    return await decision_table(world)
+async def table(harness: Harness) -> Table:
+    return await decision_table(harness)
 
 
 async def rows(table: Table) -> list[tuple[str, str, str]]:
     """(type, id, route) of all that the CapabilityStatement says can be read about a patient."""
-    world = table.world
+    harness = table.harness
     binary = {
         "resourceType": "Binary",
         "contentType": "text/plain",
         "securityContext": {"reference": f"Patient/{table.liz.hex()}"},
         "data": MARK,
     }
-    made = await world.a.post("/Binary", binary)
+    made = await harness.a.post("/Binary", binary)
     assert made.status == 201, made.body
     ids = {"Binary": made.headers["Location"].split("/")[-3]}
-    whole = await world.a.get(f"/Patient/{table.liz.hex()}/$everything", who="service")
+    whole = await harness.a.get(f"/Patient/{table.liz.hex()}/$everything", who="service")
     ids |= {each["resourceType"]: each["id"] for each in whole.resources}
-    statement = (await world.a.get("/metadata", who=None)).document
+    statement = (await harness.a.get("/metadata", who=None)).document
     found = []
     for each in statement["rest"][0]["resource"]:
         kind, codes = each["type"], {one["code"] for one in each["interaction"]}
@@ -159,18 +159,18 @@ async def test_what_the_ledger_says_of_a_patient_is_for_those_who_may_know_of_th
 ) -> None:
     """Hospital B may do research on Liz, and knows nothing of Ann. Nothing is opened, so nothing is
     logged."""
-    world = table.world
-    ann = bytes.fromhex((await world.a.post("/Patient", patient("Ann"))).document["id"])
-    builder = world.builder(world.wallet(ann[:16]))
+    harness = table.harness
+    ann = bytes.fromhex((await harness.a.post("/Patient", patient("Ann"))).document["id"])
+    builder = harness.builder(harness.wallet(ann[:16]))
     builder.grant_consent(ann[:16], organization_owner("wholesaler"), Provision("deny"))
-    await world.finish(builder)
-    state, at_ms = world.solo.store.state, world.a.gateway.submitter.next_block_ms()
+    await harness.finish(builder)
+    state, at_ms = harness.solo.store.state, harness.a.gateway.submitter.next_block_ms()
     told = set()
     for name, owner in (("Liz", table.liz), ("Ann", ann[:16])):
         about = f"patient={owner.hex()}"
-        await world.a.get(f"/Patient/{owner.hex()}")
+        await harness.a.get(f"/Patient/{owner.hex()}")
         for kind in sorted(LEDGER_TYPES):
-            (first, *_) = (await world.a.get(f"/{kind}?{about}", who="service")).resources
+            (first, *_) = (await harness.a.get(f"/{kind}?{about}", who="service")).resources
             for person in table.people:
                 wallet = person.wallet
                 known = may_know_of(state, wallet.principal, owner, at_ms)
@@ -205,11 +205,11 @@ async def test_what_the_ledger_says_of_a_patient_is_for_those_who_may_know_of_th
 async def test_without_a_quorum_each_read_is_in_the_local_log_before_it_is_answered(
     table: Table,
 ) -> None:
-    world = table.world
-    log, state = world.a.gateway.local_log, world.solo.store.state
+    harness = table.harness
+    log, state = harness.a.gateway.local_log, harness.solo.store.state
     people = {each.name: each for each in table.people}
     asking = await rows(table)
-    world.a.solo.is_ready = False
+    harness.a.solo.is_ready = False
     try:
         for kind, fhir_id, route in asking:
             reader = people["hospital-a-service" if route in LISTING else "hospital-a-clinician"]
@@ -222,4 +222,4 @@ async def test_without_a_quorum_each_read_is_in_the_local_log_before_it_is_answe
                 (reader.wallet.principal, "TREAT")
             }, (kind, route)
     finally:
-        world.a.solo.is_ready = True
+        harness.a.solo.is_ready = True

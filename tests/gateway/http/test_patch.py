@@ -9,26 +9,26 @@ from client.builder import Provision
 from gateway.fhir.model.patches import JSON_PATCH
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
-from tests.gateway.http.harness import Reply, World, observation, patient
+from tests.gateway.http.harness import Harness, Reply, observation, patient
 
 
-async def created(world: World, resource: Any) -> tuple[str, Any]:
-    reply = await world.a.post(f"/{resource['resourceType']}", resource)
+async def created(harness: Harness, resource: Any) -> tuple[str, Any]:
+    reply = await harness.a.post(f"/{resource['resourceType']}", resource)
     assert reply.status == 201, reply.body
     return f"/{resource['resourceType']}/{reply.document['id']}", reply.document
 
 
-async def patch(world: World, path: str, changes: Any, **request: Any) -> Reply:
-    return await world.a.ask("PATCH", path, resource=changes, **request)
+async def patch(harness: Harness, path: str, changes: Any, **request: Any) -> Reply:
+    return await harness.a.ask("PATCH", path, resource=changes, **request)
 
 
-async def test_a_patch_passes_the_checks_of_an_update_and_keeps_digits(world: World) -> None:
-    liz, _ = await created(world, patient("Liz"))
-    ann, _ = await created(world, patient("Ann"))
-    path, _ = await created(world, observation(liz[1:]))
+async def test_a_patch_passes_the_checks_of_an_update_and_keeps_digits(harness: Harness) -> None:
+    liz, _ = await created(harness, patient("Liz"))
+    ann, _ = await created(harness, patient("Ann"))
+    path, _ = await created(harness, observation(liz[1:]))
     exact = b'[{"op":"replace","path":"/valueQuantity/value","value":1.500}]'
-    await world.a.ask("PATCH", path, data=exact, headers={"Content-Type": JSON_PATCH})
-    assert b'"value":1.500}' in (await patch(world, path, {"status": "amended"})).body
+    await harness.a.ask("PATCH", path, data=exact, headers={"Content-Type": JSON_PATCH})
+    assert b'"value":1.500}' in (await patch(harness, path, {"status": "amended"})).body
     for where, changes, reason in (
         (path, {"subject": {"reference": ann[1:]}}, "record.owner_changed"),
         (path, {"status": "alien"}, "fhir.wrong_code"),
@@ -37,56 +37,56 @@ async def test_a_patch_passes_the_checks_of_an_update_and_keeps_digits(world: Wo
         ("/Patient?name=nobody", {"active": True}, "condition.none"),
         ("/Patient?gender=female", {"active": True}, "search.no_person"),
     ):
-        assert (await patch(world, where, changes)).reason == reason
-    stale = await patch(world, path, {}, headers={"If-Match": 'W/"1"'})
+        assert (await patch(harness, where, changes)).reason == reason
+    stale = await patch(harness, path, {}, headers={"If-Match": 'W/"1"'})
     assert (stale.status, stale.reason) == (412, "record.other_version")
 
 
 async def test_a_patch_loses_no_write_that_comes_between(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path, liz = await created(world, patient("Liz"))
-    reader = world.a.gateway.reader
+    path, liz = await created(harness, patient("Liz"))
+    reader = harness.a.gateway.reader
 
     async def overtaken(requester: Requester, records: Sequence[bytes]) -> tuple[Opened, ...]:
         monkeypatch.undo()
         opened = await reader.open(requester, records)
-        await world.a.put(path, {**liz, "language": "en"})
+        await harness.a.put(path, {**liz, "language": "en"})
         return opened
 
     monkeypatch.setattr(reader, "open", overtaken)
-    after = (await patch(world, path, {"active": True})).document
+    after = (await patch(harness, path, {"active": True})).document
     assert (after["language"], after["active"], after["meta"]["versionId"]) == ("en", True, "3")
 
 
-async def test_an_unchanged_update_keeps_its_version_and_is_a_logged_read(world: World) -> None:
-    path, liz = await created(world, patient("Liz"))
+async def test_an_unchanged_update_keeps_its_version_and_is_a_logged_read(harness: Harness) -> None:
+    path, liz = await created(harness, patient("Liz"))
     for count, (method, body) in enumerate((("PUT", liz), ("PATCH", {"gender": "female"}))):
-        reply = await world.a.ask(method, path, resource=body)
+        reply = await harness.a.ask(method, path, resource=body)
         assert (reply.status, reply.document) == (200, liz)
-        assert len(world.accesses(bytes.fromhex(liz["id"])[:16])) > count
+        assert len(harness.accesses(bytes.fromhex(liz["id"])[:16])) > count
 
 
-async def test_writes_tell_nothing_to_who_may_not_read(world: World) -> None:
-    path, liz = await created(world, patient("Liz"))
+async def test_writes_tell_nothing_to_who_may_not_read(harness: Harness) -> None:
+    path, liz = await created(harness, patient("Liz"))
     owner = bytes.fromhex(liz["id"])[:16]
-    builder = world.builder(world.wallet(owner))
-    builder.grant_consent(owner, world.a.staff["clinician"].principal, Provision("deny"))
-    await world.finish(builder)
+    builder = harness.builder(harness.wallet(owner))
+    builder.grant_consent(owner, harness.a.staff["clinician"].principal, Provision("deny"))
+    await harness.finish(builder)
     callers: list[dict[str, Any]] = [{}, {"who": "service", "scope": "system/*.write"}]
     for version, caller in enumerate(callers, 2):
         answers = set()
         for guess in ("female", "male"):
             tested = await patch(
-                world, path, [{"op": "test", "path": "/gender", "value": guess}], **caller
+                harness, path, [{"op": "test", "path": "/gender", "value": guess}], **caller
             )
             assert tested.status == 403
             condition = f"/Patient?_id={liz['id']}&gender={guess}"
-            deleted = await world.a.delete(condition, **caller)
+            deleted = await harness.a.delete(condition, **caller)
             answers.add(
-                (tested.body, deleted.status, (await patch(world, condition, {}, **caller)).body)
+                (tested.body, deleted.status, (await patch(harness, condition, {}, **caller)).body)
             )
         assert len(answers) == 1
-        assert (await world.a.ask("HEAD", path, **caller)).status == 403
-        assert (await world.a.put(path, liz, **caller)).headers["ETag"] == f'W/"{version}"'
-    assert world.accesses(owner) == []
+        assert (await harness.a.ask("HEAD", path, **caller)).status == 403
+        assert (await harness.a.put(path, liz, **caller)).headers["ETag"] == f'W/"{version}"'
+    assert harness.accesses(owner) == []

@@ -7,7 +7,7 @@ import pytest
 
 from ledger import queries
 from ledger.ids import owner_of
-from tests.gateway.http.harness import Reply, World, observation, patient, transaction
+from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
 
 POLICY = {"system": "http://insurer.example/policy", "value": "P1"}
 
@@ -23,23 +23,23 @@ def pseudonym(reply: Reply) -> str:
     return str(reply.document["id"])[:32]
 
 
-async def post(world: World, resource: Any, **request: Any) -> Reply:
-    return await world.a.post("/Patient", resource, **request)
+async def post(harness: Harness, resource: Any, **request: Any) -> Reply:
+    return await harness.a.post("/Patient", resource, **request)
 
 
-async def test_a_shared_policy_is_no_proof(world: World) -> None:
-    father = pseudonym(await post(world, person("Father", None)))
-    son = pseudonym(await post(world, person("Son", None, "2001-01-01")))
+async def test_a_shared_policy_is_no_proof(harness: Harness) -> None:
+    father = pseudonym(await post(harness, person("Father", None)))
+    son = pseudonym(await post(harness, person("Son", None, "2001-01-01")))
     assert father != son
-    made = await world.a.post("/Observation", observation(f"Patient/{father}"))
+    made = await harness.a.post("/Observation", observation(f"Patient/{father}"))
     assert made.status == 201
-    assert (await world.a.get(f"/Observation?patient={son}")).resources == []
+    assert (await harness.a.get(f"/Observation?patient={son}")).resources == []
 
 
-async def test_the_order_of_identifiers_does_not_matter(world: World) -> None:
+async def test_the_order_of_identifiers_does_not_matter(harness: Harness) -> None:
     first = person("Ames", "7")
     turned = first | {"identifier": first["identifier"][::-1]}
-    assert pseudonym(await post(world, first)) == pseudonym(await post(world, turned))
+    assert pseudonym(await post(harness, first)) == pseudonym(await post(harness, turned))
 
 
 @pytest.mark.parametrize(
@@ -51,29 +51,29 @@ async def test_the_order_of_identifiers_does_not_matter(world: World) -> None:
     ],
 )
 async def test_a_known_number_with_other_details_is_refused(
-    world: World, other: dict[str, Any], element: str
+    harness: Harness, other: dict[str, Any], element: str
 ) -> None:
-    assert (await post(world, person("Father", "7"))).status == 201
-    refused = await post(world, person("Father", "7") | other)
+    assert (await post(harness, person("Father", "7"))).status == 201
+    refused = await post(harness, person("Father", "7") | other)
     assert (refused.status, refused.reason) == (409, "patient.another_person")
     assert refused.issue["expression"] == [f"Patient.{element}"]
-    inside = await world.a.post("", transaction(person("Father", "7") | other, observation()))
+    inside = await harness.a.post("", transaction(person("Father", "7") | other, observation()))
     assert (inside.status, inside.reason) == (409, "patient.another_person")
     assert inside.issue["expression"] == [f"Bundle.entry[0].resource.{element}"]
-    assert (await world.a.get("/Patient", who="service")).document["total"] == 1
+    assert (await harness.a.get("/Patient", who="service")).document["total"] == 1
 
 
-async def test_two_people_of_one_bundle_do_not_share_a_number(world: World) -> None:
+async def test_two_people_of_one_bundle_do_not_share_a_number(harness: Harness) -> None:
     two = transaction(person("Father", "7"), person("Son", "7", "2001-01-01"))
-    refused = await world.a.post("", two)
+    refused = await harness.a.post("", two)
     assert (refused.status, refused.reason) == (409, "patient.another_person")
-    same = await world.a.post("", transaction(person("Father", "7"), person("Father", "7")))
+    same = await harness.a.post("", transaction(person("Father", "7"), person("Father", "7")))
     assert len({each["response"]["location"][:40] for each in same.document["entry"]}) == 1
 
 
-async def test_whoever_comes_several_times_at_once_is_one_person(world: World) -> None:
-    same = [post(world, person("Ames", "7")) for _ in range(4)]
-    other = [post(world, person("Brook", "7")) for _ in range(4)]
+async def test_whoever_comes_several_times_at_once_is_one_person(harness: Harness) -> None:
+    same = [post(harness, person("Ames", "7")) for _ in range(4)]
+    other = [post(harness, person("Brook", "7")) for _ in range(4)]
     replies = await asyncio.gather(*same, *other)
     made = [each for each in replies if each.status < 400]
     assert sorted(each.status for each in made) == [200, 200, 200, 201], "the first has the number"
@@ -81,96 +81,98 @@ async def test_whoever_comes_several_times_at_once_is_one_person(world: World) -
     assert {each.reason for each in replies if each.status >= 400} == {"patient.another_person"}
 
 
-async def test_an_update_does_not_make_somebody_else_of_a_patient(world: World) -> None:
-    made = (await post(world, person("Father", "7"))).document
+async def test_an_update_does_not_make_somebody_else_of_a_patient(harness: Harness) -> None:
+    made = (await post(harness, person("Father", "7"))).document
     path = f"/Patient/{made['id']}"
     son = person("Son", "8", "2001-01-01") | {"id": made["id"]}
-    refused = await world.a.put(path, son)
+    refused = await harness.a.put(path, son)
     assert (refused.status, refused.reason) == (409, "patient.another_person")
     assert refused.issue["expression"] == ["Patient.identifier"]
     read = {"If-Match": 'W/"1"'}
-    assert (await world.a.put(path, son, headers=read)).status == 409
+    assert (await harness.a.put(path, son, headers=read)).status == 409
 
     married = person("Mother", "7") | {"id": made["id"]}
-    assert (await world.a.put(path, married)).status == 409
-    assert (await world.a.put(path, married, headers=read)).status == 200
-    assert pseudonym(await post(world, person("Mother", "7"))) == made["id"][:32]
-    assert (await post(world, person("Father", "7"))).status == 409
+    assert (await harness.a.put(path, married)).status == 409
+    assert (await harness.a.put(path, married, headers=read)).status == 200
+    assert pseudonym(await post(harness, person("Mother", "7"))) == made["id"][:32]
+    assert (await post(harness, person("Father", "7"))).status == 409
 
 
-async def test_a_condition_that_finds_somebody_else_is_refused(world: World) -> None:
-    made = (await post(world, person("Father", None))).document
+async def test_a_condition_that_finds_somebody_else_is_refused(harness: Harness) -> None:
+    made = (await post(harness, person("Father", None))).document
     son = person("Son", None, "2001-01-01")
     condition = "identifier=http://insurer.example/policy|P1"
-    refused = await post(world, son, headers={"If-None-Exist": condition})
+    refused = await post(harness, son, headers={"If-None-Exist": condition})
     assert (refused.status, refused.reason) == (409, "patient.another_person")
     bundle = transaction(son, observation())
     bundle["entry"][0]["request"] = {"method": "PUT", "url": f"Patient?{condition}"}
-    refused = await world.a.post("", bundle)
+    refused = await harness.a.post("", bundle)
     assert (refused.status, refused.reason) == (409, "patient.another_person")
-    found = await post(world, person("Father", None), headers={"If-None-Exist": condition})
+    found = await post(harness, person("Father", None), headers={"If-None-Exist": condition})
     assert (found.status, found.document["id"]) == (200, made["id"])
 
 
-async def test_a_reference_by_condition_needs_a_number_that_identifies(world: World) -> None:
-    assert (await post(world, person("Father", "7"))).status == 201
+async def test_a_reference_by_condition_needs_a_number_that_identifies(harness: Harness) -> None:
+    assert (await post(harness, person("Father", "7"))).status == 201
     policy = observation("Patient?identifier=http://insurer.example/policy|P1")
-    refused = await world.a.post("", transaction(policy))
+    refused = await harness.a.post("", transaction(policy))
     assert (refused.status, refused.reason) == (412, "reference.not_identifying")
     assert refused.issue["expression"] == ["Bundle.entry[0].resource.subject.reference"]
-    by_name = await world.a.post("", transaction(observation("Patient?family=Father")))
+    by_name = await harness.a.post("", transaction(observation("Patient?family=Father")))
     assert by_name.reason == "reference.not_identifying"
     number = observation("Patient?identifier=urn:hospital-a|-7")
-    assert (await world.a.post("", transaction(number))).status == 200
+    assert (await harness.a.post("", transaction(number))).status == 200
 
 
-async def test_an_id_that_two_entries_share_names_nobody(world: World) -> None:
+async def test_an_id_that_two_entries_share_names_nobody(harness: Harness) -> None:
     father = person("Father", "7") | {"id": "p1"}
     son = person("Son", "8", "2001-01-01") | {"id": "p1"}
-    refused = await world.a.post("", transaction(father, son, observation("Patient/p1")))
+    refused = await harness.a.post("", transaction(father, son, observation("Patient/p1")))
     assert refused.reason == "reference.unknown"
 
 
-async def test_a_number_follows_its_patient(world: World) -> None:
+async def test_a_number_follows_its_patient(harness: Harness) -> None:
     """It is somebody else's after it was taken from one Patient, or after that was deleted."""
-    made = (await post(world, person("Ames", "7"))).document
+    made = (await post(harness, person("Ames", "7"))).document
     path = f"/Patient/{made['id']}"
     moved = person("Ames", "8") | {"id": made["id"]}
     former = person("Ames", "7")["identifier"][1] | {"use": "old"}
     moved["identifier"].append(former)
-    assert (await world.a.put(path, moved)).status == 200
-    other = await post(world, person("Brook", "7"))
+    assert (await harness.a.put(path, moved)).status == 200
+    other = await post(harness, person("Brook", "7"))
     assert pseudonym(other) != made["id"][:32]
-    assert pseudonym(await post(world, person("Ames", "8"))) == made["id"][:32]
-    await world.a.delete(f"/Patient/{other.document['id']}")
-    assert pseudonym(await post(world, person("Cole", "7"))) not in {
+    assert pseudonym(await post(harness, person("Ames", "8"))) == made["id"][:32]
+    await harness.a.delete(f"/Patient/{other.document['id']}")
+    assert pseudonym(await post(harness, person("Cole", "7"))) not in {
         made["id"][:32],
         pseudonym(other),
     }
 
 
 async def test_staffs_software_asks_who_somebody_is(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    url = world.a.runner.url + "/v1/gateway/patients/recognise"
-    known = pseudonym(await post(world, person("Ames", "7")))
+    url = harness.a.runner.url + "/v1/gateway/patients/recognise"
+    known = pseudonym(await post(harness, person("Ames", "7")))
     caplog.set_level("INFO", "medlock.gateway")
-    assert (await world.a.post(url, person("Ames", "7"))).document == {"patient": known}
-    reader = world.a.staff["clinician"].principal.hex()
+    assert (await harness.a.post(url, person("Ames", "7"))).document == {"patient": known}
+    reader = harness.a.staff["clinician"].principal.hex()
     assert f"{reader} asked whether a patient is known" in caplog.messages
-    assert (await world.a.post(url, person("Ames", "8"))).document == {"patient": None}
-    refused = await world.a.post(url, person("Ames", "7", "2001-01-01"))
+    assert (await harness.a.post(url, person("Ames", "8"))).document == {"patient": None}
+    refused = await harness.a.post(url, person("Ames", "7", "2001-01-01"))
     assert (refused.status, refused.document["code"]) == (409, "patient.another_person")
     assert refused.document["field"] == "body.birthDate"
-    assert (await world.a.post(url, observation())).status == 400
-    assert (await world.a.post(url, person("Ames", "7"), who="auditor")).status == 403
+    assert (await harness.a.post(url, observation())).status == 400
+    assert (await harness.a.post(url, person("Ames", "7"), who="auditor")).status == 403
 
 
-async def test_pseudonyms_and_categories_follow_from_nothing_about_the_person(world: World) -> None:
+async def test_pseudonyms_and_categories_follow_from_nothing_about_the_person(
+    harness: Harness,
+) -> None:
     """The same details, without a number that identifies anybody, are two people."""
     details = {"resourceType": "Patient", "name": [{"family": "Twin"}], "birthDate": "1990-01-01"}
     ids: list[bytes] = []
     for _ in range(2):
-        record = bytes.fromhex((await world.a.post("/Patient", details)).document["id"])
-        ids += [owner_of(record), queries.record(world.solo.store.state, record).content.category]
+        record = bytes.fromhex((await harness.a.post("/Patient", details)).document["id"])
+        ids += [owner_of(record), queries.record(harness.solo.store.state, record).content.category]
     assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 4

@@ -13,7 +13,7 @@ from gateway.fhir.model.supported import SUPPORTED
 from gateway.fhir.model.validation import validate
 from tests.gateway.fhir.search.archive import value
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.harness import JSON, World
+from tests.gateway.http.harness import JSON, Harness
 
 EDGES: dict[str, list[Any]] = {
     "base64Binary": ["aGVs bG8=", "\r\naGVs\tbG8=\n", "aGVsbG9="],
@@ -80,16 +80,16 @@ def forms(kind: str, name: str, liz: str) -> list[tuple[str, bool]]:
 
 
 @pytest.mark.long
-async def test_every_type_with_every_primitive_is_read_as_it_was_written(world: World) -> None:
-    liz = f"Patient/{(await world.liz())[0].hex()}"
+async def test_every_type_with_every_primitive_is_read_as_it_was_written(harness: Harness) -> None:
+    liz = f"Patient/{(await harness.liz())[0].hex()}"
     kinds = [name for name, each in SUPPORTED.items() if each.allows("update")]
     for turn, kind in enumerate(kinds):
         sent = extreme(kind, liz, turn)
-        made = await world.a.ask("POST", f"/{kind}", data=canonical(sent), headers=JSON)
+        made = await harness.a.ask("POST", f"/{kind}", data=canonical(sent), headers=JSON)
         assert made.status == 201, (kind, made.body)
         name = made.headers["Location"].split("/")[-3]
         for path, whole in forms(kind, name, liz):
-            reply = await world.a.get(path, who="service")
+            reply = await harness.a.get(path, who="service")
             assert reply.status == 200, (path, reply.body)
             document: Any = parse(reply.body)
             entries = document.get("entry", [{"resource": document}])
@@ -101,8 +101,8 @@ async def test_every_type_with_every_primitive_is_read_as_it_was_written(world: 
                     assert read[member] == sent[member], path
 
 
-async def test_a_binary_is_refused_or_can_be_fetched(world: World) -> None:
-    liz = {"reference": f"Patient/{(await world.liz())[0].hex()}"}
+async def test_a_binary_is_refused_or_can_be_fetched(harness: Harness) -> None:
+    liz = {"reference": f"Patient/{(await harness.liz())[0].hex()}"}
     absent = {"extension": [{"url": "urn:absent", "valueCode": "unknown"}]}
     valid = [{"data": each} for each in EDGES["base64Binary"]]
     odd = [{"data": each} for each in ("aGVs\u00a0bG8=", "aGVs\x1fbG8=", "aGVs====", None)]
@@ -111,12 +111,12 @@ async def test_a_binary_is_refused_or_can_be_fetched(world: World) -> None:
     for members in valid + odd:
         binary = {"resourceType": "Binary", "contentType": "text/plain", "data": "aGVsbG8="}
         sent = {name: each for name, each in (binary | members).items() if each is not None}
-        made = await world.a.post("/Binary", sent | {"securityContext": liz})
+        made = await harness.a.post("/Binary", sent | {"securityContext": liz})
         if members in odd and made.status in {400, 422}:
             continue
         assert made.status == 201, made.body
         location = made.headers["Location"]
-        raw = await world.a.get(location, headers={"Accept": "*/*"})
+        raw = await harness.a.get(location, headers={"Accept": "*/*"})
         assert (raw.status, raw.body) == (200, b64decode(sent.get("data", "").encode())), members
-        as_json = await world.a.get(location, headers={"Accept": "application/fhir+json"})
+        as_json = await harness.a.get(location, headers={"Accept": "application/fhir+json"})
         assert b64decode(as_json.document.get("data", "").encode()) == raw.body

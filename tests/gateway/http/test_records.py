@@ -1,5 +1,5 @@
 """Staff read a record with their own wallet: decided, logged in their name, and opened by their
-organisation's gateway."""
+organization's gateway."""
 
 from dataclasses import replace
 
@@ -9,13 +9,13 @@ from gateway.fhir.model.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
 from ledger import queries
 from ledger.schema.care import CarePlanRespond
-from tests.gateway.http.harness import Hospital, Reply, World, observation
+from tests.gateway.http.harness import Harness, Hospital, Reply, observation
 from tests.gateway.http.test_care import plan
 
 
-def record_of(world: World, patient: bytes) -> bytes:
+def record_of(harness: Harness, patient: bytes) -> bytes:
     """The record of the patient that was written last."""
-    listed = queries.records_of(world.solo.store.state, patient, 100)
+    listed = queries.records_of(harness.solo.store.state, patient, 100)
     return max(listed, key=lambda each: each[1].timestamp_ms)[0]
 
 
@@ -25,121 +25,123 @@ async def read(hospital: Hospital, record: bytes, query: str = "") -> Reply:
     return await hospital.get(f"{hospital.runner.url}/v1/records/{record.hex()}/content{query}")
 
 
-async def test_a_clinician_reads_with_a_consent_and_is_named_in_the_log(world: World) -> None:
-    pseudonym, liz = await world.liz()
-    record = record_of(world, pseudonym)
-    before = world.accesses(pseudonym)
-    denied = await read(world.b, record)
+async def test_a_clinician_reads_with_a_consent_and_is_named_in_the_log(harness: Harness) -> None:
+    pseudonym, liz = await harness.liz()
+    record = record_of(harness, pseudonym)
+    before = harness.accesses(pseudonym)
+    denied = await read(harness.b, record)
     assert (denied.status, denied.document["code"]) == (403, "access.denied.nothing_permits")
-    assert world.accesses(pseudonym) == before, "nothing was read"
+    assert harness.accesses(pseudonym) == before, "nothing was read"
 
-    consent = await world.grant(liz, purposes=("TREAT",))
-    opened = await read(world.b, record)
+    consent = await harness.grant(liz, purposes=("TREAT",))
+    opened = await read(harness.b, record)
     assert opened.status == 200
     assert "resourceType" in opened.document
-    last = world.accesses(pseudonym)[-1]
-    reader = world.b.staff["clinician"].principal
+    last = harness.accesses(pseudonym)[-1]
+    reader = harness.b.staff["clinician"].principal
     assert (last.actor, last.basis, last.cited) == (reader, "consent", consent)
     assert last.records == (record,)
-    assert (await read(world.b, record, "?version=1")).body == opened.body
-    assert (await read(world.b, record, "?version=2")).status == 404
+    assert (await read(harness.b, record, "?version=1")).body == opened.body
+    assert (await read(harness.b, record, "?version=2")).status == 404
 
 
-async def test_a_clinician_reads_in_the_emergency_that_they_opened(world: World) -> None:
-    pseudonym, liz = await world.liz()
+async def test_a_clinician_reads_in_the_emergency_that_they_opened(harness: Harness) -> None:
+    pseudonym, liz = await harness.liz()
     tag = {"system": CATEGORY, "code": "emergency-summary"}
     summary = observation(f"Patient/{pseudonym.hex()}", meta={"tag": [tag]})
-    reply = await world.a.post("/Observation", summary)
+    reply = await harness.a.post("/Observation", summary)
     assert reply.status == 201, reply.body
     record = bytes.fromhex(reply.document["id"])
 
-    builder = world.builder(world.b.staff["clinician"])
+    builder = harness.builder(harness.b.staff["clinician"])
     emergency = builder.open_emergency(pseudonym, builder.note("why", pseudonym, (recipient(liz),)))
-    await world.finish(builder)
-    assert (await read(world.b, record)).status == 403, "for another purpose"
-    opened = await read(world.b, record, "?purpose=ETREAT")
+    await harness.finish(builder)
+    assert (await read(harness.b, record)).status == 403, "for another purpose"
+    opened = await read(harness.b, record, "?purpose=ETREAT")
     assert (opened.status, opened.document["resourceType"]) == (200, "Observation")
-    last = world.accesses(pseudonym)[-1]
+    last = harness.accesses(pseudonym)[-1]
     assert (last.purpose, last.basis, last.cited) == ("ETREAT", "emergency", emergency)
 
 
-async def test_what_the_own_staff_reads_is_logged_too(world: World) -> None:
-    pseudonym, _ = await world.liz()
-    before = len(world.accesses(pseudonym))
-    assert (await read(world.a, record_of(world, pseudonym))).status == 200
-    (last,) = world.accesses(pseudonym)[before:]
-    assert (last.actor, last.basis) == (world.a.staff["clinician"].principal, "author")
+async def test_what_the_own_staff_reads_is_logged_too(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
+    before = len(harness.accesses(pseudonym))
+    assert (await read(harness.a, record_of(harness, pseudonym))).status == 200
+    (last,) = harness.accesses(pseudonym)[before:]
+    assert (last.actor, last.basis) == (harness.a.staff["clinician"].principal, "author")
 
 
-async def test_without_the_authors_key_a_client_does_not_ask_and_log_again(world: World) -> None:
-    pseudonym, liz = await world.liz()
-    await world.grant(liz)
-    await world.a.stop()
-    reply = await read(world.b, record_of(world, pseudonym))
+async def test_without_the_authors_key_a_client_does_not_ask_and_log_again(
+    harness: Harness,
+) -> None:
+    pseudonym, liz = await harness.liz()
+    await harness.grant(liz)
+    await harness.a.stop()
+    reply = await read(harness.b, record_of(harness, pseudonym))
     assert (reply.status, reply.document["code"]) == (424, "key.not_released")
 
 
-async def test_who_may_ask(world: World) -> None:
+async def test_who_may_ask(harness: Harness) -> None:
     """A token for one type of resource is not enough: the type is known when the record is open."""
     route = next(each for each in RECORD_ROUTES if each.name == "readContent")
-    url = world.a.runner.url + route.path.replace("{id}", "0" * 64)
-    assert (await world.a.get(url, scope="system/Observation.rs")).status == 403
-    unknown = await world.a.get(url)
+    url = harness.a.runner.url + route.path.replace("{id}", "0" * 64)
+    assert (await harness.a.get(url, scope="system/Observation.rs")).status == 403
+    unknown = await harness.a.get(url)
     assert (unknown.status, unknown.document["code"]) == (404, "resource.unknown")
-    assert (await world.a.get(f"{url}?purpose=CURIOSITY")).status == 400
+    assert (await harness.a.get(f"{url}?purpose=CURIOSITY")).status == 400
     for who in ("administrator", "auditor"):
-        assert (await world.a.get(url, who=who)).status == 403
-    foreign = replace(world.a, staff=world.b.staff, tokens={})
+        assert (await harness.a.get(url, who=who)).status == 403
+    foreign = replace(harness.a, staff=harness.b.staff, tokens={})
     assert (await foreign.get(url)).status == 403, "at the node of another member"
 
 
 async def test_a_privacy_officer_reads_the_reason_that_is_sealed_to_their_hospital(
-    world: World,
+    harness: Harness,
 ) -> None:
-    pseudonym, liz = await world.liz()
-    builder = world.builder(world.b.staff["clinician"])
-    readers = (recipient(liz), world.a.gateway.submitter.recipient)
+    pseudonym, liz = await harness.liz()
+    builder = harness.builder(harness.b.staff["clinician"])
+    readers = (recipient(liz), harness.a.gateway.submitter.recipient)
     reason = builder.note("unconscious", pseudonym, readers)
     builder.open_emergency(pseudonym, reason)
-    await world.finish(builder)
+    await harness.finish(builder)
     path = f"/v1/patients/{pseudonym.hex()}/notes/{reason.hex()}"
 
-    opened = await world.a.get(world.a.runner.url + path, who="auditor")
+    opened = await harness.a.get(harness.a.runner.url + path, who="auditor")
     assert (opened.status, opened.document) == (200, {"text": "unconscious"})
-    assert (await world.a.get(world.a.runner.url + path)).status == 404, "a clinician"
-    not_theirs = await world.b.get(world.b.runner.url + path, who="auditor")
-    foreign = replace(world.a, staff=world.b.staff, tokens={})
-    elsewhere = await foreign.get(world.a.runner.url + path, who="auditor")
+    assert (await harness.a.get(harness.a.runner.url + path)).status == 404, "a clinician"
+    not_theirs = await harness.b.get(harness.b.runner.url + path, who="auditor")
+    foreign = replace(harness.a, staff=harness.b.staff, tokens={})
+    elsewhere = await foreign.get(harness.a.runner.url + path, who="auditor")
     assert (not_theirs.status, elsewhere.status) == (404, 404)
     for unknown in (path.replace(reason.hex(), "0" * 64), path.replace(pseudonym.hex(), "0" * 32)):
-        assert (await world.a.get(world.a.runner.url + unknown, who="auditor")).status == 404
+        assert (await harness.a.get(harness.a.runner.url + unknown, who="auditor")).status == 404
 
 
 async def test_a_clinician_without_keys_proposes_a_plan_and_reads_the_question(
-    world: World,
+    harness: Harness,
 ) -> None:
-    pseudonym, liz = await world.liz()
+    pseudonym, liz = await harness.liz()
     own_category = {"meta": {"tag": [{"system": CATEGORY, "code": "c" * 32}]}}
-    record = (await world.a.post("/CarePlan", plan(pseudonym) | own_category)).document["id"]
+    record = (await harness.a.post("/CarePlan", plan(pseudonym) | own_category)).document["id"]
     path = f"/v1/records/{record}/reference"
-    assert (await world.b.get(world.b.runner.url + path)).status == 403, "who may not read it"
-    reference = (await world.a.get(world.a.runner.url + path)).document["reference"]
-    clinician = world.a.staff["clinician"]
-    builder = world.builder(clinician)
+    assert (await harness.b.get(harness.b.runner.url + path)).status == 403, "who may not read it"
+    reference = (await harness.a.get(harness.a.runner.url + path)).document["reference"]
+    clinician = harness.a.staff["clinician"]
+    builder = harness.builder(clinician)
     case = builder.propose_plan(pseudonym, bytes.fromhex(reference))
-    await world.finish(builder)
-    assert "extension" in (await world.a.get(f"/CarePlan/{record}")).document
+    await harness.finish(builder)
+    assert "extension" in (await harness.a.get(f"/CarePlan/{record}")).document
 
-    builder = world.builder(liz)
-    readers = [each.gateway.submitter.recipient for each in (world.a, world.b)]
+    builder = harness.builder(liz)
+    readers = [each.gateway.submitter.recipient for each in (harness.a, harness.b)]
     question = builder.note("How often?", pseudonym, readers)
     builder.add(CarePlanRespond(case, 1, "ask", question))
-    await world.finish(builder)
-    await world.grant(liz)
+    await harness.finish(builder)
+    await harness.grant(liz)
     path = f"/v1/patients/{pseudonym.hex()}/notes/{question.hex()}"
-    assert (await world.a.get(world.a.runner.url + path)).document == {"text": "How often?"}
-    assert (await world.b.get(world.b.runner.url + path)).status == 404, "not their plan"
-    builder = world.builder(liz)
+    assert (await harness.a.get(harness.a.runner.url + path)).document == {"text": "How often?"}
+    assert (await harness.b.get(harness.b.runner.url + path)).status == 404, "not their plan"
+    builder = harness.builder(liz)
     builder.grant_consent(pseudonym, clinician.principal, Provision("deny"))
-    await world.finish(builder)
-    assert (await world.a.get(world.a.runner.url + path)).status == 404, "denied by name"
+    await harness.finish(builder)
+    assert (await harness.a.get(harness.a.runner.url + path)).status == 404, "denied by name"

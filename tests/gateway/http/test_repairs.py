@@ -13,257 +13,259 @@ from ledger import queries
 from ledger.identity.persons import are_separated
 from ledger.state import decoded
 from storage.errors import AttachmentErased
-from tests.gateway.http.harness import Hospital, Reply, World, observation, transaction
+from tests.gateway.http.harness import Harness, Hospital, Reply, observation, transaction
 from tests.gateway.http.test_patients import person, pseudonym
 
 ROUTES = "/v1/gateway/patients"
 
 
 async def ask(
-    world: World,
+    harness: Harness,
     what: str,
     question: Any,
     who: str = "clinician",
     hospital: Hospital | None = None,
 ) -> Reply:
-    there = hospital or world.a
+    there = hospital or harness.a
     headers = {"Content-Type": "application/json"}
     url = f"{there.runner.url}{ROUTES}/{what}"
     return await there.post(url, question, who=who, headers=headers)
 
 
-async def duplicates(world: World, *, number: bool = True) -> Any:
+async def duplicates(harness: Harness, *, number: bool = True) -> Any:
     """Those with a number in common, or the others."""
-    reply = await world.a.get(f"{world.a.runner.url}{ROUTES}/duplicates", who="service")
+    reply = await harness.a.get(f"{harness.a.runner.url}{ROUTES}/duplicates", who="service")
     return [each for each in reply.document["duplicates"] if each["number"] == number]
 
 
-async def shared(world: World) -> tuple[str, str, dict[str, Any]]:
+async def shared(harness: Harness) -> tuple[str, str, dict[str, Any]]:
     """Two people under one pseudonym, as if they had been written by other software: the id of each
     Patient, and the observations of each."""
-    father = (await world.a.post("/Patient", person("Father", "7"))).document["id"]
-    writer = world.a.gateway.writer
+    father = (await harness.a.post("/Patient", person("Father", "7"))).document["id"]
+    writer = harness.a.gateway.writer
     son = person("Son", "8", "2001-01-01")
     written = await writer.put(bytes.fromhex(father[:32]), canonical(son))
     other = written.outcome.hex()
-    await world.settled()
+    await harness.settled()
     made = {}
     for name, about in (("father", father), ("son", other)):
-        reply = await world.a.post("/Observation", observation(f"Patient/{about}"))
+        reply = await harness.a.post("/Observation", observation(f"Patient/{about}"))
         assert reply.status == 201, reply.body
         made[name] = reply.document["id"]
     return father, other, made
 
 
-async def test_a_later_match_is_offered_and_merged(world: World) -> None:
-    first = (await world.a.post("/Patient", person("Ames", "7"))).document
-    second = (await world.a.post("/Patient", person("Ames", None))).document
+async def test_a_later_match_is_offered_and_merged(harness: Harness) -> None:
+    first = (await harness.a.post("/Patient", person("Ames", "7"))).document
+    second = (await harness.a.post("/Patient", person("Ames", None))).document
     ids = [each["id"][:32] for each in (first, second)]
     assert ids[0] != ids[1]
-    assert await duplicates(world) == []
-    (alike,) = await duplicates(world, number=False)
+    assert await duplicates(harness) == []
+    (alike,) = await duplicates(harness, number=False)
     assert {alike["patient"], alike["other"]} == set(ids)
-    url = f"{world.a.runner.url}{ROUTES}/duplicates"
-    assert (await world.a.get(url)).document["code"] == "search.no_person"
+    url = f"{harness.a.runner.url}{ROUTES}/duplicates"
+    assert (await harness.a.get(url)).document["code"] == "search.no_person"
     for patient, expected in ((ids[0], [alike]), (ids[1], [alike]), ("0" * 32, [])):
-        reply = await world.a.get(f"{url}?patient={patient}")
+        reply = await harness.a.get(f"{url}?patient={patient}")
         assert reply.document["duplicates"] == expected
     numbered = person("Ames", "7") | {"id": second["id"]}
-    assert (await world.a.put(f"/Patient/{second['id']}", numbered)).status == 200
-    (found,) = await duplicates(world)
+    assert (await harness.a.put(f"/Patient/{second['id']}", numbered)).status == 200
+    (found,) = await duplicates(harness)
     assert ({found["patient"], found["other"]}, found["differs"]) == (set(ids), [])
-    merged = await ask(world, "merge", {"patient": ids[0], "into": ids[1]})
+    merged = await ask(harness, "merge", {"patient": ids[0], "into": ids[1]})
     assert merged.status == 200, merged.body
-    assert await duplicates(world) == await duplicates(world, number=False) == []
-    assert pseudonym(await world.a.post("/Patient", person("Ames", "7"))) == ids[1]
+    assert await duplicates(harness) == await duplicates(harness, number=False) == []
+    assert pseudonym(await harness.a.post("/Patient", person("Ames", "7"))) == ids[1]
 
 
-async def test_two_people_who_share_a_record_are_separated(world: World) -> None:
-    father, son, observations = await shared(world)
+async def test_two_people_who_share_a_record_are_separated(harness: Harness) -> None:
+    father, son, observations = await shared(harness)
     asked = {"patient": father[:32], "other": None, "records": [son]}
-    done = (await ask(world, "separate", asked)).document
+    done = (await ask(harness, "separate", asked)).document
     assert set(done["moved"]) == {son, observations["son"]}
     assert done["unclear"] == []
     other = done["other"]
-    left = (await world.a.get(f"/Observation?patient={father}")).resources
+    left = (await harness.a.get(f"/Observation?patient={father}")).resources
     assert [each["id"] for each in left] == [observations["father"]]
-    (moved,) = (await world.a.get(f"/Observation?patient={other}")).resources
-    (their,) = (await world.a.get("/Patient?family=Son")).resources
+    (moved,) = (await harness.a.get(f"/Observation?patient={other}")).resources
+    (their,) = (await harness.a.get("/Patient?family=Son")).resources
     assert moved["subject"]["reference"] == f"Patient/{their['id']}"
     assert their["id"][:32] == moved["id"][:32] == other
-    gone = await world.a.get(f"/Observation/{observations['son']}")
+    gone = await harness.a.get(f"/Observation/{observations['son']}")
     assert gone.status == 410
-    assert pseudonym(await world.a.post("/Patient", person("Son", "8", "2001-01-01"))) == other
-    assert pseudonym(await world.a.post("/Patient", person("Father", "7"))) == father[:32]
+    assert pseudonym(await harness.a.post("/Patient", person("Son", "8", "2001-01-01"))) == other
+    assert pseudonym(await harness.a.post("/Patient", person("Father", "7"))) == father[:32]
 
 
-async def merged(world: World) -> tuple[str, str]:
+async def merged(harness: Harness) -> tuple[str, str]:
     """Two Patients of one person, the first of whom is replaced by the second."""
-    first = (await world.a.post("/Patient", person("Ames", "7"))).document["id"]
-    second = (await world.a.post("/Patient", person("Ames", None))).document["id"]
+    first = (await harness.a.post("/Patient", person("Ames", "7"))).document["id"]
+    second = (await harness.a.post("/Patient", person("Ames", None))).document["id"]
     numbered = person("Ames", "7") | {"id": second}
-    assert (await world.a.put(f"/Patient/{second}", numbered)).status == 200
+    assert (await harness.a.put(f"/Patient/{second}", numbered)).status == 200
     pair = {"patient": first[:32], "into": second[:32]}
-    assert (await ask(world, "merge", pair)).status == 200
+    assert (await ask(harness, "merge", pair)).status == 200
     return first, second
 
 
-async def test_fhir_shows_a_merge_and_finds_both_records(world: World) -> None:
-    first, second = await merged(world)
+async def test_fhir_shows_a_merge_and_finds_both_records(harness: Harness) -> None:
+    first, second = await merged(harness)
     observations = [
-        (await world.a.post("/Observation", observation(f"Patient/{each}"))).document["id"]
+        (await harness.a.post("/Observation", observation(f"Patient/{each}"))).document["id"]
         for each in (first, second)
     ]
-    replaced = (await world.a.get(f"/Patient/{first}")).document
+    replaced = (await harness.a.get(f"/Patient/{first}")).document
     assert replaced["link"] == [
         {"other": {"reference": f"Patient/{second[:32]}"}, "type": "replaced-by"}
     ]
     for each in (first, second[:32]):
-        found = (await world.a.get(f"/Observation?patient={each}")).resources
+        found = (await harness.a.get(f"/Observation?patient={each}")).resources
         assert {one["id"] for one in found} == set(observations)
-        everything = (await world.a.get(f"/Patient/{each}/$everything")).resources
+        everything = (await harness.a.get(f"/Patient/{each}/$everything")).resources
         assert {one["id"] for one in everything} == {first, second, *observations}
     # What was read is sent back, and seals no link.
-    kept = await world.a.put(f"/Patient/{first}", replaced)
+    kept = await harness.a.put(f"/Patient/{first}", replaced)
     assert kept.status == 200, kept.body
     # A condition finds the Patient who is used.
     number = observation("Patient?identifier=urn:hospital-a|-7")
-    reply = await world.a.post("", transaction(number))
+    reply = await harness.a.post("", transaction(number))
     assert reply.status == 200, reply.body
     assert reply.document["entry"][0]["response"]["location"].split("/")[1][:32] == second[:32]
 
 
 async def test_after_a_merge_readers_see_what_their_consent_covers_and_no_more(
-    world: World,
+    harness: Harness,
 ) -> None:
-    first, second = await merged(world)
+    first, second = await merged(harness)
     made = [
-        (await world.a.post("/Observation", observation(f"Patient/{each}"))).document["id"]
+        (await harness.a.post("/Observation", observation(f"Patient/{each}"))).document["id"]
         for each in (first, second)
     ]
-    await world.grant(world.wallet(bytes.fromhex(first[:32])), effect="permit")
+    await harness.grant(harness.wallet(bytes.fromhex(first[:32])), effect="permit")
     for each in (first, second):
-        seen = await world.b.get(f"/Patient/{each[:32]}/$everything")
+        seen = await harness.b.get(f"/Patient/{each[:32]}/$everything")
         assert {one["id"] for one in seen.resources} == {first, made[0]}
-    assert (await world.b.get(f"/Observation/{made[1]}")).status == 403
+    assert (await harness.b.get(f"/Observation/{made[1]}")).status == 403
 
 
-async def test_after_a_separation_nobody_reads_on_about_the_other(world: World) -> None:
+async def test_after_a_separation_nobody_reads_on_about_the_other(harness: Harness) -> None:
     """Hospital B may read the shared record, has its key, and has written there itself."""
-    father, son, made = await shared(world)
-    one = world.wallet(bytes.fromhex(father[:32]))
-    await world.grant(one, effect="permit")
-    own = (await world.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document["id"]
-    seen = (await world.b.get(f"/Patient/{father[:32]}/$everything")).resources
+    father, son, made = await shared(harness)
+    one = harness.wallet(bytes.fromhex(father[:32]))
+    await harness.grant(one, effect="permit")
+    own = (await harness.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document[
+        "id"
+    ]
+    seen = (await harness.b.get(f"/Patient/{father[:32]}/$everything")).resources
     assert {each["id"] for each in seen} == {father, son, own, *made.values()}
-    before = {name: epoch(world, name.owner, name) for name in names(world, father)}
+    before = {name: epoch(harness, name.owner, name) for name in names(harness, father)}
 
     asked = {"patient": father[:32], "other": None, "records": [son]}
-    other = (await ask(world, "separate", asked)).document["other"]
-    await world.settled()
-    after = {name: epoch(world, name.owner, name) for name in before}
+    other = (await ask(harness, "separate", asked)).document["other"]
+    await harness.settled()
+    after = {name: epoch(harness, name.owner, name) for name in before}
     assert len(before) == 2, "each hospital has a key of its own"
     assert all(after[name] > before[name] for name in before)
     later = {}
     for name, patient_ in (("father", father[:32]), ("son", other)):
-        reply = await world.a.post("/Observation", observation(f"Patient/{patient_}"))
+        reply = await harness.a.post("/Observation", observation(f"Patient/{patient_}"))
         later[name] = reply.document["id"]
-    seen = (await world.b.get(f"/Patient/{father[:32]}/$everything")).resources
+    seen = (await harness.b.get(f"/Patient/{father[:32]}/$everything")).resources
     assert {each["id"] for each in seen} == {father, own, made["father"], later["father"]}
-    assert (await world.b.get(f"/Observation/{later['son']}")).status == 403
-    assert (await world.b.get(f"/Patient/{other}/$everything")).status == 403
+    assert (await harness.b.get(f"/Observation/{later['son']}")).status == 403
+    assert (await harness.b.get(f"/Patient/{other}/$everything")).status == 403
 
 
-async def test_the_other_person_sees_who_read_their_records_before(world: World) -> None:
-    father, son, made = await shared(world)
-    consent = await world.grant(world.wallet(bytes.fromhex(father[:32])), effect="permit")
-    assert (await world.b.get(f"/Observation/{made['son']}")).status == 200
-    assert (await world.b.get(f"/Observation/{made['father']}")).status == 200
-    assert (await world.b.get(f"/Patient/{father[:32]}/$everything")).status == 200
-    logged = world.accesses(bytes.fromhex(father[:32]))
+async def test_the_other_person_sees_who_read_their_records_before(harness: Harness) -> None:
+    father, son, made = await shared(harness)
+    consent = await harness.grant(harness.wallet(bytes.fromhex(father[:32])), effect="permit")
+    assert (await harness.b.get(f"/Observation/{made['son']}")).status == 200
+    assert (await harness.b.get(f"/Observation/{made['father']}")).status == 200
+    assert (await harness.b.get(f"/Patient/{father[:32]}/$everything")).status == 200
+    logged = harness.accesses(bytes.fromhex(father[:32]))
     asked = {"patient": father[:32], "other": None, "records": [son]}
-    other = bytes.fromhex((await ask(world, "separate", asked)).document["other"])
-    theirs = [each for each in world.accesses(other) if each.organization == "hospital-b"]
-    (moved,) = (await world.a.get(f"/Observation?patient={other.hex()}")).resources
+    other = bytes.fromhex((await ask(harness, "separate", asked)).document["other"])
+    theirs = [each for each in harness.accesses(other) if each.organization == "hospital-b"]
+    (moved,) = (await harness.a.get(f"/Observation?patient={other.hex()}")).resources
     assert [len(each.records) for each in theirs] == [1, 2], "one by itself, then all at once"
     assert theirs[0].records == (bytes.fromhex(moved["id"]),)
     assert {each.cited for each in theirs} == {consent}
-    audit = (await world.a.get(f"/AuditEvent?patient={other.hex()}")).resources
-    assert len(audit) == len(world.accesses(other))
+    audit = (await harness.a.get(f"/AuditEvent?patient={other.hex()}")).resources
+    assert len(audit) == len(harness.accesses(other))
     assert {each["entity"][0]["what"]["reference"] for each in audit} == {f"Patient/{other.hex()}"}
-    kept = world.accesses(bytes.fromhex(father[:32]))
+    kept = harness.accesses(bytes.fromhex(father[:32]))
     assert kept[: len(logged)] == logged, "the log is never rewritten"
 
 
-async def test_another_hospital_moves_what_it_wrote_itself(world: World) -> None:
-    father, _, _ = await shared(world)
-    theirs = (await world.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document
+async def test_another_hospital_moves_what_it_wrote_itself(harness: Harness) -> None:
+    father, _, _ = await shared(harness)
+    theirs = (await harness.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document
     asked = {"patient": father[:32], "other": None, "records": []}
-    refused = await ask(world, "separate", asked, hospital=world.b)
+    refused = await ask(harness, "separate", asked, hospital=harness.b)
     assert (refused.status, refused.document["code"]) == (422, "patient.other_hospital")
-    other = (await ask(world, "separate", asked)).document["other"]
+    other = (await ask(harness, "separate", asked)).document["other"]
     asked = {"patient": father[:32], "other": other, "records": [theirs["id"]]}
-    done = await ask(world, "separate", asked, hospital=world.b)
+    done = await ask(harness, "separate", asked, hospital=harness.b)
     assert done.document["moved"] == [theirs["id"]]
-    (moved,) = (await world.b.get(f"/Observation?patient={other}")).resources
+    (moved,) = (await harness.b.get(f"/Observation?patient={other}")).resources
     assert moved["subject"]["reference"] == f"Patient/{other}"
 
 
-async def test_a_merge_of_people_who_differ_is_refused(world: World) -> None:
+async def test_a_merge_of_people_who_differ_is_refused(harness: Harness) -> None:
     ids = [
-        pseudonym(await world.a.post("/Patient", each))
+        pseudonym(await harness.a.post("/Patient", each))
         for each in (person("Father", "7"), person("Son", "8", "2001-01-01"))
     ]
-    refused = await ask(world, "merge", {"patient": ids[0], "into": ids[1]})
+    refused = await ask(harness, "merge", {"patient": ids[0], "into": ids[1]})
     assert (refused.status, refused.document["code"]) == (409, "patient.another_person")
-    unknown = await ask(world, "merge", {"patient": ids[0], "into": "0" * 32})
+    unknown = await ask(harness, "merge", {"patient": ids[0], "into": "0" * 32})
     assert unknown.status == 422
-    assert (await ask(world, "merge", {"patient": ids[0]})).status == 400
-    denied = await ask(world, "merge", {"patient": ids[0], "into": ids[1]}, who="auditor")
+    assert (await ask(harness, "merge", {"patient": ids[0]})).status == 400
+    denied = await ask(harness, "merge", {"patient": ids[0], "into": ids[1]}, who="auditor")
     assert denied.status == 403
 
 
-def names(world: World, patient_: str) -> list[CategoryName]:
+def names(harness: Harness, patient_: str) -> list[CategoryName]:
     """The category keys of a patient."""
     owner = bytes.fromhex(patient_[:32])
-    found = queries.categories_of(world.solo.store.state, owner, 10)
+    found = queries.categories_of(harness.solo.store.state, owner, 10)
     return [CategoryName(owner, category, author, 0) for category, author, _ in found]
 
 
-def epoch(world: World, owner: bytes, name: CategoryName) -> int:
-    found = queries.category(world.solo.store.state, owner, name.category, name.author)
+def epoch(harness: Harness, owner: bytes, name: CategoryName) -> int:
+    found = queries.category(harness.solo.store.state, owner, name.category, name.author)
     assert found is not None
     return found.epoch
 
 
-async def test_a_separation_that_is_asked_for_twice_is_done_once(world: World) -> None:
+async def test_a_separation_that_is_asked_for_twice_is_done_once(harness: Harness) -> None:
     """As by a client that has lost the answer."""
-    father, son, _ = await shared(world)
+    father, son, _ = await shared(harness)
     asked = {"patient": father[:32], "other": None, "records": [son]}
-    both = await asyncio.gather(*(ask(world, "separate", asked) for _ in range(2)))
-    again = await ask(world, "separate", asked)
+    both = await asyncio.gather(*(ask(harness, "separate", asked) for _ in range(2)))
+    again = await ask(harness, "separate", asked)
     assert both[0].document == both[1].document == again.document
-    assert len((await world.a.get("/Patient?family=Son")).resources) == 1
+    assert len((await harness.a.get("/Patient?family=Son")).resources) == 1
 
 
-async def test_a_separation_after_another_merge_is_a_new_one(world: World) -> None:
+async def test_a_separation_after_another_merge_is_a_new_one(harness: Harness) -> None:
     one, other = [
-        pseudonym(await world.a.post("/Patient", person("Ames", each))) for each in ("7", "8")
+        pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in ("7", "8")
     ]
     for _ in range(2):
-        assert (await ask(world, "merge", {"patient": other, "into": one})).status == 200
+        assert (await ask(harness, "merge", {"patient": other, "into": one})).status == 200
         asked = {"patient": one, "other": other, "records": []}
-        assert (await ask(world, "separate", asked)).status == 200
-        state = decoded(world.solo.store.state)
+        assert (await ask(harness, "separate", asked)).status == 200
+        state = decoded(harness.solo.store.state)
         assert are_separated(state, bytes.fromhex(one), bytes.fromhex(other))
 
 
 async def test_an_interrupted_separation_goes_on(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    father, son, made = await shared(world)
+    father, son, made = await shared(harness)
     monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
-    writer = world.a.gateway.writer
+    writer = harness.a.gateway.writer
     write, calls = writer.write, iter(range(9))
 
     async def interrupted(*arguments: Any, **more: Any) -> Any:
@@ -273,40 +275,40 @@ async def test_an_interrupted_separation_goes_on(
 
     monkeypatch.setattr(writer, "write", interrupted)
     asked = {"patient": father[:32], "other": None, "records": [son]}
-    refused = await ask(world, "separate", asked)
+    refused = await ask(harness, "separate", asked)
     assert (refused.status, refused.document["code"]) == (409, "patient.separation_unfinished")
     other = refused.document["fix"].split()[-1]
-    done = await ask(world, "separate", asked | {"other": other})
+    done = await ask(harness, "separate", asked | {"other": other})
     assert done.document["moved"] == [son]
-    (moved,) = (await world.a.get(f"/Observation?patient={other}")).resources
-    assert (await world.a.get(f"/{moved['subject']['reference']}")).status == 200
-    assert (await world.a.get(f"/Observation/{made['son']}")).status == 410
+    (moved,) = (await harness.a.get(f"/Observation?patient={other}")).resources
+    assert (await harness.a.get(f"/{moved['subject']['reference']}")).status == 200
+    assert (await harness.a.get(f"/Observation/{made['son']}")).status == 410
 
 
-async def test_twins_who_were_merged_get_their_own_records_back(world: World) -> None:
-    ids = [pseudonym(await world.a.post("/Patient", person("Ames", each))) for each in "78"]
-    assert (await ask(world, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
-    mistaken = (await world.a.post("/Patient", person("Ames", "8"))).document["id"]
+async def test_twins_who_were_merged_get_their_own_records_back(harness: Harness) -> None:
+    ids = [pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in "78"]
+    assert (await ask(harness, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
+    mistaken = (await harness.a.post("/Patient", person("Ames", "8"))).document["id"]
     assert mistaken[:32] == ids[0]
-    made = await world.a.post("/Observation", observation(f"Patient/{mistaken}"))
+    made = await harness.a.post("/Observation", observation(f"Patient/{mistaken}"))
     asked = {"patient": ids[0], "other": ids[1], "records": [mistaken]}
-    assert (await ask(world, "separate", asked)).status == 200
-    assert (await world.a.get(f"/Observation?patient={ids[0]}")).resources == []
-    assert len((await world.a.get(f"/Observation?patient={ids[1]}")).resources) == 1
-    assert (await world.a.get(f"/Observation/{made.document['id']}")).status == 410
+    assert (await ask(harness, "separate", asked)).status == 200
+    assert (await harness.a.get(f"/Observation?patient={ids[0]}")).resources == []
+    assert len((await harness.a.get(f"/Observation?patient={ids[1]}")).resources) == 1
+    assert (await harness.a.get(f"/Observation/{made.document['id']}")).status == 410
     for number, expected in zip("78", ids, strict=True):
-        assert pseudonym(await world.a.post("/Patient", person("Ames", number))) == expected
+        assert pseudonym(await harness.a.post("/Patient", person("Ames", number))) == expected
 
 
-async def test_what_was_moved_is_overwritten_where_it_was(world: World) -> None:
-    father, son, made = await shared(world)
-    state = world.solo.store.state
+async def test_what_was_moved_is_overwritten_where_it_was(harness: Harness) -> None:
+    father, son, made = await shared(harness)
+    state = harness.solo.store.state
     entries = [queries.record(state, bytes.fromhex(each)) for each in (son, made["son"])]
     asked = {"patient": father[:32], "other": None, "records": [son]}
-    assert (await ask(world, "separate", asked)).status == 200
-    await world.settled()
+    assert (await ask(harness, "separate", asked)).status == 200
+    await harness.settled()
     for entry in entries:
         assert entry is not None
         assert entry.content is not None
         with pytest.raises(AttachmentErased):
-            world.solo.attachments.read(entry.content.ciphertext)
+            harness.solo.attachments.read(entry.content.ciphertext)

@@ -3,23 +3,23 @@
 import pytest
 
 from gateway.fhir.http import patient_searches
-from tests.gateway.http.harness import World, observation, patient, synthea, transaction
+from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
 from tests.support.samples import FHIR
 
 
-async def written(world: World, count: int) -> None:
+async def written(harness: Harness, count: int) -> None:
     made = [observation(effectiveDateTime=f"2020-01-{day + 1:02}") for day in range(count)]
-    reply = await world.a.post("", transaction(patient("Liz"), *made))
+    reply = await harness.a.post("", transaction(patient("Liz"), *made))
     assert reply.status == 200, reply.body
 
 
-async def test_pages_follow_each_other_to_the_end(world: World) -> None:
-    await written(world, 7)
+async def test_pages_follow_each_other_to_the_end(harness: Harness) -> None:
+    await written(harness, 7)
     url: str | None = "/Observation?patient.name=liz&_count=3&_sort=date"
     days: list[str] = []
     pages = 0
     while url is not None:
-        reply = await world.a.get(url)
+        reply = await harness.a.get(url)
         assert reply.document["total"] == 7
         assert reply.link("self") is not None
         days += [each["effectiveDateTime"] for each in reply.resources]
@@ -28,20 +28,20 @@ async def test_pages_follow_each_other_to_the_end(world: World) -> None:
     assert (len(days), pages) == (7, 3)
 
 
-async def test_a_link_is_good_for_who_got_it(world: World) -> None:
-    await written(world, 3)
-    following = (await world.a.get("/Observation?patient.name=liz&_count=1")).link("next")
+async def test_a_link_is_good_for_who_got_it(harness: Harness) -> None:
+    await written(harness, 3)
+    following = (await harness.a.get("/Observation?patient.name=liz&_count=1")).link("next")
     assert following is not None
-    other = await world.a.get(following, who="service")
+    other = await harness.a.get(following, who="service")
     assert (other.status, other.reason) == (400, "search.wrong_page")
-    assert (await world.a.get(following)).status == 200
+    assert (await harness.a.get(following)).status == 200
 
 
-async def test_a_form_searches_as_the_url_does(world: World) -> None:
-    await written(world, 2)
-    reply = await world.a.ask("POST", "/Observation/_search", data={"patient.name": "liz"})
+async def test_a_form_searches_as_the_url_does(harness: Harness) -> None:
+    await written(harness, 2)
+    reply = await harness.a.ask("POST", "/Observation/_search", data={"patient.name": "liz"})
     assert (reply.status, reply.document["total"]) == (200, 2)
-    wrong = await world.a.ask("POST", "/Observation/_search", json={"code": "8302-2"})
+    wrong = await harness.a.ask("POST", "/Observation/_search", json={"code": "8302-2"})
     assert wrong.status == 415
     assert wrong.issue["expression"] == ["http.content-type"]
 
@@ -58,18 +58,18 @@ NOT_UNDERSTOOD: tuple[tuple[str, int, str | None], ...] = (
 )
 
 
-async def test_what_is_not_understood_is_said(world: World) -> None:
+async def test_what_is_not_understood_is_said(harness: Harness) -> None:
     for path, status, place in NOT_UNDERSTOOD:
-        reply = await world.a.get(path)
+        reply = await harness.a.get(path)
         assert reply.status == status, reply.body
         if place is not None:
             assert reply.issue["expression"] == [place]
         assert b"yesterday" not in reply.body
 
 
-async def test_a_lenient_client_gets_an_answer_and_is_told(world: World) -> None:
-    await written(world, 1)
-    reply = await world.a.get(
+async def test_a_lenient_client_gets_an_answer_and_is_told(harness: Harness) -> None:
+    await written(harness, 1)
+    reply = await harness.a.get(
         "/Observation?colour=red&patient.name=liz", headers={"Prefer": "handling=lenient"}
     )
     assert reply.document["total"] == 1
@@ -77,57 +77,57 @@ async def test_a_lenient_client_gets_an_answer_and_is_told(world: World) -> None
     assert reply.document["entry"][-1]["search"]["mode"] == "outcome"
 
 
-async def test_cuts(world: World) -> None:
-    await written(world, 1)
-    count = await world.a.get("/Observation?patient.name=liz&_summary=count")
+async def test_cuts(harness: Harness) -> None:
+    await written(harness, 1)
+    count = await harness.a.get("/Observation?patient.name=liz&_summary=count")
     assert (count.document["total"], count.resources) == (1, [])
-    cut = (await world.a.get("/Observation?patient.name=liz&_elements=code")).resources[0]
+    cut = (await harness.a.get("/Observation?patient.name=liz&_elements=code")).resources[0]
     assert "valueQuantity" not in cut
     assert cut["meta"]["tag"][0]["code"] == "SUBSETTED"
-    read = await world.a.get(f"/Observation/{cut['id']}?_elements=code")
+    read = await harness.a.get(f"/Observation/{cut['id']}?_elements=code")
     assert "valueQuantity" not in read.document
-    assert (await world.a.get(f"/Observation/{cut['id']}?colour=red")).status == 400
+    assert (await harness.a.get(f"/Observation/{cut['id']}?colour=red")).status == 400
 
 
 @pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
-async def test_everything_of_a_bundle_is_found_and_comes_in_pages(world: World) -> None:
+async def test_everything_of_a_bundle_is_found_and_comes_in_pages(harness: Harness) -> None:
     sent = synthea("Liz_Conn.json")
-    reply = await world.a.post("", sent)
+    reply = await harness.a.post("", sent)
     owner = reply.document["entry"][0]["response"]["location"].split("/")[1][:32]
     types = sorted(each["resource"]["resourceType"] for each in sent["entry"])
-    whole = await world.a.get(f"/Patient/{owner}/$everything")
+    whole = await harness.a.get(f"/Patient/{owner}/$everything")
     assert sorted(each["resourceType"] for each in whole.resources) == types
     url: str | None = f"/Patient/{owner}/$everything?_count=40"
     seen: list[str] = []
     while url is not None:
-        page = await world.a.get(url)
+        page = await harness.a.get(url)
         seen += [each["id"] for each in page.resources]
         url = page.link("next")
     assert sorted(seen) == sorted(each["id"] for each in whole.resources)
-    some = await world.a.get(f"/Patient/{owner}/$everything?_type=Encounter,Claim")
+    some = await harness.a.get(f"/Patient/{owner}/$everything?_type=Encounter,Claim")
     assert {each["resourceType"] for each in some.resources} == {"Encounter", "Claim"}
-    late = await world.a.get(f"/Patient/{owner}/$everything?_since=2999-01-01T00:00:00Z")
+    late = await harness.a.get(f"/Patient/{owner}/$everything?_since=2999-01-01T00:00:00Z")
     assert late.document["total"] == 0
     for query in ("_since=yesterday", "_count=0", "start=yesterday", "_type=Imaginary"):
-        assert (await world.a.get(f"/Patient/{owner}/$everything?{query}")).status in {400, 404}
+        assert (await harness.a.get(f"/Patient/{owner}/$everything?{query}")).status in {400, 404}
     encounter = next(each for each in whole.resources if each["resourceType"] == "Encounter")
-    along = await world.a.get(f"/Observation?encounter=Encounter/{encounter['id']}&_count=5")
+    along = await harness.a.get(f"/Observation?encounter=Encounter/{encounter['id']}&_count=5")
     assert along.status == 200
 
 
 async def test_clinicians_search_for_somebody_and_never_list_everybody(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await world.liz()
+    await harness.liz()
     for everybody in (
         *("", "?_count=5", "?active=true", "?name=l", "?name:missing=false", "?identifier=urn:x|"),
         *("?birthdate=gt1900-01-01", "?birthdate=1980", "?name:contains=li", "?_sort=name"),
     ):
-        reply = await world.a.get(f"/Patient{everybody}")
+        reply = await harness.a.get(f"/Patient{everybody}")
         assert (reply.status, reply.reason) == (403, "search.no_person"), everybody
-        assert (await world.a.get(f"/Patient{everybody}", who="service")).status == 200
+        assert (await harness.a.get(f"/Patient{everybody}", who="service")).status == 200
     caplog.set_level("INFO", "medlock.gateway")
-    reader = world.a.staff["clinician"].principal.hex()
+    reader = harness.a.staff["clinician"].principal.hex()
     for kind, query, found in (
         ("Patient", "name=liz", 1),
         ("Patient", "family=nobodyhere", 0),
@@ -135,38 +135,38 @@ async def test_clinicians_search_for_somebody_and_never_list_everybody(
         ("Observation", "patient.name=liz", 1),
         ("Organization", "_has:Patient:organization:name=liz", 0),
     ):
-        reply = await world.a.get(f"/{kind}?{query}")
+        reply = await harness.a.get(f"/{kind}?{query}")
         assert reply.document["total"] == found, reply.body
         name, value = query.split("=")
         assert f"{reader} searched for {kind} by {name}: {found} found" in caplog.messages
         assert not any(value in each for each in caplog.messages)
     condition = {"If-None-Exist": "family=liz"}
-    assert (await world.a.post("/Patient", patient("Liz"), headers=condition)).status == 200
+    assert (await harness.a.post("/Patient", patient("Liz"), headers=condition)).status == 200
     assert f"{reader} searched for Patient by family: 1 found" in caplog.messages
 
 
-async def test_no_other_type_chain_or_include_lists_the_patients(world: World) -> None:
+async def test_no_other_type_chain_or_include_lists_the_patients(harness: Harness) -> None:
     """What a clinician asks about one patient, or about nobody, tells nothing of the others."""
     clinic = {"resourceType": "Organization", "name": "A Clinic"}
-    made = await world.a.post("/Organization", clinic)
+    made = await harness.a.post("/Organization", clinic)
     at_clinic = {"managingOrganization": {"reference": f"Organization/{made.document['id']}"}}
     measured = {"performer": [{"reference": f"Organization/{made.document['id']}"}]}
     ids = {}
     for name in ("Liz", "Ann"):
-        reply = await world.a.post(
+        reply = await harness.a.post(
             "", transaction(patient(name, **at_clinic), observation(**measured))
         )
         assert reply.status == 200, reply.body
         ids[name] = reply.document["entry"][0]["response"]["location"].split("/")[1]
-        await world.grant(world.wallet(bytes.fromhex(ids[name][:32])))
+        await harness.grant(harness.wallet(bytes.fromhex(ids[name][:32])))
 
     # A Practitioner who comes with a patient's records belongs to them, and treats others, too.
     midwife = {"resourceType": "Practitioner", "name": [{"family": "Midwife"}]}
-    reply = await world.a.post("", transaction(patient("Eve"), midwife))
+    reply = await harness.a.post("", transaction(patient("Eve"), midwife))
     treats = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
-    assert not treats.startswith(f"Practitioner/{world.a.gateway.submitter.owner.hex()}")
+    assert not treats.startswith(f"Practitioner/{harness.a.gateway.submitter.owner.hex()}")
     seen = observation(f"Patient/{ids['Ann']}", performer=[{"reference": treats}])
-    assert (await world.a.post("/Observation", seen)).status == 201
+    assert (await harness.a.post("/Observation", seen)).status == 201
 
     for everybody in (
         *(f"Observation?performer={treats}", f"Observation?performer={treats.split('/')[1]}"),
@@ -178,11 +178,11 @@ async def test_no_other_type_chain_or_include_lists_the_patients(world: World) -
         "Patient?_has:Observation:patient:code=8302-2",
         f"Patient?organization={made.document['id']}",
     ):
-        reply = await world.a.get(f"/{everybody}")
+        reply = await harness.a.get(f"/{everybody}")
         assert (reply.status, reply.reason) == (403, "search.no_person"), (everybody, reply.body)
-        assert (await world.a.get(f"/{everybody}", who="service")).status == 200, everybody
+        assert (await harness.a.get(f"/{everybody}", who="service")).status == 200, everybody
     condition = {"If-None-Exist": "gender=female"}
-    refused = await world.a.post("/Patient", patient("Eve"), headers=condition)
+    refused = await harness.a.post("/Patient", patient("Eve"), headers=condition)
     assert (refused.status, refused.reason) == (403, "search.no_person")
 
     back = "_revinclude=Patient:organization&_revinclude=Observation:performer"
@@ -196,17 +196,17 @@ async def test_no_other_type_chain_or_include_lists_the_patients(world: World) -
         ("Observation?patient.identifier=Liz-1&_include=Observation:patient", {"Liz"}),
         ("Observation?subject.name=liz&_include=Observation:patient", {"Liz"}),
     ):
-        reply = await world.a.get(f"/{query}")
+        reply = await harness.a.get(f"/{query}")
         assert reply.status == 200, (query, reply.body)
         told = {name for name, fhir_id in ids.items() if fhir_id[:32] in reply.body.decode()}
         assert told == patients, query
         if not patients:
-            listed = await world.a.get(f"/{query}", who="service")
+            listed = await harness.a.get(f"/{query}", who="service")
             assert any(each[:32] in listed.body.decode() for each in ids.values()), query
 
 
 async def test_what_fits_many_patients_names_none_of_them(
-    world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert patient_searches.NAMED_PATIENTS_MAX == 50, "as docs/privacy.md promises"
     monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 2)
@@ -217,7 +217,7 @@ async def test_what_fits_many_patients_names_none_of_them(
         seen = [observation(effectiveDateTime=f"2020-01-0{day}")] * 3
         if family == "Ames":
             seen.append({"resourceType": "Condition", "subject": seen[0]["subject"]})
-        assert (await world.a.post("", transaction(person, *seen))).status == 200
+        assert (await harness.a.post("", transaction(person, *seen))).status == 200
     for everybody in (
         "Patient?name=mr",
         "Patient?name=mr&_count=1",
@@ -229,25 +229,25 @@ async def test_what_fits_many_patients_names_none_of_them(
         "Condition?patient.name=mr",
     ):
         caplog.clear()
-        reply = await world.a.get(f"/{everybody}")
+        reply = await harness.a.get(f"/{everybody}")
         assert reply.status == 403, everybody
         assert reply.reason == "search.many_patients"
         assert any("searched for" in each and "refused" in each for each in caplog.messages)
-        assert (await world.a.get(f"/{everybody}", who="service")).status == 200
+        assert (await harness.a.get(f"/{everybody}", who="service")).status == 200
     for somebody, total in (
         ("Patient?family=am,br", 2),
         ("Patient?name=mr&birthdate=1970-01-02", 1),
         ("Observation?patient.name=mr&patient.family=cole", 3),
     ):
-        assert (await world.a.get(f"/{somebody}")).document["total"] == total, somebody
+        assert (await harness.a.get(f"/{somebody}")).document["total"] == total, somebody
 
 
-async def test_a_number_of_a_type_names_a_patient_and_a_sound_does_not(world: World) -> None:
-    await written(world, 1)
+async def test_a_number_of_a_type_names_a_patient_and_a_sound_does_not(harness: Harness) -> None:
+    await written(harness, 1)
     number = "identifier:of-type=http://terminology.hl7.org/CodeSystem/v2-0203|MR|Liz-1"
     tall = "code-value-quantity=8302-2$gt170"
     for path in (f"/Patient?{number}", f"/Observation?patient.{number}&{tall}"):
-        assert len((await world.a.get(path)).resources) == 1, path
+        assert len((await harness.a.get(path)).resources) == 1, path
     for path in ("/Patient?phonetic=Lis", f"/Observation?{tall}"):
-        assert (await world.a.get(path)).reason == "search.no_person"
-        assert len((await world.a.get(path, who="service")).resources) == 1, path
+        assert (await harness.a.get(path)).reason == "search.no_person"
+        assert len((await harness.a.get(path, who="service")).resources) == 1, path

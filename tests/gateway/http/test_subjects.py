@@ -12,7 +12,7 @@ from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.supported import SUPPORTED
 from ledger.access import patient_queries
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.harness import Reply, World, observation, patient, transaction
+from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
 
 TYPES = sorted(SUPPORTED.keys() - ADMINISTRATIVE_TYPES - LEDGER_TYPES - {"Patient"})
 TEMPLATES = ABOUT_LIZ | {
@@ -48,9 +48,9 @@ def owner(reference: str) -> str:
     return reference.split("/")[1][:32]
 
 
-async def write(world: World, *resources: Any) -> list[str]:
+async def write(harness: Harness, *resources: Any) -> list[str]:
     """References to what a transaction has written."""
-    reply = await world.a.post("", transaction(*resources))
+    reply = await harness.a.post("", transaction(*resources))
     assert reply.status == 200, reply.body
     places = [each["response"]["location"] for each in reply.document["entry"]]
     return [each.partition("/_history")[0] for each in places]
@@ -74,39 +74,39 @@ class Known:
 
 
 @pytest.fixture
-async def known(world: World) -> Known:
+async def known(harness: Harness) -> Known:
     things = about("Device", None), {"resourceType": "Location"}, about("Group", None)
     people = patient("Liz"), patient("Bob")
-    return Known(*await write(world, *people, about("Encounter", LIZ), *things))
+    return Known(*await write(harness, *people, about("Encounter", LIZ), *things))
 
 
 @pytest.mark.slow
-async def test_every_way_that_names_a_known_patient(world: World, known: Known) -> None:
+async def test_every_way_that_names_a_known_patient(harness: Harness, known: Known) -> None:
     ways = (
         to(known.liz),
         to(f"Patient/{owner(known.liz)}"),
         to(f"{known.liz}/_history/1"),
-        to(f"{world.a.base}/{known.liz}"),
+        to(f"{harness.a.base}/{known.liz}"),
         to("Patient?identifier=urn:hospital-a|Liz-1"),
         number("Liz"),
         number("Liz") | to(known.liz),
         number("Liz") | to(ELSEWHERE),
     )
     resources = [about(kind, way) for kind in TYPES for way in ways]
-    _, *made = await write(world, patient("New"), *resources)
+    _, *made = await write(harness, patient("New"), *resources)
     assert [each for each in made if owner(each) != owner(known.liz)] == []
-    found = await world.a.get(f"/Observation?patient={known.liz}")
+    found = await harness.a.get(f"/Observation?patient={known.liz}")
     assert len(found.resources) == len(ways)
 
 
-async def test_a_number_names_a_patient_of_the_same_bundle(world: World) -> None:
+async def test_a_number_names_a_patient_of_the_same_bundle(harness: Harness) -> None:
     weight = about("Observation", number("Bob"))
-    _, bob, made = await write(world, patient("Liz"), patient("Bob"), weight)
+    _, bob, made = await write(harness, patient("Liz"), patient("Bob"), weight)
     assert owner(made) == owner(bob)
 
 
 @pytest.mark.slow
-async def test_every_way_that_names_nobody_for_certain(world: World, known: Known) -> None:
+async def test_every_way_that_names_nobody_for_certain(harness: Harness, known: Known) -> None:
     contained = {"contained": [{"resourceType": "Patient", "id": "p"}]}
     ways: list[tuple[Any, Any, tuple[int, str]]] = [
         ({"display": "Liz"}, {}, (400, "bundle.no_patient")),
@@ -122,17 +122,17 @@ async def test_every_way_that_names_nobody_for_certain(world: World, known: Know
             if kind == "Binary" and more:
                 continue  # it cannot contain resources
             resource = about(kind, subject, **more)
-            alone = await world.a.post(f"/{kind}", resource)
-            beside = await world.a.post("", transaction(patient("New"), resource))
+            alone = await harness.a.post(f"/{kind}", resource)
+            beside = await harness.a.post("", transaction(patient("New"), resource))
             assert refusal(alone) == refusal(beside) == expected, (kind, subject)
 
 
 @pytest.mark.slow
-async def test_nothing_clinical_becomes_the_organisations(world: World, known: Known) -> None:
+async def test_nothing_clinical_becomes_the_organizations(harness: Harness, known: Known) -> None:
     accepted = set()
     for kind in TYPES:
         for subject in (None, *map(to, (known.device, known.location, known.group))):
-            reply = await world.a.post(f"/{kind}", about(kind, subject))
+            reply = await harness.a.post(f"/{kind}", about(kind, subject))
             if reply.status == 201:
                 accepted.add(kind)
             else:
@@ -140,29 +140,29 @@ async def test_nothing_clinical_becomes_the_organisations(world: World, known: K
     assert accepted == {"Device", "Group"}
     for kind in ("Observation", "Binary"):
         beside = transaction(patient("New"), about(kind, to(known.location)))
-        assert refusal(await world.a.post("", beside)) == (400, "bundle.no_patient")
+        assert refusal(await harness.a.post("", beside)) == (400, "bundle.no_patient")
 
 
-async def test_a_pump_is_the_hospitals_and_stays_so(world: World, known: Known) -> None:
-    assert owner(known.device) == world.a.gateway.submitter.owner.hex()
-    await write(world, about("Device", to(known.liz)))
-    await world.settled()
+async def test_a_pump_is_the_hospitals_and_stays_so(harness: Harness, known: Known) -> None:
+    assert owner(known.device) == harness.a.gateway.submitter.owner.hex()
+    await write(harness, about("Device", to(known.liz)))
+    await harness.settled()
     pump = known.device.partition("/")[2]
-    for hospital in (world.a, world.b):
+    for hospital in (harness.a, harness.b):
         assert [each["id"] for each in (await hospital.get("/Device")).resources] == [pump]
     for subject in (to(known.liz), number("Liz")):
-        reply = await world.a.put(f"/{known.device}", about("Device", subject, id=pump))
+        reply = await harness.a.put(f"/{known.device}", about("Device", subject, id=pump))
         assert refusal(reply) == (422, "record.owner_changed")
     named = about("Group", {"display": "Liz"}, id=known.group.partition("/")[2])
-    assert refusal(await world.a.put(f"/{known.group}", named)) == (422, "record.owner_changed")
+    assert refusal(await harness.a.put(f"/{known.group}", named)) == (422, "record.owner_changed")
 
 
 async def test_without_a_subject_a_resource_follows_its_references(
-    world: World, known: Known
+    harness: Harness, known: Known
 ) -> None:
     hers = to(known.encounter)
     _, *made = await write(
-        world,
+        harness,
         patient("New"),
         about("DiagnosticReport", None, result=[to(entry(2))]),
         about("Observation", None, encounter=hers),
@@ -174,33 +174,33 @@ async def test_without_a_subject_a_resource_follows_its_references(
 
 
 async def test_without_a_subject_a_resource_follows_what_refers_to_it(
-    world: World, known: Known
+    harness: Harness, known: Known
 ) -> None:
     order = about("MedicationRequest", to(known.liz), medicationReference=to(entry(1)))
     del order["medicationCodeableConcept"]
     letter = about("DocumentReference", to(known.liz), content=[{"attachment": {"url": entry(2)}}])
     measured = observation(known.liz, device=to(entry(3)))
     bare = {"resourceType": "Medication"}, about("Binary", None), about("Device", None)
-    _, *made = await write(world, patient("New"), *bare, order, letter, measured)
+    _, *made = await write(harness, patient("New"), *bare, order, letter, measured)
     assert set(map(owner, made)) == {owner(known.liz)}
 
 
 async def test_the_only_patient_of_a_bundle_gets_what_names_nobody(
-    world: World, known: Known
+    harness: Harness, known: Known
 ) -> None:
     bare = about("Observation", None)
     for family in ("New", "Liz"):
-        assert len(set(map(owner, await write(world, patient(family), bare)))) == 1
+        assert len(set(map(owner, await write(harness, patient(family), bare)))) == 1
     for others in (
         (bare, observation(known.bob)),
         (bare | {"performer": [to(known.bob)]},),
         (bare | {"encounter": to("https://elsewhere.example/fhir/Encounter/1")},),
     ):
-        reply = await world.a.post("", transaction(patient("Newer"), *others))
+        reply = await harness.a.post("", transaction(patient("Newer"), *others))
         assert refusal(reply) == (400, "bundle.no_patient")
 
 
-async def test_a_resource_about_several_patients_is_refused(world: World, known: Known) -> None:
+async def test_a_resource_about_several_patients_is_refused(harness: Harness, known: Known) -> None:
     both = to(known.liz), to(known.bob)
     inner = observation(known.bob, id="o")
     for resource in (
@@ -210,55 +210,55 @@ async def test_a_resource_about_several_patients_is_refused(world: World, known:
         about("Appointment", None, participant=[{"actor": e, "status": "accepted"} for e in both]),
         about("DiagnosticReport", to(known.liz), contained=[inner], result=[to("#o")]),
     ):
-        reply = await world.a.post(f"/{resource['resourceType']}", resource)
+        reply = await harness.a.post(f"/{resource['resourceType']}", resource)
         assert refusal(reply) == (400, "bundle.several_patients")
 
 
-async def test_a_binary_has_the_category_of_its_document(world: World, known: Known) -> None:
+async def test_a_binary_has_the_category_of_its_document(harness: Harness, known: Known) -> None:
     content = [{"attachment": {"url": entry(1)}}]
     letter = about("DocumentReference", to(known.liz), content=content)
     attached = letter | {"meta": TAGGED}, about("Binary", None)
-    document, *made = await write(world, *attached, about("Binary", to(entry(0))))
+    document, *made = await write(harness, *attached, about("Binary", to(entry(0))))
     raw = {"Content-Type": "text/plain", "X-Security-Context": document}
     replies = (
-        await world.a.ask("POST", "/Binary", data=b"x", headers=raw),
-        await world.a.post("/Binary", about("Binary", to(document))),
-        await world.a.post("/Binary", about("Binary", to(known.liz), meta=TAGGED)),
+        await harness.a.ask("POST", "/Binary", data=b"x", headers=raw),
+        await harness.a.post("/Binary", about("Binary", to(document))),
+        await harness.a.post("/Binary", about("Binary", to(known.liz), meta=TAGGED)),
     )
     for each in (*made, *(reply.document["id"] for reply in replies)):
-        target = patient_queries.target(world.solo.store.state, bytes.fromhex(each[-64:]))
+        target = patient_queries.target(harness.solo.store.state, bytes.fromhex(each[-64:]))
         assert target is not None
         assert (target.patient.hex(), target.category.hex()) == (owner(known.liz), SENSITIVE)
-    twice = await world.a.post("", transaction(*attached, letter))
+    twice = await harness.a.post("", transaction(*attached, letter))
     assert refusal(twice) == (422, "binary.several_categories")
     raw["X-Security-Context"] = known.location
-    public = await world.a.ask("POST", "/Binary", data=b"x", headers=raw)
+    public = await harness.a.ask("POST", "/Binary", data=b"x", headers=raw)
     assert refusal(public) == (422, "binary.no_owner")
 
 
-async def test_a_patient_who_is_sent_again_is_updated(world: World, known: Known) -> None:
-    again = await world.a.post("/Patient", patient("Liz", active=True))
+async def test_a_patient_who_is_sent_again_is_updated(harness: Harness, known: Known) -> None:
+    again = await harness.a.post("/Patient", patient("Liz", active=True))
     assert (again.status, f"Patient/{again.document['id']}") == (200, known.liz)
-    creating = await world.a.post("/Patient", patient("Liz"), scope="system/Patient.cr")
+    creating = await harness.a.post("/Patient", patient("Liz"), scope="system/Patient.cr")
     assert (creating.status, creating.document) == (200, again.document), "it may not update"
-    assert await write(world, patient("Liz"), patient("Liz")) == [known.liz] * 2
-    assert len((await world.a.get("/Patient?family=Liz")).resources) == 1
-    (copy,) = await write(world, patient("Liz", meta=TAGGED))
+    assert await write(harness, patient("Liz"), patient("Liz")) == [known.liz] * 2
+    assert len((await harness.a.get("/Patient?family=Liz")).resources) == 1
+    (copy,) = await write(harness, patient("Liz", meta=TAGGED))
     assert copy != known.liz
     assert owner(copy) == owner(known.liz)
 
 
-async def test_a_patient_with_few_details_does_not_become_two_people(world: World) -> None:
-    await write(world, patient("Liz", gender="unknown"))
+async def test_a_patient_with_few_details_does_not_become_two_people(harness: Harness) -> None:
+    await write(harness, patient("Liz", gender="unknown"))
     two = transaction(patient("Liz"), patient("Liz", gender="male"))
-    assert refusal(await world.a.post("", two)) == (409, "patient.another_person")
+    assert refusal(await harness.a.post("", two)) == (409, "patient.another_person")
 
 
 async def test_another_hospital_writes_without_consent_and_gains_nothing(
-    world: World, known: Known
+    harness: Harness, known: Known
 ) -> None:
-    made = await world.b.post("/Observation", observation(f"Patient/{owner(known.liz)}"))
+    made = await harness.b.post("/Observation", observation(f"Patient/{owner(known.liz)}"))
     assert made.status == 201
     path = f"/Observation/{made.document['id']}"
-    assert [(await each.get(path)).status for each in (world.a, world.b)] == [403, 200]
-    assert (await world.b.get(f"/{known.encounter}")).status == 403
+    assert [(await each.get(path)).status for each in (harness.a, harness.b)] == [403, 200]
+    assert (await harness.b.get(f"/{known.encounter}")).status == 403

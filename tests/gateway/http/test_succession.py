@@ -31,8 +31,8 @@ from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import (
     SECRET,
+    Harness,
     Hospital,
-    World,
     hospital,
     observation,
     patient,
@@ -48,29 +48,29 @@ def hospitals() -> Hospitals:
     return Hospitals()
 
 
-async def proposed(world: World, subject: Subject) -> bytes:
-    builder = world.builder(world.a.staff["administrator"])
+async def proposed(harness: Harness, subject: Subject) -> bytes:
+    builder = harness.builder(harness.a.staff["administrator"])
     proposal = builder.open_proposal(subject)
-    await world.finish(builder)
+    await harness.finish(builder)
     return proposal
 
 
-async def votes(world: World, proposal: bytes, *members: str) -> None:
+async def votes(harness: Harness, proposal: bytes, *members: str) -> None:
     for each in members:
-        await world.submit(
-            world.hospitals.staff[each]["administrator"], ProposalVote(proposal, "for")
+        await harness.submit(
+            harness.hospitals.staff[each]["administrator"], ProposalVote(proposal, "for")
         )
 
 
-async def hand_over(world: World, proposal: bytes, wallet: Wallet, successor: str) -> None:
-    keys = {each.id: each.encryption_key for each in queries.members(world.solo.store.state)}
-    builder = world.builder(wallet)
+async def hand_over(harness: Harness, proposal: bytes, wallet: Wallet, successor: str) -> None:
+    keys = {each.id: each.encryption_key for each in queries.members(harness.solo.store.state)}
+    builder = harness.builder(wallet)
     builder.hand_over(proposal, keys[str(wallet.organization)], keys[successor])
-    await world.finish(builder)
+    await harness.finish(builder)
 
 
-def is_accepted(world: World, proposal: bytes) -> bool:
-    entry = decoded(world.solo.store.state).read(handover_key(proposal), HANDOVER)
+def is_accepted(harness: Harness, proposal: bytes) -> bool:
+    entry = decoded(harness.solo.store.state).read(handover_key(proposal), HANDOVER)
     return entry is not None and entry.accepted
 
 
@@ -84,38 +84,40 @@ async def settled(*there: Hospital) -> None:
             await asyncio.sleep(0.005)
 
 
-async def b_leaves(world: World, successor: Hospital | None, *more_voters: str) -> None:
-    await settled(world.b)
-    await world.b.stop()
+async def b_leaves(harness: Harness, successor: Hospital | None, *more_voters: str) -> None:
+    await settled(harness.b)
+    await harness.b.stop()
     heir = None if successor is None else successor.member
-    proposal = await proposed(world, OrganizationRelease(B, heir, "" if heir else "its records"))
+    proposal = await proposed(harness, OrganizationRelease(B, heir, "" if heir else "its records"))
     if successor is not None:
-        await hand_over(world, proposal, world.b.staff["service"], successor.member)
+        await hand_over(harness, proposal, harness.b.staff["service"], successor.member)
         await settled(successor)
-    await votes(world, proposal, *more_voters, A, "wholesaler")
+    await votes(harness, proposal, *more_voters, A, "wholesaler")
 
 
 @asynccontextmanager
-async def admitted(world: World, path: Path) -> AsyncIterator[Hospital]:
+async def admitted(harness: Harness, path: Path) -> AsyncIterator[Hospital]:
     """A clinic with a node; its gateway starts after the vote, from the first block."""
-    staff = world.hospitals.staff[NEW] = world.hospitals._staff(NEW)
+    staff = harness.hospitals.staff[NEW] = harness.hospitals._staff(NEW)
     key = SigningKey(b"c" * 32)
     node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:2",))
     public = staff["service"].organization_keys[0].public
     member = Member(NEW, "Clinic", "clinic", public, tuple(map(card, staff.values())), node)
     signed = sign_card(member, [key, *(each.signing_key for each in staff.values())])
-    await votes(world, await proposed(world, OrganizationAdmit(signed)), A, B, "wholesaler")
-    async with hospital(world.hospitals, path, world.solo, NEW, world.a.session, DEFAULTS) as new:
+    await votes(harness, await proposed(harness, OrganizationAdmit(signed)), A, B, "wholesaler")
+    async with hospital(
+        harness.hospitals, path, harness.solo, NEW, harness.a.session, DEFAULTS
+    ) as new:
         yield new
 
 
-async def patient_of_b(world: World) -> tuple[Wallet, str]:
+async def patient_of_b(harness: Harness) -> tuple[Wallet, str]:
     """Liz, and the path of her observation."""
-    reply = await world.b.post("", transaction(patient("Liz"), observation()))
+    reply = await harness.b.post("", transaction(patient("Liz"), observation()))
     assert reply.status == 200, reply.body
     located = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
-    assert world.b.gateway.wallets is not None
-    path = world.b.gateway.wallets.path(record_in(located)[:16])
+    assert harness.b.gateway.wallets is not None
+    path = harness.b.gateway.wallets.path(record_in(located)[:16])
     return load_wallet(path, SECRET), f"/{located}"
 
 
@@ -123,117 +125,119 @@ def record_in(path: str) -> bytes:
     return bytes.fromhex(path.rpartition("/")[2])
 
 
-def key_name(world: World, path: str) -> CategoryName:
-    target = patient_queries.target(world.solo.store.state, record_in(path))
-    content = queries.record(world.solo.store.state, record_in(path)).content
+def key_name(harness: Harness, path: str) -> CategoryName:
+    target = patient_queries.target(harness.solo.store.state, record_in(path))
+    content = queries.record(harness.solo.store.state, record_in(path)).content
     return CategoryName(target.patient, target.category, target.author, content.epoch)
 
 
-async def permit(world: World, liz: Wallet, member: str) -> None:
-    builder = world.builder(liz)
+async def permit(harness: Harness, liz: Wallet, member: str) -> None:
+    builder = harness.builder(liz)
     builder.grant_consent(liz.principal, organization_owner(member), Provision())
-    await world.finish(builder)
+    await harness.finish(builder)
 
 
 async def test_a_successor_releases_keys_for_logged_accesses_only(
-    world: World, tmp_path: Path
+    harness: Harness, tmp_path: Path
 ) -> None:
-    liz, path = await patient_of_b(world)
-    async with admitted(world, tmp_path) as clinic:
-        await b_leaves(world, world.a, NEW)
-        await settled(world.a)
-        for reader in (world.a, clinic):
+    liz, path = await patient_of_b(harness)
+    async with admitted(harness, tmp_path) as clinic:
+        await b_leaves(harness, harness.a, NEW)
+        await settled(harness.a)
+        for reader in (harness.a, clinic):
             assert (await reader.get(path)).status == 403
-            await permit(world, liz, reader.member)
-            assert await reader.gateway.keyring.find(key_name(world, path)) is None
-            before = len(world.accesses(liz.principal))
+            await permit(harness, liz, reader.member)
+            assert await reader.gateway.keyring.find(key_name(harness, path)) is None
+            before = len(harness.accesses(liz.principal))
             assert (await reader.get(path)).document["resourceType"] == "Observation"
-            assert len(world.accesses(liz.principal)) == before + 1
+            assert len(harness.accesses(liz.principal)) == before + 1
 
 
-async def test_the_successor_of_a_successor_has_the_keys_too(world: World, tmp_path: Path) -> None:
-    liz, path = await patient_of_b(world)
-    async with admitted(world, tmp_path) as clinic:
-        await b_leaves(world, clinic, NEW)
-        proposal = await proposed(world, OrganizationRelease(NEW, A, ""))
-        await hand_over(world, proposal, clinic.staff["service"], A)
-        await settled(world.a)
-    await votes(world, proposal, A, "wholesaler")
-    await permit(world, liz, A)
-    assert (await world.a.get(path)).status == 200
+async def test_the_successor_of_a_successor_has_the_keys_too(
+    harness: Harness, tmp_path: Path
+) -> None:
+    liz, path = await patient_of_b(harness)
+    async with admitted(harness, tmp_path) as clinic:
+        await b_leaves(harness, clinic, NEW)
+        proposal = await proposed(harness, OrganizationRelease(NEW, A, ""))
+        await hand_over(harness, proposal, clinic.staff["service"], A)
+        await settled(harness.a)
+    await votes(harness, proposal, A, "wholesaler")
+    await permit(harness, liz, A)
+    assert (await harness.a.get(path)).status == 200
 
 
-async def test_a_successor_reseals_old_records_to_a_patients_new_key(world: World) -> None:
-    liz, path = await patient_of_b(world)
-    await b_leaves(world, world.a)
-    phone = new_wallet("patient", None, world.hospitals.random)
-    builder = world.builder(liz)
+async def test_a_successor_reseals_old_records_to_a_patients_new_key(harness: Harness) -> None:
+    liz, path = await patient_of_b(harness)
+    await b_leaves(harness, harness.a)
+    phone = new_wallet("patient", None, harness.hospitals.random)
+    builder = harness.builder(liz)
     builder.rotate_keys(liz.principal, phone.signing_key, card(phone).encryption_key, 0)
-    await world.finish(builder)
-    await settled(world.a)
-    (release,) = patient_queries.releases_of(world.solo.store.state, liz.principal, 9)
-    sealed, name = world.solo.attachments.read(release.entry.sealed), key_name(world, path)
+    await harness.finish(builder)
+    await settled(harness.a)
+    (release,) = patient_queries.releases_of(harness.solo.store.state, liz.principal, 9)
+    sealed, name = harness.solo.attachments.read(release.entry.sealed), key_name(harness, path)
     keyring = [(liz.principal, phone.encryption_keys[0])]
-    assert open_category_key(sealed, name, world.hospitals.genesis.chain_id, keyring).name == name
+    assert open_category_key(sealed, name, harness.hospitals.genesis.chain_id, keyring).name == name
 
 
 async def test_a_successors_privacy_officer_reads_the_reason_of_an_open_emergency(
-    world: World,
+    harness: Harness,
 ) -> None:
-    liz, _ = await patient_of_b(world)
-    builder = world.builder(world.a.staff["clinician"])
-    readers = (recipient(liz), world.b.gateway.submitter.recipient)
+    liz, _ = await patient_of_b(harness)
+    builder = harness.builder(harness.a.staff["clinician"])
+    readers = (recipient(liz), harness.b.gateway.submitter.recipient)
     reason = builder.note("unconscious", liz.principal, readers)
     builder.open_emergency(liz.principal, reason)
-    await world.finish(builder)
-    url = f"{world.a.runner.url}/v1/patients/{liz.principal.hex()}/notes/{reason.hex()}"
-    assert (await world.a.get(url, who="auditor")).status == 404
-    await b_leaves(world, world.a)
-    assert (await world.a.get(url, who="auditor")).document == {"text": "unconscious"}
+    await harness.finish(builder)
+    url = f"{harness.a.runner.url}/v1/patients/{liz.principal.hex()}/notes/{reason.hex()}"
+    assert (await harness.a.get(url, who="auditor")).status == 404
+    await b_leaves(harness, harness.a)
+    assert (await harness.a.get(url, who="auditor")).document == {"text": "unconscious"}
 
 
 async def test_a_handover_without_the_present_key_is_not_accepted(
-    world: World, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     proposal, service = (
-        await proposed(world, OrganizationRelease(B, A, "")),
-        world.b.staff["service"],
+        await proposed(harness, OrganizationRelease(B, A, "")),
+        harness.b.staff["service"],
     )
     useless = changed(service, organization_keys=service.encryption_keys)
     for wallet, successor in ((useless, A), (service, "wholesaler")):
         caplog.clear()
         with caplog.at_level(logging.ERROR, "medlock.gateway"):
-            await hand_over(world, proposal, wallet, successor)
-            await world.settled()
-        assert not is_accepted(world, proposal)
+            await hand_over(harness, proposal, wallet, successor)
+            await harness.settled()
+        assert not is_accepted(harness, proposal)
         assert "the handover of hospital-b is not accepted" in caplog.text
-    await hand_over(world, proposal, service, A)
-    await world.settled()
-    assert is_accepted(world, proposal)
+    await hand_over(harness, proposal, service, A)
+    await harness.settled()
+    assert is_accepted(harness, proposal)
 
 
 async def test_without_a_successor_a_reader_is_told_that_only_the_patient_has_the_key(
-    world: World,
+    harness: Harness,
 ) -> None:
-    liz, path = await patient_of_b(world)
-    await b_leaves(world, None)
-    await permit(world, liz, A)
-    world.a.gateway.reader._awaited_keys._release_s = 0.01
-    refused = await world.a.get(path)
+    liz, path = await patient_of_b(harness)
+    await b_leaves(harness, None)
+    await permit(harness, liz, A)
+    harness.a.gateway.reader._awaited_keys._release_s = 0.01
+    refused = await harness.a.get(path)
     assert refused.reason == "key.not_released"
     assert b"has left without a successor" in refused.body
 
 
 async def test_staff_of_a_former_member_are_out_at_once_and_its_patients_are_not(
-    world: World,
+    harness: Harness,
 ) -> None:
-    liz, _ = await patient_of_b(world)
-    visitors = replace(world.a, staff={**world.b.staff, "liz": liz}, tokens={})
-    url = f"{world.a.runner.url}/v1/organizations"
+    liz, _ = await patient_of_b(harness)
+    visitors = replace(harness.a, staff={**harness.b.staff, "liz": liz}, tokens={})
+    url = f"{harness.a.runner.url}/v1/organizations"
     for who in visitors.staff:
         assert (await visitors.get(url, who=who)).status == 200
-    await b_leaves(world, world.a)
-    for who in world.b.staff:
+    await b_leaves(harness, harness.a)
+    for who in harness.b.staff:
         assert (await visitors.get(url, who=who)).status == 401, "a token from before"
     visitors.tokens.clear()
     with pytest.raises(AssertionError, match="still a member"):
@@ -243,71 +247,71 @@ async def test_staff_of_a_former_member_are_out_at_once_and_its_patients_are_not
         (A, False, A),
         (B, True, A),
     ]
-    page = (await world.a.get(f"{world.a.runner.url}/v1/members")).document
+    page = (await harness.a.get(f"{harness.a.runner.url}/v1/members")).document
     assert [each["id"] for each in page["members"]] == [A, "wholesaler"]
     assert (page["suspended"], [each["organization"] for each in page["former"]]) == ([], [B])
 
 
 async def test_what_is_for_all_members_reaches_a_newcomer_and_no_former_member(
-    world: World, tmp_path: Path
+    harness: Harness, tmp_path: Path
 ) -> None:
     async def written() -> str:
-        reply = await world.a.post("/Organization", {"resourceType": "Organization", "name": "X"})
+        reply = await harness.a.post("/Organization", {"resourceType": "Organization", "name": "X"})
         assert reply.status == 201, reply.body
         return f"/Organization/{reply.document['id']}"
 
     def readers(path: str) -> set[str | None]:
-        sealed_to = world.a.gateway.keyring.recipients(key_name(world, path))
-        return {queries.organization_of_owner(world.solo.store.state, each) for each in sealed_to}
+        sealed_to = harness.a.gateway.keyring.recipients(key_name(harness, path))
+        return {queries.organization_of_owner(harness.solo.store.state, each) for each in sealed_to}
 
     assert readers(await written()) == {A, B, "wholesaler"}
-    async with admitted(world, tmp_path) as clinic:
+    async with admitted(harness, tmp_path) as clinic:
         first, second = await asyncio.gather(written(), written())
-        assert key_name(world, first) == key_name(world, second)
+        assert key_name(harness, first) == key_name(harness, second)
         assert (await clinic.get(first)).status == 200
-        await b_leaves(world, None, NEW)
+        await b_leaves(harness, None, NEW)
         assert readers(await written()) == {A, NEW, "wholesaler"}
 
 
 async def test_events_for_all_members_reach_a_newcomer_and_no_former_member(
-    world: World, tmp_path: Path
+    harness: Harness, tmp_path: Path
 ) -> None:
     def made(number: int) -> dict[str, Any]:
         asset = f"urn:epc:id:giai:9521141.{number}"
         return event(number, action="ADD", bizStep="commissioning", epcList=[asset])
 
-    await EpcisClient(world.a).captured(made(1))
-    async with admitted(world, tmp_path) as clinic:
-        await EpcisClient(world.a).captured(made(2))
-        await b_leaves(world, None, NEW)
-        await EpcisClient(world.a).captured(made(3))
+    await EpcisClient(harness.a).captured(made(1))
+    async with admitted(harness, tmp_path) as clinic:
+        await EpcisClient(harness.a).captured(made(2))
+        await b_leaves(harness, None, NEW)
+        await EpcisClient(harness.a).captured(made(3))
         await settled(clinic)
         assert await EpcisClient(clinic).ids("") == [event_id(2), event_id(3)]
-    last, owner = decoded(world.solo.store.state).read(event_key(3), EVENT), organization_owner(A)
+    last, owner = decoded(harness.solo.store.state).read(event_key(3), EVENT), organization_owner(A)
     name = CategoryName(owner, last.content.category, owner, last.content.epoch)
-    assert organization_owner(B) not in world.a.gateway.keyring.recipients(name)
+    assert organization_owner(B) not in harness.a.gateway.keyring.recipients(name)
 
 
 async def test_a_newcomers_gateway_follows_from_the_first_block_and_attests_only_later_erasures(
-    world: World, tmp_path: Path
+    harness: Harness, tmp_path: Path
 ) -> None:
     async def erased() -> bytes:
-        liz, _ = await patient_of_b(world)
-        erasure = world.builder(liz).new_case(liz.principal)
-        await world.submit(liz, ErasureRequest(erasure, None, None))
-        await world.submit(world.b.staff["administrator"], ErasureApprove(erasure))
-        await world.settled()
+        liz, _ = await patient_of_b(harness)
+        erasure = harness.builder(liz).new_case(liz.principal)
+        await harness.submit(liz, ErasureRequest(erasure, None, None))
+        await harness.submit(harness.b.staff["administrator"], ErasureApprove(erasure))
+        await harness.settled()
         return erasure
 
     def attested(erasure: bytes) -> dict[str, bool]:
-        listed = patient_queries.attestations(world.solo.store.state, erasure)
+        listed = patient_queries.attestations(harness.solo.store.state, erasure)
         return {name: said is not None for name, said in listed}
 
-    await world.a.post("/Organization", {"resourceType": "Organization", "name": "X"})
+    await harness.a.post("/Organization", {"resourceType": "Organization", "name": "X"})
     earlier = await erased()
-    async with admitted(world, tmp_path) as clinic:
+    async with admitted(harness, tmp_path) as clinic:
         later = await erased()
         await settled(clinic)
         assert (attested(earlier), attested(later)) == ({A: True}, {A: True, NEW: True})
-        assert clinic.gateway.failures.occupancy().held == 0
+        assert clinic.gateway.failures.usage().held == 0
         assert (await clinic.post("/Patient", patient("Ann"))).status == 201

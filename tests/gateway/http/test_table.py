@@ -1,7 +1,7 @@
 """The FHIR routes: who may call them, and that the OpenAPI document has them."""
 
 from gateway.fhir.http.routes import FHIR_ROUTES
-from tests.gateway.http.harness import World
+from tests.gateway.http.harness import Harness
 from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
 
 NEEDS = {
@@ -48,27 +48,27 @@ def test_every_route_asks_for_its_letters() -> None:
     assert needs == NEEDS
 
 
-async def test_nobody_else_comes_in(world: World) -> None:
+async def test_nobody_else_comes_in(harness: Harness) -> None:
     for route in FHIR_ROUTES:
         if NEEDS[route.name] is None:
             continue
         path = route.path.removeprefix("/fhir/R4").replace("{compartment}", "Patient")
         for name, value in (("type", "Patient"), ("id", "1" * 64), ("version", "1")):
             path = path.replace(f"{{{name}}}", value)
-        unauthenticated = await world.a.ask(route.method, path, who=None)
+        unauthenticated = await harness.a.ask(route.method, path, who=None)
         assert (unauthenticated.status, unauthenticated.issue["code"]) == (401, "login"), route.name
         assert unauthenticated.headers["WWW-Authenticate"].startswith("Bearer")
-        reply = await world.a.ask(route.method, path, who="administrator")
+        reply = await harness.a.ask(route.method, path, who="administrator")
         assert (reply.status, reply.reason) == (403, "auth.scope"), route.name
 
 
-async def test_a_privacy_officer_reads_audit_events_and_nothing_else(world: World) -> None:
+async def test_a_privacy_officer_reads_audit_events_and_nothing_else(harness: Harness) -> None:
     open_to_them = set()
     for route in FHIR_ROUTES:
         path = route.path.removeprefix("/fhir/R4").replace("{compartment}", "Patient")
         for kind in ("Patient", "AuditEvent"):
             named = path.replace("{type}", kind).replace("{id}", "1" * 64).replace("{version}", "1")
-            reply = await world.a.ask(route.method, named, who="auditor")
+            reply = await harness.a.ask(route.method, named, who="auditor")
             if reply.status != 403:
                 open_to_them.add((route.name, kind if "{type}" in path else ""))
     assert open_to_them == {
@@ -82,12 +82,12 @@ async def test_a_privacy_officer_reads_audit_events_and_nothing_else(world: Worl
     }
     entry = {"request": {"method": "GET", "url": "Patient"}}
     batch = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}
-    (answered,) = (await world.a.post("", batch, who="auditor")).document["entry"]
+    (answered,) = (await harness.a.post("", batch, who="auditor")).document["entry"]
     assert answered["response"]["status"].startswith("403"), "a batch allows no more"
 
 
-async def test_the_description_knows_them(world: World) -> None:
-    reply = await world.a.get(world.a.runner.url + "/openapi.json", who=None)
+async def test_the_description_knows_them(harness: Harness) -> None:
+    reply = await harness.a.get(harness.a.runner.url + "/openapi.json", who=None)
     paths = reply.document["paths"]
     for route in FHIR_ROUTES:
         operation = paths[route.path][route.method.lower()]
@@ -99,9 +99,9 @@ async def test_the_description_knows_them(world: World) -> None:
         assert schema.get("type", "object") in TYPES
 
 
-async def test_an_operator_has_the_index_made_anew(world: World) -> None:
-    await world.liz()
-    url = world.a.runner.url + "/v1/gateway/reindex"
-    reply = await world.a.ask("POST", url, who="administrator")
+async def test_an_operator_has_the_index_made_anew(harness: Harness) -> None:
+    await harness.liz()
+    url = harness.a.runner.url + "/v1/gateway/reindex"
+    reply = await harness.a.ask("POST", url, who="administrator")
     assert (reply.status, reply.document) == (200, {"records": 2, "events": 0})
-    assert (await world.a.ask("POST", url, who="clinician")).status == 403
+    assert (await harness.a.ask("POST", url, who="clinician")).status == 403

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.gateway.http.harness import World, observation, patient, synthea, transaction
+from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
 from tests.support.samples import FHIR
 
 needs_samples = pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
@@ -30,34 +30,34 @@ def bare(resource: Any) -> Any:
 
 @needs_samples
 @pytest.mark.parametrize("name", ["Liz_Conn.json", "hospitalInformation.json"])
-async def test_every_resource_reads_back_as_it_was_written(world: World, name: str) -> None:
+async def test_every_resource_reads_back_as_it_was_written(harness: Harness, name: str) -> None:
     sent = synthea(name)
-    height = world.solo.store.tip().header.height  # type: ignore[union-attr]
-    reply = await world.a.post("", sent)
+    height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
+    reply = await harness.a.post("", sent)
     places = locations(reply)
     assert reply.document["type"] == "transaction-response"
-    tip = world.solo.store.tip()
+    tip = harness.solo.store.tip()
     assert tip is not None
     if name == "Liz_Conn.json":
         assert tip.header.height == height + 1, "one bundle, one transaction"
     for place, entry in list(zip(places, sent["entry"], strict=True))[::7]:
-        read = await world.a.get(f"/{place.partition('/_history')[0]}")
+        read = await harness.a.get(f"/{place.partition('/_history')[0]}")
         assert read.status == 200, read.body
         assert bare(read.document) == bare(entry["resource"])
         assert "urn:uuid" not in read.body.decode()
 
 
-async def test_numbers_keep_every_digit_and_references_lead_to_ids(world: World) -> None:
-    places = locations(await world.a.post("", transaction(patient("Liz"), observation())))
-    read = await world.a.get(f"/{places[1]}")
+async def test_numbers_keep_every_digit_and_references_lead_to_ids(harness: Harness) -> None:
+    places = locations(await harness.a.post("", transaction(patient("Liz"), observation())))
+    read = await harness.a.get(f"/{places[1]}")
     assert b'"value":170.1' in read.body
     assert read.document["subject"]["reference"] == places[0].partition("/_history")[0]
     assert read.headers["ETag"] == 'W/"1"'
 
 
-async def test_two_patients_who_come_under_one_urn_stay_two(world: World) -> None:
+async def test_two_patients_who_come_under_one_urn_stay_two(harness: Harness) -> None:
     first, other, again = [
-        locations(await world.a.post("", transaction(patient("Liz", number))))[0]
+        locations(await harness.a.post("", transaction(patient("Liz", number))))[0]
         for number in ("1", "2", "1")
     ]
     owners = [place.partition("/")[2][:32] for place in (first, other, again)]
@@ -65,13 +65,13 @@ async def test_two_patients_who_come_under_one_urn_stay_two(world: World) -> Non
     assert owners[0] == owners[2]
     nameless = patient("Liz")
     del nameless["identifier"]
-    come, back = [locations(await world.a.post("", transaction(nameless)))[0] for _ in range(2)]
+    come, back = [locations(await harness.a.post("", transaction(nameless)))[0] for _ in range(2)]
     assert come.partition("/")[2][:32] != back.partition("/")[2][:32], "a URN proves nothing"
     assert come.partition("/")[2][:32] not in owners
 
 
-async def test_a_bundle_that_half_fails_changes_nothing(world: World) -> None:
-    height = world.solo.store.tip()
+async def test_a_bundle_that_half_fails_changes_nothing(harness: Harness) -> None:
+    height = harness.solo.store.tip()
     wrong = observation(status="imaginary")
     lost = observation(NOWHERE)
     for bad, status, place in (
@@ -80,22 +80,22 @@ async def test_a_bundle_that_half_fails_changes_nothing(world: World) -> None:
         (observation(f"Patient/{'0' * 64}"), 422, "Bundle.entry[1].resource.subject.reference"),
         ({"resourceType": "Imaginary"}, 400, "Bundle.entry[1]"),
     ):
-        reply = await world.a.post("", transaction(patient("Liz"), bad))
+        reply = await harness.a.post("", transaction(patient("Liz"), bad))
         assert reply.status in {status, 422}, reply.body
         assert any(
             each.startswith(place.removesuffix(".reference"))
             for issue in reply.document["issue"]
             for each in issue["expression"]
         ), reply.document
-    assert world.solo.store.tip() == height
-    assert (await world.a.get("/Patient", who="service")).document["total"] == 0
+    assert harness.solo.store.tip() == height
+    assert (await harness.a.get("/Patient", who="service")).document["total"] == 0
 
 
-async def test_entries_of_a_batch_stand_alone(world: World) -> None:
+async def test_entries_of_a_batch_stand_alone(harness: Harness) -> None:
     bundle = transaction(
         patient("Liz"), {"resourceType": "Patient", "gender": "alien"}, kind="batch"
     )
-    reply = await world.a.post("", bundle)
+    reply = await harness.a.post("", bundle)
     assert reply.status == 200
     first, second = reply.document["entry"]
     assert first["response"]["status"].startswith("201")
@@ -111,69 +111,69 @@ async def test_entries_of_a_batch_stand_alone(world: World) -> None:
             {"request": {"method": "GET", "url": f"Patient/{'1' * 64}"}},
         ],
     }
-    entries = (await world.a.post("", batch)).document["entry"]
+    entries = (await harness.a.post("", batch)).document["entry"]
     assert entries[0]["resource"]["name"][0]["family"] == "Liz"
     assert entries[1]["resource"]["total"] == 1
     assert entries[2]["response"]["status"].startswith("404")
 
 
-async def test_what_is_there_already_is_not_made_again(world: World) -> None:
+async def test_what_is_there_already_is_not_made_again(harness: Harness) -> None:
     condition = {"If-None-Exist": "identifier=urn:hospital-a|Liz-1"}
-    created = await world.a.post("/Patient", patient("Liz"), headers=condition)
+    created = await harness.a.post("/Patient", patient("Liz"), headers=condition)
     assert created.status == 201, created.body
-    again = await world.a.post("/Patient", patient("Liz"), headers=condition)
+    again = await harness.a.post("/Patient", patient("Liz"), headers=condition)
     assert (again.status, again.document["id"]) == (200, created.document["id"])
-    await world.a.post("/Patient", patient("Liz", "2"))
-    several = await world.a.post(
+    await harness.a.post("/Patient", patient("Liz", "2"))
+    several = await harness.a.post(
         "/Patient", patient("Liz"), headers={"If-None-Exist": "family=Liz"}
     )
     assert (several.status, several.reason) == (412, "condition.several")
     assert several.issue["expression"] == ["http.if-none-exist"]
-    empty = await world.a.post("/Patient", patient("Liz"), headers={"If-None-Exist": "_count=1"})
+    empty = await harness.a.post("/Patient", patient("Liz"), headers={"If-None-Exist": "_count=1"})
     assert empty.status == 412
 
 
-async def test_a_known_patient_keeps_the_pseudonym(world: World) -> None:
-    first = locations(await world.a.post("", transaction(patient("Liz"), observation())))
-    again = locations(await world.a.post("", transaction(patient("Liz"), observation())))
+async def test_a_known_patient_keeps_the_pseudonym(harness: Harness) -> None:
+    first = locations(await harness.a.post("", transaction(patient("Liz"), observation())))
+    again = locations(await harness.a.post("", transaction(patient("Liz"), observation())))
     assert {each.split("/")[1][:32] for each in (*first, *again)} == {first[0].split("/")[1][:32]}
 
 
-async def test_conditions_and_references_by_condition_inside_of_a_bundle(world: World) -> None:
-    await world.a.post("/Patient", patient("Liz"))
+async def test_conditions_and_references_by_condition_inside_of_a_bundle(harness: Harness) -> None:
+    await harness.a.post("/Patient", patient("Liz"))
     bundle = transaction(observation("Patient?identifier=urn:hospital-a|Liz-1"))
-    reply = await world.a.post("", bundle)
+    reply = await harness.a.post("", bundle)
     assert reply.status == 200, reply.body
     bundle = transaction(observation("Patient?identifier=urn:hospital-a|Nobody-1"))
-    reply = await world.a.post("", bundle)
+    reply = await harness.a.post("", bundle)
     assert reply.status in {400, 412}
     assert reply.issue["expression"] == ["Bundle.entry[0].resource.subject.reference"]
 
 
-async def test_a_transaction_that_cannot_fit_is_refused_whole(world: World) -> None:
+async def test_a_transaction_that_cannot_fit_is_refused_whole(harness: Harness) -> None:
     resources = [patient("Liz"), *(observation() for _ in range(1_000))]
-    reply = await world.a.post("", transaction(*resources))
+    reply = await harness.a.post("", transaction(*resources))
     assert (reply.status, reply.reason) == (413, "bundle.too_many")
     # One action more than the ledger takes: the patient is registered, too.
-    reply = await world.a.post("/", transaction(*resources[:512]))
+    reply = await harness.a.post("/", transaction(*resources[:512]))
     assert reply.status == 413, reply.body
     assert reply.issue["expression"] == ["Bundle"]
     assert b"actions_max: at most 512" in reply.body
-    assert (await world.a.get("/Observation", who="service")).document["total"] == 0
+    assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
-async def test_a_transaction_writes_or_reads(world: World) -> None:
+async def test_a_transaction_writes_or_reads(harness: Harness) -> None:
     bundle = transaction(patient("Liz"))
     bundle["entry"].append({"request": {"method": "GET", "url": "Patient"}})
-    reply = await world.a.post("", bundle)
+    reply = await harness.a.post("", bundle)
     assert (reply.status, reply.reason) == (400, "bundle.mixed")
     assert reply.issue["expression"] == ["Bundle.entry[1].request.method"]
 
 
-async def test_every_entry_needs_its_scope(world: World) -> None:
-    reply = await world.a.post(
+async def test_every_entry_needs_its_scope(harness: Harness) -> None:
+    reply = await harness.a.post(
         "", transaction(patient("Liz"), observation()), scope="system/Patient.cruds"
     )
     assert (reply.status, reply.reason) == (403, "auth.scope")
     assert reply.issue["expression"] == ["Bundle.entry[1].request.url"]
-    assert (await world.a.get("/Patient", who="service")).document["total"] == 0
+    assert (await harness.a.get("/Patient", who="service")).document["total"] == 0

@@ -10,7 +10,7 @@ import pytest
 
 from gateway.fhir.model.definitions import type_definition
 from tests.gateway.http.about_liz import ABOUT_LIZ, LIZ
-from tests.gateway.http.harness import World, patient, transaction
+from tests.gateway.http.harness import Harness, patient, transaction
 from tests.support.samples import FHIR
 
 SEARCHES = FHIR / "us-core-searches.json"
@@ -131,18 +131,18 @@ def made(kind: str, cases: dict[str, Case], differing: str, subject: str) -> dic
     return {"resourceType": kind, **found}
 
 
-async def created(world: World, *resources: Any) -> list[str]:
-    reply = await world.a.post("", transaction(*resources), who="service")
+async def created(harness: Harness, *resources: Any) -> list[str]:
+    reply = await harness.a.post("", transaction(*resources), who="service")
     assert reply.status == 200, reply.body
     return [each["response"]["location"].split("/")[1] for each in reply.document["entry"]]
 
 
 @pytest.mark.long
 @pytest.mark.skipif(not SEARCHES.exists(), reason="needs the sample data")
-async def test_each_search_finds_what_matches_and_nothing_else(world: World) -> None:
+async def test_each_search_finds_what_matches_and_nothing_else(harness: Harness) -> None:
     searches = json.loads(SEARCHES.read_bytes())
     assert len(searches) == 110
-    liz, bob = await created(world, patient("Liz"), patient("Bob"))
+    liz, bob = await created(harness, patient("Liz"), patient("Bob"))
     for kind in sorted({each["type"] for each in searches}):
         combinations = [each["parameters"] for each in searches if each["type"] == kind]
         names = set().union(*combinations)
@@ -152,18 +152,18 @@ async def test_each_search_finds_what_matches_and_nothing_else(world: World) -> 
             made(kind, cases, each, f"Patient/{bob if each == 'patient' else liz}")
             for each in variants
         )
-        ids = dict(zip(variants, await created(world, *resources), strict=True))
+        ids = dict(zip(variants, await created(harness, *resources), strict=True))
         asked = {name: case.asked for name, case in cases.items()}
         asked |= {"patient": liz, "_id": ids[""], "_lastUpdated": "gt2000"}
         for combination in combinations:
             query = {each: asked[each] for each in combination}
             matching = {""} if "_id" in query else ids.keys() - query.keys()
-            assert await found(world, kind, query) == {ids[each] for each in matching}, query
+            assert await found(harness, kind, query) == {ids[each] for each in matching}, query
             if "_lastUpdated" in query:
-                assert await found(world, kind, query | {"_lastUpdated": "lt2000"}) == set()
+                assert await found(harness, kind, query | {"_lastUpdated": "lt2000"}) == set()
 
 
-async def found(world: World, kind: str, query: dict[str, str]) -> set[str]:
-    reply = await world.a.get(f"/{kind}", params=query, who="service")
+async def found(harness: Harness, kind: str, query: dict[str, str]) -> set[str]:
+    reply = await harness.a.get(f"/{kind}", params=query, who="service")
     assert reply.status == 200, reply.body
     return {each["id"] for each in reply.resources}

@@ -17,8 +17,8 @@ from ledger.access import patient_queries
 from ledger.ids import emergency_summary
 from ledger.schema.person import PatientMerge
 from tests.gateway.harness import Hospitals
-from tests.gateway.http import harness
-from tests.gateway.http.harness import Hospital, World, observation, patient
+from tests.gateway.http import harness as harness_module
+from tests.gateway.http.harness import Harness, Hospital, observation, patient
 from tests.gateway.http.test_subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
 
 
@@ -28,83 +28,83 @@ async def listed(hospital: Hospital, url: str) -> set[str]:
     return {each["id"] for each in reply.resources}
 
 
-def category(world: World, reference: str) -> bytes:
-    target = patient_queries.target(world.solo.store.state, bytes.fromhex(reference[-64:]))
+def category(harness: Harness, reference: str) -> bytes:
+    target = patient_queries.target(harness.solo.store.state, bytes.fromhex(reference[-64:]))
     assert target is not None
     return target.category
 
 
-async def self_report(world: World, wallet: Wallet, resource: Any) -> str:
+async def self_report(harness: Harness, wallet: Wallet, resource: Any) -> str:
     """The patient writes `resource` and lets hospital B read it; returns its id."""
-    builder = world.builder(wallet)
-    readers = recipient(wallet), world.b.gateway.submitter.recipient
+    builder = harness.builder(wallet)
+    readers = recipient(wallet), harness.b.gateway.submitter.recipient
     key = builder.open_category(wallet.principal, readers)
     record = builder.put(json.dumps(resource).encode(), key)
-    await world.finish(builder)
-    await world.grant(wallet)
+    await harness.finish(builder)
+    await harness.grant(wallet)
     return record.hex()
 
 
-async def test_self_reports_are_listed_and_do_not_replace_the_patient(world: World) -> None:
-    pseudonym, wallet = await world.liz()
+async def test_self_reports_are_listed_and_do_not_replace_the_patient(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
     liz = f"Patient/{pseudonym.hex()}"
-    weight = await self_report(world, wallet, about("Observation", None))
-    await self_report(world, wallet, patient("Other"))
+    weight = await self_report(harness, wallet, about("Observation", None))
+    await self_report(harness, wallet, patient("Other"))
     for url in (f"/{liz}/$everything", f"/Observation?patient={liz}"):
-        assert weight in await listed(world.b, url), url
-    assert (await world.b.get(f"/{liz}")).document["name"][0]["family"] == "Liz"
+        assert weight in await listed(harness.b, url), url
+    assert (await harness.b.get(f"/{liz}")).document["name"][0]["family"] == "Liz"
 
 
-async def test_a_forged_subject_puts_nothing_into_another_patients_lists(world: World) -> None:
-    _, wallet = await world.liz()
-    (bob,) = await write(world, patient("Bob"))
-    await world.grant(world.wallet(bytes.fromhex(owner(bob))))
+async def test_a_forged_subject_puts_nothing_into_another_patients_lists(harness: Harness) -> None:
+    _, wallet = await harness.liz()
+    (bob,) = await write(harness, patient("Bob"))
+    await harness.grant(harness.wallet(bytes.fromhex(owner(bob))))
     for subject in (bob, f"Patient/{owner(bob)}"):
-        forged = await self_report(world, wallet, observation(subject))
-        assert (await world.b.get(f"/Observation/{forged}")).status == 200
+        forged = await self_report(harness, wallet, observation(subject))
+        assert (await harness.b.get(f"/Observation/{forged}")).status == 200
     for query in (f"patient={bob}", f"subject={owner(bob)}", "patient.family=Bob"):
-        assert await listed(world.b, f"/Observation?{query}") == set(), query
+        assert await listed(harness.b, f"/Observation?{query}") == set(), query
 
 
-async def test_another_hospital_finds_the_records_of_a_merged_patient(world: World) -> None:
-    old, wallet = await world.liz()
-    (new,) = await write(world, patient("Liz", "2"))
-    await world.grant(wallet)
-    await world.submit(
-        world.a.staff["service"],
-        PatientMerge(old, bytes.fromhex(owner(new)), world.a.staff["service"].principal),
+async def test_another_hospital_finds_the_records_of_a_merged_patient(harness: Harness) -> None:
+    old, wallet = await harness.liz()
+    (new,) = await write(harness, patient("Liz", "2"))
+    await harness.grant(wallet)
+    await harness.submit(
+        harness.a.staff["service"],
+        PatientMerge(old, bytes.fromhex(owner(new)), harness.a.staff["service"].principal),
     )
-    assert len(await listed(world.b, f"/Observation?patient={new}")) == 1
+    assert len(await listed(harness.b, f"/Observation?patient={new}")) == 1
 
 
 async def test_a_resource_is_found_while_it_is_updated(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    liz = (await world.a.post("/Patient", patient("Liz"))).document
-    catalogue, totals = world.a.gateway.catalogue, []
+    liz = (await harness.a.post("/Patient", patient("Liz"))).document
+    catalogue, totals = harness.a.gateway.catalogue, []
     add = catalogue.add
 
     def search_first(*arguments: Any) -> None:
-        with catalogue.view(Requester(world.a.staff["service"].principal, "TREAT")) as view:
+        with catalogue.view(Requester(harness.a.staff["service"].principal, "TREAT")) as view:
             totals.append(view.find(Query("Patient", ())).total)
         add(*arguments)
 
     monkeypatch.setattr(catalogue, "add", search_first)
-    assert (await world.a.put(f"/Patient/{liz['id']}", liz | {"active": True})).status == 200
+    assert (await harness.a.put(f"/Patient/{liz['id']}", liz | {"active": True})).status == 200
     assert set(totals) == {1}
 
 
-async def test_a_token_that_only_creates_reads_no_known_patient(world: World) -> None:
-    await write(world, patient("Liz", address=[{"city": "Refuge"}]))
-    again = await world.a.post("/Patient", patient("Liz"), scope="system/Patient.c")
+async def test_a_token_that_only_creates_reads_no_known_patient(harness: Harness) -> None:
+    await write(harness, patient("Liz", address=[{"city": "Refuge"}]))
+    again = await harness.a.post("/Patient", patient("Liz"), scope="system/Patient.c")
     assert (again.status, again.body) == (200, b"")
 
 
-async def test_what_patients_share_names_none_of_them(world: World) -> None:
+async def test_what_patients_share_names_none_of_them(harness: Harness) -> None:
     pump = about("Device", None, identifier=[{"value": "pump"}])
-    device, ward = await write(world, pump, {"resourceType": "Organization", "name": "Ward"})
+    device, ward = await write(harness, pump, {"resourceType": "Organization", "name": "Ward"})
     liz, _, scales = await write(
-        world,
+        harness,
         patient("Liz", managingOrganization=to(ward)),
         observation(device=to(device)),
         about("Device", None),
@@ -115,36 +115,38 @@ async def test_what_patients_share_names_none_of_them(world: World) -> None:
         "/Patient?_has:Observation:patient:device.identifier=pump",
         f"/Patient?organization._id={ward[-64:]}",
     ):
-        assert (await world.a.get(url)).reason == "search.no_person", url
-    assert len(await listed(world.a, f"/Observation?device.identifier=pump&patient={liz}")) == 1
+        assert (await harness.a.get(url)).reason == "search.no_person", url
+    assert len(await listed(harness.a, f"/Observation?device.identifier=pump&patient={liz}")) == 1
 
 
 async def test_a_day_is_the_operators_also_if_it_has_25_hours(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     west = partial(GatewaySettings, time_zone=ZoneInfo("America/Los_Angeles"))
-    monkeypatch.setattr(harness, "GatewaySettings", west)
-    async with harness.served(hospitals, tmp_path) as world:
+    monkeypatch.setattr(harness_module, "GatewaySettings", west)
+    async with harness_module.served(hospitals, tmp_path) as harness:
         evening = observation(effectiveDateTime="2019-11-08T18:00:00-08:00")
-        await write(world, patient("Liz", birthDate="2019-11-03"), evening)
+        await write(harness, patient("Liz", birthDate="2019-11-03"), evening)
         for day, count in (("2019-11-08", 1), ("2019-11-09", 0)):
             url = f"/Observation?patient.birthdate=2019-11-03&date={day}"
-            assert len(await listed(world.a, url)) == count
+            assert len(await listed(harness.a, url)) == count
 
 
-async def test_a_medication_has_the_category_of_its_prescription(world: World) -> None:
+async def test_a_medication_has_the_category_of_its_prescription(harness: Harness) -> None:
     order = about("MedicationRequest", to(entry(0)), medicationReference=to(entry(2)), meta=TAGGED)
     del order["medicationCodeableConcept"]
-    *_, drug = await write(world, patient("Liz"), order, {"resourceType": "Medication"})
-    assert category(world, drug).hex() == SENSITIVE
+    *_, drug = await write(harness, patient("Liz"), order, {"resourceType": "Medication"})
+    assert category(harness, drug).hex() == SENSITIVE
 
 
-async def test_own_ids_work_in_every_criterion_and_links_do_not_resolve_them(world: World) -> None:
-    made = await world.a.put("/Patient/P", patient("Liz", id="P"))
+async def test_own_ids_work_in_every_criterion_and_links_do_not_resolve_them(
+    harness: Harness,
+) -> None:
+    made = await harness.a.put("/Patient/P", patient("Liz", id="P"))
     liz = made.headers["Location"].split("/")[-3][:32]
-    await world.a.put("/Encounter/E", about("Encounter", to("Patient/P"), id="E"))
+    await harness.a.put("/Encounter/E", about("Encounter", to("Patient/P"), id="E"))
     weight = observation("Patient/P", id="E", encounter=to("Encounter/E"), focus=[to("Patient/P")])
-    await world.a.put("/Observation/E", weight)
+    await harness.a.put("/Observation/E", weight)
     for url, count in (
         ("/Observation?patient=P&encounter=E&focus=P", 1),
         ("/Observation?patient._id=P", 1),
@@ -152,19 +154,19 @@ async def test_own_ids_work_in_every_criterion_and_links_do_not_resolve_them(wor
         ("/Patient?_has:Observation:patient:encounter=Encounter/E", 1),
         ("?_type=Encounter,Observation&_id=E", 2),
     ):
-        reply = await world.a.get(url)
+        reply = await harness.a.get(url)
         assert reply.document.get("total") == count, (url, reply.body)
         assert liz not in str(reply.link("self"))
     names = ",".join(f"n{each}" for each in range(128))
-    assert (await world.a.get(f"/Observation?focus={names}")).reason == "search.too_complex"
+    assert (await harness.a.get(f"/Observation?focus={names}")).reason == "search.too_complex"
 
 
-async def test_a_new_patient_can_begin_in_the_emergency_summary(world: World) -> None:
+async def test_a_new_patient_can_begin_in_the_emergency_summary(harness: Harness) -> None:
     summary = {"tag": [{"system": CATEGORY, "code": "emergency-summary"}]}
     keyless = {"Prefer": "no-demo-wallet"}
-    made = await world.a.post("/Patient", patient("Liz", meta=summary), headers=keyless)
+    made = await harness.a.post("/Patient", patient("Liz", meta=summary), headers=keyless)
     liz = f"Patient/{made.document['id']}"
-    (weight,) = await write(world, observation(liz))
-    assert len(await listed(world.a, f"/{liz}/$everything")) == 2
-    assert category(world, liz) == emergency_summary(bytes.fromhex(owner(liz)))
-    assert category(world, weight) != category(world, liz)
+    (weight,) = await write(harness, observation(liz))
+    assert len(await listed(harness.a, f"/{liz}/$everything")) == 2
+    assert category(harness, liz) == emergency_summary(bytes.fromhex(owner(liz)))
+    assert category(harness, weight) != category(harness, liz)

@@ -41,11 +41,11 @@ from tests.ledger.harness import (
     ENCRYPTION,
     START_MS,
     DictState,
-    World,
+    Harness,
     key,
     principal,
 )
-from tests.ledger.supply.harness import SupplyWorld
+from tests.ledger.supply.harness import SupplyHarness
 
 ROLES: Final[dict[str, Role]] = {
     "hospital-a": "hospital",
@@ -62,7 +62,7 @@ KINDS: Final[dict[str, PrincipalKind]] = {
     "nurse": "clinician",
     "service": "service",
 }
-"""Of each organisation, one of every kind: "hospital-a-nurse" is a clinician."""
+"""Of each organization, one of every kind: "hospital-a-nurse" is a clinician."""
 SUSPENDED: Final = "pharmacy"
 OBSERVER: Final = "regulator"
 """Has announced a node, and no seat."""
@@ -96,11 +96,11 @@ def example(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:
     return Step(sender, actions, cosigners, is_example=True)
 
 
-class OddWorld(SupplyWorld):
-    """`SupplyWorld` with the members of a test network, and real signatures."""
+class EdgeCaseHarness(SupplyHarness):
+    """`SupplyHarness` with the members of a test network, and real signatures."""
 
     def __init__(self) -> None:
-        World.__init__(self)
+        Harness.__init__(self)
         genesis = Genesis("net", START_MS, self.parameters, members(), "hospital-a")
         self.genesis_hash = genesis.hash
         self.state = DictState(dict(genesis_writes(genesis)))
@@ -197,11 +197,11 @@ def node_of(member: str) -> NodeEntry:
 
 UNSIGNED: Final = b"to be signed".ljust(64)
 TO_SIGN: Final = (UNSIGNED,) * 4
-"""Stands for the signatures of the newcomer's card; `OddWorld.signed` makes them."""
+"""Stands for the signatures of the newcomer's card; `EdgeCaseHarness.signed` makes them."""
 
 
-def readiness(world: World) -> SignedReadiness:
-    """What the observer's node says; `OddWorld.signed` signs it."""
+def readiness(harness: Harness) -> SignedReadiness:
+    """What the observer's node says; `EdgeCaseHarness.signed` signs it."""
     public = key(f"{OBSERVER} votes").public
-    at_ms = world.next_block.timestamp_ms
-    return SignedReadiness(Readiness(OBSERVER, public, world.height, at_ms, 1), UNSIGNED)
+    at_ms = harness.next_block.timestamp_ms
+    return SignedReadiness(Readiness(OBSERVER, public, harness.height, at_ms, 1), UNSIGNED)

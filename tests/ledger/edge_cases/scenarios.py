@@ -79,7 +79,7 @@ from tests.ledger.edge_cases.harness import (
     SUSPENDED,
     TO_SIGN,
     UNSIGNED,
-    OddWorld,
+    EdgeCaseHarness,
     Step,
     Story,
     by,
@@ -126,15 +126,15 @@ from tests.ledger.supply.quality_harness import (
 KEYS: Final = digest("keys of a clinic")
 
 
-def founding(world: OddWorld) -> Story:
+def founding(harness: EdgeCaseHarness) -> Story:
     """What the stories have in common."""
-    yield from succession(world)
+    yield from succession(harness)
     for name in ROLES:
         yield by(f"{name}-service", opening(organization_owner(name)))
     for gtin, range_mc in ((GTIN, None), (COLD, (2_000, 8_000))):
         product = ProductRegister(gtin, range_mc, 0, None, False, 10**12, digest("seals"))
         yield by("manufacturer-service", product)
-    yield by(f"{OBSERVER}-admin", NodeAnnounce(node_of(OBSERVER), readiness(world)))
+    yield by(f"{OBSERVER}-admin", NodeAnnounce(node_of(OBSERVER), readiness(harness)))
     proposal = suspension("out", SUSPENDED)
     yield by("hospital-a-admin", proposal)
     for name in ("hospital-a", "hospital-b", "manufacturer", OBSERVER):
@@ -148,7 +148,7 @@ def votes_for(proposal: ProposalOpen) -> Story:
             yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
 
 
-def succession(world: OddWorld) -> Story:
+def succession(harness: EdgeCaseHarness) -> Story:
     """Two clinics join. One registers a patient, whose keys others then wait for, and leaves."""
     for name in (FORMER, LEAVING):
         card = sign_card(replace(card_of(name).member, node=None), keys_of(name))
@@ -161,7 +161,7 @@ def succession(world: OddWorld) -> Story:
     author, reader = organization_owner(FORMER), "hospital-a-nurse"
     claim = access("read", actor=reader, patient=patient, author=author, cited=consent)
     read_ms = yield by(reader, claim)
-    world.inherited = (
+    harness.inherited = (
         release(access_id(claim.access, read_ms)),
         KeyReseal(person(patient), changed_ms, GENERAL, 0, digest("resealed")),
     )
@@ -175,13 +175,13 @@ def succession(world: OddWorld) -> Story:
 # Identity and records.
 
 
-def enrol(_: OddWorld, run: str) -> Story:
+def enrol(_: EdgeCaseHarness, run: str) -> Story:
     new = f"new {run}"
     enrolled = PrincipalEnrol(person(new), "clinician", key(new).public, ENCRYPTION)
     yield example("hospital-a-admin", enrolled)
 
 
-def rekey(_: OddWorld, __: str) -> Story:
+def rekey(_: EdgeCaseHarness, __: str) -> Story:
     yield example("hospital-a-admin", OrganizationRekey(EncryptionKey(1, b"f" * 32), 5_000))
 
 
@@ -192,13 +192,13 @@ def enrolled_service(run: str) -> tuple[str, Step]:
     return service, by("hospital-a-admin", enrolled)
 
 
-def delegate_leases(_: OddWorld, run: str) -> Story:
+def delegate_leases(_: EdgeCaseHarness, run: str) -> Story:
     service, step = enrolled_service(run)
     yield step
     yield example("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
 
 
-def lease_key(_: OddWorld, run: str) -> Story:
+def lease_key(_: EdgeCaseHarness, run: str) -> Story:
     service, step = enrolled_service(run)
     yield step
     yield by("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
@@ -206,7 +206,7 @@ def lease_key(_: OddWorld, run: str) -> Story:
     yield example(service, KeyLease(person(new), "clinician", key(new).public, 5_000))
 
 
-def register(_: OddWorld, run: str) -> Story:
+def register(_: EdgeCaseHarness, run: str) -> Story:
     patient = f"anna {run}"
     yield example("hospital-a-nurse", registration(patient), patient=key(patient))
 
@@ -217,20 +217,20 @@ def registered(run: str) -> tuple[str, Step]:
     return patient, by("hospital-a-nurse", registration(patient), patient=key(patient))
 
 
-def rotate_encryption_key(_: OddWorld, run: str) -> Story:
+def rotate_encryption_key(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
 
 
-def rotate_keys(_: OddWorld, run: str) -> Story:
+def rotate_keys(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     new = key(f"next {run}")
     yield example(patient, KeyRotate(person(patient), new.public, ENCRYPTION, 5_000), principal=new)
 
 
-def activate_patient(_: OddWorld, run: str) -> Story:
+def activate_patient(_: EdgeCaseHarness, run: str) -> Story:
     patient = f"anna {run}"
     yield by(
         "hospital-a-nurse", replace(registration(patient), signing_key=None, encryption_key=None)
@@ -245,20 +245,20 @@ def recovery(patient: str) -> Step:
     return by("hospital-a-nurse", announced, patient=key("new phone"))
 
 
-def open_recovery(_: OddWorld, run: str) -> Story:
+def open_recovery(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield recovery(patient)._replace(is_example=True)
 
 
-def cancel_recovery(_: OddWorld, run: str) -> Story:
+def cancel_recovery(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield recovery(patient)
     yield example(patient, RecoveryCancel(person(patient)))
 
 
-def overrule_objection(_: OddWorld, run: str) -> Story:
+def overrule_objection(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield recovery(patient)
@@ -266,14 +266,14 @@ def overrule_objection(_: OddWorld, run: str) -> Story:
     yield example("regulator-auditor", RecoveryOverrule(person(patient), key("new phone").public))
 
 
-def complete_recovery(_: OddWorld, run: str) -> Story:
+def complete_recovery(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield recovery(patient)
     yield example(patient, RecoveryComplete(person(patient), key("new phone").public))
 
 
-def reseal_key(_: OddWorld, run: str) -> Story:
+def reseal_key(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
@@ -281,19 +281,19 @@ def reseal_key(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-service", resealed)
 
 
-def open_category(_: OddWorld, run: str) -> Story:
+def open_category(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example("hospital-b-nurse", opening(person(patient)))
 
 
-def put_record(_: OddWorld, run: str) -> Story:
+def put_record(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-nurse", put(record_of(patient, "x-ray"), f"content {run}"))
 
 
-def amend_record(_: OddWorld, run: str) -> Story:
+def amend_record(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
@@ -302,7 +302,7 @@ def amend_record(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-nurse", amended)
 
 
-def retract_record(_: OddWorld, run: str) -> Story:
+def retract_record(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
@@ -319,19 +319,19 @@ def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:
     return patient, other
 
 
-def merge_patients(_: OddWorld, run: str) -> Story:
+def merge_patients(_: EdgeCaseHarness, run: str) -> Story:
     patient, other = yield from two_registered(run)
     actor = person("hospital-a-nurse")
     yield example("hospital-a-service", PatientMerge(person(patient), person(other), actor))
 
 
-def separate_patients(_: OddWorld, run: str) -> Story:
+def separate_patients(_: EdgeCaseHarness, run: str) -> Story:
     patient, other = yield from two_registered(run)
     actor = person("hospital-a-nurse")
     yield example("hospital-a-service", PatientSeparate(person(patient), person(other), actor))
 
 
-def move_record(_: OddWorld, run: str) -> Story:
+def move_record(_: EdgeCaseHarness, run: str) -> Story:
     patient, other = yield from two_registered(run)
     nurse = "hospital-a-nurse"
     record, to = record_of(patient, "x-ray"), record_of(other, "x-ray")
@@ -341,7 +341,7 @@ def move_record(_: OddWorld, run: str) -> Story:
     yield example(nurse, RecordMove(record, 1, to))
 
 
-def rotate_category(_: OddWorld, run: str) -> Story:
+def rotate_category(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-service", rotation(1, person(patient)))
@@ -358,7 +358,7 @@ def change_of_mind(run: str) -> tuple[Step, Step]:
 # Proxies, consents and accesses.
 
 
-def appoint_proxy(world: OddWorld, run: str) -> Story:
+def appoint_proxy(harness: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     proxy = f"carol {run}"
     yield step
@@ -367,13 +367,13 @@ def appoint_proxy(world: OddWorld, run: str) -> Story:
         "care",
         categories=(GENERAL,),
         new=True,
-        start_ms=world.timestamp_ms + HOUR_MS,
-        until_ms=world.timestamp_ms + 2 * HOUR_MS,
+        start_ms=harness.timestamp_ms + HOUR_MS,
+        until_ms=harness.timestamp_ms + 2 * HOUR_MS,
     )
     yield example(patient, appointed, proxy=key(proxy))
 
 
-def revoke_proxy(_: OddWorld, run: str) -> Story:
+def revoke_proxy(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     proxy = f"carol {run}"
     yield step
@@ -381,10 +381,10 @@ def revoke_proxy(_: OddWorld, run: str) -> Story:
     yield example(patient, ProxyRevoke(person(patient), person(proxy)))
 
 
-def grant_consent(world: OddWorld, run: str) -> Story:
+def grant_consent(harness: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
-    now_ms = world.timestamp_ms
+    now_ms = harness.timestamp_ms
     standing = StandingKey(GENERAL, organization_owner("hospital-a"), 0, digest("standing"))
     yield example(
         patient,
@@ -400,7 +400,7 @@ def grant_consent(world: OddWorld, run: str) -> Story:
     )
 
 
-def revoke_consent(_: OddWorld, run: str) -> Story:
+def revoke_consent(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     consent = consent_of(patient, "hospital-b")
     yield step
@@ -408,14 +408,14 @@ def revoke_consent(_: OddWorld, run: str) -> Story:
     yield example(patient, revoke(consent))
 
 
-def request_access(world: OddWorld, run: str) -> Story:
+def request_access(harness: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
-    until_ms = world.timestamp_ms + HOUR_MS
+    until_ms = harness.timestamp_ms + HOUR_MS
     yield example("hospital-b-nurse", request("please", patient, (GENERAL,), until_ms))
 
 
-def decide_request(_: OddWorld, run: str) -> Story:
+def decide_request(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     consent = consent_of(patient, "hospital-b")
     yield step
@@ -434,7 +434,7 @@ def consented(run: str) -> Generator[Step, int, tuple[str, bytes, bytes]]:
     return patient, record, consent
 
 
-def log_access_to_records(_: OddWorld, run: str) -> Story:
+def log_access_to_records(_: EdgeCaseHarness, run: str) -> Story:
     patient, record, consent = yield from consented(run)
     yield example(
         "hospital-b-nurse",
@@ -442,12 +442,12 @@ def log_access_to_records(_: OddWorld, run: str) -> Story:
     )
 
 
-def log_access_to_a_category(world: OddWorld, run: str) -> Story:
+def log_access_to_a_category(harness: EdgeCaseHarness, run: str) -> Story:
     """The access was made without a quorum, and is the next one in the local log."""
     patient, step = registered(run)
     yield step
     claim = access("read", actor="hospital-a-nurse", patient=patient, basis="author")
-    deferred = Deferred(1, world.local_head, UNSIGNED[:32])
+    deferred = Deferred(1, harness.local_head, UNSIGNED[:32])
     yield example("hospital-a-service", replace(claim, deferred=deferred))
 
 
@@ -459,22 +459,22 @@ def accessed(run: str) -> Generator[Step, int, tuple[str, bytes]]:
     return patient, access_id(claim.access, at_ms)
 
 
-def release_key(_: OddWorld, run: str) -> Story:
+def release_key(_: EdgeCaseHarness, run: str) -> Story:
     _, read = yield from accessed(run)
     yield example("hospital-a-service", release(read))
 
 
-def introduce_reader(_: OddWorld, run: str) -> Story:
+def introduce_reader(_: EdgeCaseHarness, run: str) -> Story:
     _, read = yield from accessed(run)
     yield example("hospital-b-service", ReaderIntroduce(read, digest(f"name {run}")))
 
 
-def dispute_access(_: OddWorld, run: str) -> Story:
+def dispute_access(_: EdgeCaseHarness, run: str) -> Story:
     patient, read = yield from accessed(run)
     yield example(patient, AccessDispute(read, digest("why")))
 
 
-def resolve_dispute(_: OddWorld, run: str) -> Story:
+def resolve_dispute(_: EdgeCaseHarness, run: str) -> Story:
     patient, read = yield from accessed(run)
     yield by(patient, AccessDispute(read, None))
     yield example("hospital-a-auditor", AccessResolve(read, "justified", digest("fine")))
@@ -483,7 +483,7 @@ def resolve_dispute(_: OddWorld, run: str) -> Story:
 # Emergencies, care plans, erasures and legal holds.
 
 
-def open_emergency(_: OddWorld, run: str) -> Story:
+def open_emergency(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example(
@@ -491,14 +491,14 @@ def open_emergency(_: OddWorld, run: str) -> Story:
     )
 
 
-def close_emergency(_: OddWorld, run: str) -> Story:
+def close_emergency(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield by("hospital-b-nurse", emergency("crash", patient))
     yield example("hospital-b-nurse", EmergencyClose(case_of(patient, "crash")))
 
 
-def review_emergency(_: OddWorld, run: str) -> Story:
+def review_emergency(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     crash = case_of(patient, "crash")
     yield step
@@ -507,13 +507,13 @@ def review_emergency(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-auditor", EmergencyReview(crash, "justified", digest("fine")))
 
 
-def propose_plan(_: OddWorld, run: str) -> Story:
+def propose_plan(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-nurse", plan("knee", patient))
 
 
-def revise_plan(_: OddWorld, run: str) -> Story:
+def revise_plan(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-nurse", plan("knee", patient))
@@ -521,14 +521,14 @@ def revise_plan(_: OddWorld, run: str) -> Story:
     yield example("hospital-a-nurse", revised)
 
 
-def respond_to_plan(_: OddWorld, run: str) -> Story:
+def respond_to_plan(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-nurse", plan("knee", patient))
     yield example(patient, CarePlanRespond(case_of(patient, "knee"), 1, "accept", digest("gladly")))
 
 
-def report_on_goal(_: OddWorld, run: str) -> Story:
+def report_on_goal(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     knee = case_of(patient, "knee")
     yield step
@@ -537,7 +537,7 @@ def report_on_goal(_: OddWorld, run: str) -> Story:
     yield example(patient, GoalReport(knee, person("report"), digest("it bends")))
 
 
-def request_erasure_of_a_record(_: OddWorld, run: str) -> Story:
+def request_erasure_of_a_record(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
@@ -545,20 +545,20 @@ def request_erasure_of_a_record(_: OddWorld, run: str) -> Story:
     yield example(patient, erasure(patient=patient, record=record))
 
 
-def request_erasure_of_a_category(_: OddWorld, run: str) -> Story:
+def request_erasure_of_a_category(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example(patient, erasure(patient=patient, category=GENERAL))
 
 
-def approve_erasure(_: OddWorld, run: str) -> Story:
+def approve_erasure(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield by(patient, erasure(patient=patient))
     yield example("hospital-a-admin", ErasureApprove(case_of(patient, "erasure")))
 
 
-def attest_erasure(_: OddWorld, run: str) -> Story:
+def attest_erasure(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     gone = case_of(patient, "erasure")
     yield step
@@ -567,13 +567,13 @@ def attest_erasure(_: OddWorld, run: str) -> Story:
     yield example("hospital-b-admin", ErasureAttest(gone))
 
 
-def place_hold(_: OddWorld, run: str) -> Story:
+def place_hold(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-admin", hold(patient=patient, category=GENERAL))
 
 
-def release_hold(_: OddWorld, run: str) -> Story:
+def release_hold(_: EdgeCaseHarness, run: str) -> Story:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-admin", hold(patient=patient))
@@ -583,74 +583,74 @@ def release_hold(_: OddWorld, run: str) -> Story:
 # What the members decide.
 
 
-def propose_newcomer(_: OddWorld, run: str) -> Story:
+def propose_newcomer(_: EdgeCaseHarness, run: str) -> Story:
     card = replace(card_of(NEWCOMER), signatures=TO_SIGN)
     yield example("hospital-a-admin", joining(f"newcomer {run}", card))
 
 
-def propose_departure(_: OddWorld, run: str) -> Story:
+def propose_departure(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", departure(f"departure {run}", LEAVING))
 
 
-def propose_successor(_: OddWorld, run: str) -> Story:
+def propose_successor(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", departure(f"departure {run}", LEAVING, "hospital-b"))
 
 
-def offer_handover(_: OddWorld, run: str) -> Story:
+def offer_handover(_: EdgeCaseHarness, run: str) -> Story:
     proposal = departure(f"departure {run}", LEAVING, "hospital-b")
     yield by("hospital-a-admin", proposal)
     yield example(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
 
 
-def accept_handover(_: OddWorld, run: str) -> Story:
+def accept_handover(_: EdgeCaseHarness, run: str) -> Story:
     proposal, sealed = departure(f"departure {run}", LEAVING, "hospital-b"), digest(f"keys {run}")
     yield by("hospital-a-admin", proposal)
     yield by(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, sealed))
     yield example("hospital-b-service", HandoverAccept(proposal.proposal, sealed))
 
 
-def release_inherited_key(world: OddWorld, _: str) -> Story:
-    yield example("hospital-b-service", KeyInherited(FORMER, world.inherited[0]))
+def release_inherited_key(harness: EdgeCaseHarness, _: str) -> Story:
+    yield example("hospital-b-service", KeyInherited(FORMER, harness.inherited[0]))
 
 
-def reseal_inherited_key(world: OddWorld, _: str) -> Story:
-    yield example("hospital-b-service", KeyInherited(FORMER, world.inherited[1]))
+def reseal_inherited_key(harness: EdgeCaseHarness, _: str) -> Story:
+    yield example("hospital-b-service", KeyInherited(FORMER, harness.inherited[1]))
 
 
-def propose_parameters(_: OddWorld, run: str) -> Story:
+def propose_parameters(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", change(f"parameters {run}", key_overlap_ms_max=HOUR_MS))
 
 
-def propose_rules(_: OddWorld, run: str) -> Story:
+def propose_rules(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", activation(f"rules {run}", 2))
 
 
-def propose_suspension(_: OddWorld, run: str) -> Story:
+def propose_suspension(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", suspension(f"proposal {run}", "wholesaler"))
 
 
-def propose_reinstatement(_: OddWorld, run: str) -> Story:
+def propose_reinstatement(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", reinstatement(f"proposal {run}", SUSPENDED))
 
 
-def propose_admission(_: OddWorld, run: str) -> Story:
+def propose_admission(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", admission(f"proposal {run}", OBSERVER))
 
 
-def propose_removal(_: OddWorld, run: str) -> Story:
+def propose_removal(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-admin", removal(f"proposal {run}", "wholesaler", forced=True))
 
 
-def vote_on_admission(world: OddWorld, run: str) -> Story:
+def vote_on_admission(harness: EdgeCaseHarness, run: str) -> Story:
     proposal = admission(f"proposal {run}", OBSERVER)
     yield by("hospital-a-admin", proposal)
-    yield example("hospital-b-admin", ProposalVote(proposal.proposal, "for", (readiness(world),)))
+    yield example("hospital-b-admin", ProposalVote(proposal.proposal, "for", (readiness(harness),)))
 
 
-def announce_node(world: OddWorld, run: str) -> Story:
+def announce_node(harness: EdgeCaseHarness, run: str) -> Story:
     certificate = transport_certificate(key(f"{OBSERVER} connects {run}"))
     node = replace(node_of(OBSERVER), transport_certificate=certificate)
-    yield example(f"{OBSERVER}-admin", NodeAnnounce(node, readiness(world)))
+    yield example(f"{OBSERVER}-admin", NodeAnnounce(node, readiness(harness)))
 
 
 # Goods.
@@ -661,57 +661,57 @@ def numbered(run: str, digits: int) -> str:
     return (run or "0").zfill(digits)
 
 
-def register_party(_: OddWorld, run: str) -> Story:
+def register_party(_: EdgeCaseHarness, run: str) -> Story:
     yield example("manufacturer-service", PartyRegister(numbered(run, 13)))
 
 
-def register_product(_: OddWorld, run: str) -> Story:
+def register_product(_: EdgeCaseHarness, run: str) -> Story:
     product = ProductRegister(
         numbered(run, 14), (2_000, 8_000), 1, 1, True, 10**12, digest("seals")
     )
     yield example("manufacturer-service", product)
 
 
-def share_product(_: OddWorld, __: str) -> Story:
+def share_product(_: EdgeCaseHarness, __: str) -> Story:
     yield example("manufacturer-service", ProductShare(GTIN, "wholesaler", digest("sealed")))
 
 
-def made(world: OddWorld, run: str, gtin: str = GTIN) -> tuple[str, Step]:
+def made(harness: EdgeCaseHarness, run: str, gtin: str = GTIN) -> tuple[str, Step]:
     """A pack, and how the manufacturer commissions it in a lot of its own."""
     item = pack(f"a{run}", gtin)
     facts = LotFacts(f"L{run}", None)
-    event = world.event("object", "ADD", "commissioning", [item], lot=facts)
+    event = harness.event("object", "ADD", "commissioning", [item], lot=facts)
     return item, by("manufacturer-service", event)
 
 
-def commission(world: OddWorld, run: str) -> Story:
-    facts = LotFacts(f"L{run}", world.timestamp_ms + HOUR_MS)
+def commission(harness: EdgeCaseHarness, run: str) -> Story:
+    facts = LotFacts(f"L{run}", harness.timestamp_ms + HOUR_MS)
     amounts = quantities((lot(f"L{run}"), 5, -1, "KGM"))
-    event = world.event(
+    event = harness.event(
         "object", "ADD", "commissioning", [pack(f"a{run}")], lot=facts, quantities=amounts,
         disposition="active", conditions=("completeness_verified",),
     )  # fmt: skip
     yield example("manufacturer-service", event)
 
 
-def pack_goods(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def pack_goods(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
-    event = world.event("aggregation", "ADD", "packing", [item], parent=f"00/{numbered(run, 18)}")
+    event = harness.event("aggregation", "ADD", "packing", [item], parent=f"00/{numbered(run, 18)}")
     yield example("manufacturer-service", event)
 
 
-def ship_goods(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def ship_goods(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
-    event = world.event("object", "OBSERVE", "shipping", [item], receiver="wholesaler")
+    event = harness.event("object", "OBSERVE", "shipping", [item], receiver="wholesaler")
     yield example("manufacturer-service", event)
 
 
-def transform_goods(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def transform_goods(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
-    event = world.event(
+    event = harness.event(
         "transformation",
         None,
         "commissioning",
@@ -724,55 +724,55 @@ def transform_goods(world: OddWorld, run: str) -> Story:
     yield example("manufacturer-service", event)
 
 
-def tracked(world: OddWorld, run: str) -> Generator[Step, int, tuple[str, str]]:
+def tracked(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, tuple[str, str]]:
     """A cold pack with a device attached: (pack, device)."""
-    item, step = made(world, run, COLD)
+    item, step = made(harness, run, COLD)
     device = f"logger {run}"
     yield step
     public = key(device).public
     yield by("manufacturer-admin", PrincipalEnrol(person(device), "device", public, ENCRYPTION))
-    yield by("manufacturer-service", attached(world, item, device))
+    yield by("manufacturer-service", attached(harness, item, device))
     return item, device
 
 
-def attached(world: OddWorld, item: str, device: str) -> SupplyCapture:
-    return world.event("association", "ADD", "installing", parent=item, devices=(person(device),))
+def attached(harness: EdgeCaseHarness, item: str, device: str) -> SupplyCapture:
+    return harness.event("association", "ADD", "installing", parent=item, devices=(person(device),))
 
 
-def attach_device(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run, COLD)
+def attach_device(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run, COLD)
     device = f"logger {run}"
     yield step
     public = key(device).public
     yield by("manufacturer-admin", PrincipalEnrol(person(device), "device", public, ENCRYPTION))
-    yield example("manufacturer-service", attached(world, item, device))
+    yield example("manufacturer-service", attached(harness, item, device))
 
 
-def too_warm(world: OddWorld, item: str, device: str) -> SupplyCapture:
-    now_ms = world.timestamp_ms
+def too_warm(harness: EdgeCaseHarness, item: str, device: str) -> SupplyCapture:
+    now_ms = harness.timestamp_ms
     measured = reading(device, now_ms - A_LITTLE_MS, now_ms, 12_000, 12_000)
-    return world.event("object", "OBSERVE", "sensor_reporting", [item], readings=(measured,))
+    return harness.event("object", "OBSERVE", "sensor_reporting", [item], readings=(measured,))
 
 
-def report_temperature(world: OddWorld, run: str) -> Story:
-    item, device = yield from tracked(world, run)
-    yield example("manufacturer-service", too_warm(world, item, device))
+def report_temperature(harness: EdgeCaseHarness, run: str) -> Story:
+    item, device = yield from tracked(harness, run)
+    yield example("manufacturer-service", too_warm(harness, item, device))
 
 
-def dispense(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def dispense(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
     yield by(
         "manufacturer-service",
-        world.event("object", "OBSERVE", "shipping", [item], receiver="hospital-a"),
+        harness.event("object", "OBSERVE", "shipping", [item], receiver="hospital-a"),
     )
-    yield by("hospital-a-service", world.event("object", "OBSERVE", "receiving", [item]))
-    event = world.event("object", "OBSERVE", "dispensing", [item], tag=person(f"tag {run}"))
+    yield by("hospital-a-service", harness.event("object", "OBSERVE", "receiving", [item]))
+    event = harness.event("object", "OBSERVE", "dispensing", [item], tag=person(f"tag {run}"))
     yield example("hospital-a-service", event)
 
 
-def take_back(world: OddWorld, run: str) -> Story:
-    _, step = made(world, run)
+def take_back(harness: EdgeCaseHarness, run: str) -> Story:
+    _, step = made(harness, run)
     yield step
     event = step.actions[0]
     yield example("manufacturer-service", replace(event, declaration=digest(f"error {run}")))
@@ -781,74 +781,74 @@ def take_back(world: OddWorld, run: str) -> Story:
 # Quality.
 
 
-def open_recall(world: OddWorld, run: str) -> Story:
-    _, step = made(world, run)
+def open_recall(harness: EdgeCaseHarness, run: str) -> Story:
+    _, step = made(harness, run)
     yield step
     name = f"recall {run}"
     opened = recall(lot(f"L{run}"), name=name, note=digest("why"))
     yield example("manufacturer-admin", opened)
 
 
-def recalled(world: OddWorld, run: str) -> Generator[Step, int, str]:
-    _, step = made(world, run)
+def recalled(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, str]:
+    _, step = made(harness, run)
     yield step
     name = f"recall {run}"
     yield by("manufacturer-admin", recall(lot(f"L{run}"), name=name))
     return name
 
 
-def acknowledge_recall(world: OddWorld, run: str) -> Story:
-    name = yield from recalled(world, run)
+def acknowledge_recall(harness: EdgeCaseHarness, run: str) -> Story:
+    name = yield from recalled(harness, run)
     yield example("hospital-a-nurse", acknowledgement(3, 2, 1, 1, name))
 
 
-def close_recall(world: OddWorld, run: str) -> Story:
-    name = yield from recalled(world, run)
+def close_recall(harness: EdgeCaseHarness, run: str) -> Story:
+    name = yield from recalled(harness, run)
     yield example("manufacturer-admin", closing(name, lift=True))
 
 
-def place_quarantine(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def place_quarantine(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
     yield example("manufacturer-admin", replace(quarantine(item), note=digest("why")))
 
 
-def release_quarantine(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def release_quarantine(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
     yield by("manufacturer-admin", quarantine(item))
     yield example("manufacturer-admin", releasing(item, "manufacturer"))
 
 
-def dispose_excursion(world: OddWorld, run: str) -> Story:
-    item, device = yield from tracked(world, run)
-    yield by("manufacturer-service", too_warm(world, item, device))
+def dispose_excursion(harness: EdgeCaseHarness, run: str) -> Story:
+    item, device = yield from tracked(harness, run)
+    yield by("manufacturer-service", too_warm(harness, item, device))
     yield example("manufacturer-admin", replace(disposal(item), note=digest("why")))
 
 
-def report_suspect(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def report_suspect(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
     reported = replace(doubt(item, f"report {run}"), note=digest("why"))
     yield example("manufacturer-nurse", reported)
 
 
-def request_verification(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def request_verification(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
-    facts = LotFacts(f"L{run}", world.timestamp_ms)
+    facts = LotFacts(f"L{run}", harness.timestamp_ms)
     yield example("wholesaler-service", question(item, f"question {run}", facts))
 
 
-def respond_to_verification(world: OddWorld, run: str) -> Story:
-    item, step = made(world, run)
+def respond_to_verification(harness: EdgeCaseHarness, run: str) -> Story:
+    item, step = made(harness, run)
     yield step
     yield by("wholesaler-service", question(item, f"question {run}"))
     answered = replace(answer("genuine", f"question {run}"), note=digest("fine"))
     yield example("manufacturer-admin", answered)
 
 
-Telling: TypeAlias = Callable[[OddWorld, str], Story]
+Telling: TypeAlias = Callable[[EdgeCaseHarness, str], Story]
 
 STORIES: Final[tuple[Telling, ...]] = (
     enrol,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from copy import copy
 from typing import Any, NamedTuple
 
-from tests.ledger.edge_cases.harness import OddWorld, Step
+from tests.ledger.edge_cases.harness import EdgeCaseHarness, Step
 from tests.ledger.edge_cases.scenarios import STORIES, Telling, founding
 from tests.ledger.edge_cases.values import Spot, odd_values, replaced, spots_of
 from tests.ledger.harness import (
@@ -39,16 +39,16 @@ class Tried(NamedTuple):
 def try_all() -> list[Tried]:
     """Every odd value for every field, in one example: where there are several of a kind, in the
     first one in which the field has a value."""
-    world = OddWorld()
-    world.enact(world.tell(founding(world)))
-    founded, founded_ms = world.state, world.timestamp_ms
+    harness = EdgeCaseHarness()
+    harness.enact(harness.tell(founding(harness)))
+    founded, founded_ms = harness.state, harness.timestamp_ms
     told = []
     for story in STORIES:
         # Some ids have the time in them, which must not depend on the stories before.
-        world.state, world.timestamp_ms = DictState(founded.entries), founded_ms
-        step = world.tell(story(world, ""))
-        assert world.outcome(step) == "ok", f"{story.__name__}: {world.outcome(step)}"
-        told.append((copy(world), story, step))
+        harness.state, harness.timestamp_ms = DictState(founded.entries), founded_ms
+        step = harness.tell(story(harness, ""))
+        assert harness.outcome(step) == "ok", f"{story.__name__}: {harness.outcome(step)}"
+        told.append((copy(harness), story, step))
     chosen: dict[tuple[str, str], object] = {}
     for wanted in (True, False):
         for _, story, step in told:
@@ -69,7 +69,7 @@ def tag_of(step: Step) -> str:
     return str(type(step.actions[-1]).__struct_config__.tag)
 
 
-def _try(world: OddWorld, story: Telling, step: Step, spot: Spot) -> Iterator[Tried]:
+def _try(harness: EdgeCaseHarness, story: Telling, step: Step, spot: Spot) -> Iterator[Tried]:
     for number, value in enumerate(odd_values(spot)):
         case = Case(story, spot.field, number)
-        yield Tried(case, tag_of(step), value, world.outcome(case.change(step)))
+        yield Tried(case, tag_of(step), value, harness.outcome(case.change(step)))

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.ledger.supply.harness import SupplyWorld
+from tests.ledger.supply.harness import SupplyHarness
 
 
 @pytest.fixture
-def chain() -> SupplyWorld:
-    return SupplyWorld()
+def chain() -> SupplyHarness:
+    return SupplyHarness()

@@ -35,7 +35,7 @@ from tests.ledger.harness import (
     GENERAL,
     START_MS,
     DictState,
-    World,
+    Harness,
     digest,
     member,
     opening,
@@ -98,8 +98,8 @@ def quantities(*amounts: tuple[str, int, int, str]) -> tuple[ClassQuantity, ...]
     return tuple(ClassQuantity(each[0], Amount(*each[1:])) for each in sorted(amounts))
 
 
-class SupplyWorld(World):
-    """`World` with a supply chain: the maker's two products (one of them cold), the rival's one."""
+class SupplyHarness(Harness):
+    """`Harness` with a supply chain: the maker's two products (one of them cold), the rival's one."""
 
     def __init__(self, parameters: Parameters | None = None) -> None:
         super().__init__(parameters)

@@ -23,7 +23,7 @@ from ledger.schema.supply_fields import (
     Verdict,
 )
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import GTIN, SupplyWorld
+from tests.ledger.supply.harness import GTIN, SupplyHarness
 
 RECALL = person("recall")
 PRODUCT = f"01/{GTIN}"
@@ -78,7 +78,7 @@ def disposal(item: str, what: Disposal = "release") -> ExcursionDispose:
     return ExcursionDispose(item, what, None)
 
 
-def sold_to(chain: SupplyWorld, buyer: str, *packs: str, maker: str = "maker") -> None:
+def sold_to(chain: SupplyHarness, buyer: str, *packs: str, maker: str = "maker") -> None:
     """The packs of the maker are in the hands of `buyer`."""
     assert chain.ship(maker, buyer, *packs).ok
     assert chain.receive(buyer, *packs).ok

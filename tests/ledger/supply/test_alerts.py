@@ -6,7 +6,7 @@ from ledger.schema.policies import DAY_MS
 from ledger.supply.queries import alerts as source
 from ledger.supply.queries.alerts import SupplyAlert, alerts
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     CASE,
     acknowledgement,
@@ -24,7 +24,7 @@ from tests.ledger.supply.test_excursions import held_case
 from tests.ledger.supply.test_quality_queries import PACKS, spread
 
 
-def heard(chain: SupplyWorld, member: str, later_ms: int = 0) -> list[SupplyAlert]:
+def heard(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[SupplyAlert]:
     """Everything, page after page of one alert."""
     at_ms = chain.timestamp_ms + later_ms
     found, after = [], b""
@@ -38,11 +38,11 @@ def heard(chain: SupplyWorld, member: str, later_ms: int = 0) -> list[SupplyAler
     return found
 
 
-def kinds(chain: SupplyWorld, member: str, later_ms: int = 0) -> list[str]:
+def kinds(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[str]:
     return [each.kind for each in heard(chain, member, later_ms)]
 
 
-def test_a_recall_is_heard_by_all_whom_it_concerns(chain: SupplyWorld) -> None:
+def test_a_recall_is_heard_by_all_whom_it_concerns(chain: SupplyHarness) -> None:
     spread(chain)
     assert kinds(chain, "pharmacy") == []
     chain.submit("maker-admin", recall(lot("L1")))
@@ -63,7 +63,7 @@ def test_a_recall_is_heard_by_all_whom_it_concerns(chain: SupplyWorld) -> None:
 
 
 def test_shipments_that_are_overdue_or_incomplete_are_heard_by_both_sides(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     chain.commission("maker", *PACKS)
     chain.ship("maker", "wholesaler", *PACKS[:3])
@@ -91,7 +91,7 @@ def test_shipments_that_are_overdue_or_incomplete_are_heard_by_both_sides(
         (-400, ["lot.expired"]),
     ],
 )
-def test_lots_in_hand_are_watched(chain: SupplyWorld, days: int, expected: list[str]) -> None:
+def test_lots_in_hand_are_watched(chain: SupplyHarness, days: int, expected: list[str]) -> None:
     expires_ms = chain.timestamp_ms + 900_000_000
     chain.commission("maker", pack("1"), expires_ms=expires_ms)
     later_ms = expires_ms - days * DAY_MS - chain.timestamp_ms
@@ -105,7 +105,7 @@ def test_lots_in_hand_are_watched(chain: SupplyWorld, days: int, expected: list[
 
 @pytest.mark.parametrize("subject", [pack("1"), lot()])
 def test_quarantines_are_heard_by_who_placed_them_and_who_has_it(
-    chain: SupplyWorld, subject: str
+    chain: SupplyHarness, subject: str
 ) -> None:
     chain.commission("maker", pack("1"))
     sold_to(chain, "pharmacy", pack("1"))
@@ -118,7 +118,7 @@ def test_quarantines_are_heard_by_who_placed_them_and_who_has_it(
     assert kinds(chain, "pharmacy") == []
 
 
-def test_an_excursion_waits_for_its_maker_and_then_for_its_custodian(chain: SupplyWorld) -> None:
+def test_an_excursion_waits_for_its_maker_and_then_for_its_custodian(chain: SupplyHarness) -> None:
     held_case(chain)
     assert kinds(chain, "maker") == kinds(chain, "wholesaler") == ["excursion"]
     assert heard(chain, "maker")[0].subject == CASE
@@ -128,7 +128,7 @@ def test_an_excursion_waits_for_its_maker_and_then_for_its_custodian(chain: Supp
     assert kinds(chain, "wholesaler") == []
 
 
-def test_doubts_and_questions_wait_for_the_maker(chain: SupplyWorld) -> None:
+def test_doubts_and_questions_wait_for_the_maker(chain: SupplyHarness) -> None:
     chain.submit("pharmacy-nurse", doubt(pack("false")), question(pack("false")))
     assert set(kinds(chain, "maker")) == {"suspect", "verification"}
     assert kinds(chain, "pharmacy") == ["suspect"]
@@ -139,7 +139,7 @@ def test_doubts_and_questions_wait_for_the_maker(chain: SupplyWorld) -> None:
     assert kinds(chain, "maker") == kinds(chain, "pharmacy") == []
 
 
-def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyWorld) -> None:
+def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     chain.commission("maker", quantities=ten)
     chain.ship("maker", "hospital", quantities=ten)
@@ -151,7 +151,7 @@ def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyWorld) -> No
 
 
 def test_a_page_looks_at_so_many_entries_only(
-    chain: SupplyWorld, monkeypatch: pytest.MonkeyPatch
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "LOOKED_AT_MAX", 2)
     for number in range(3):
@@ -163,7 +163,7 @@ def test_a_page_looks_at_so_many_entries_only(
 
 
 def test_a_recall_too_wide_to_walk_concerns_everybody(
-    chain: SupplyWorld, monkeypatch: pytest.MonkeyPatch
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "LOTS_READ_MAX", 1)
     spread(chain)

@@ -14,12 +14,12 @@ from ledger.supply.queries import items
 from ledger.supply.queries.evidence import evidence_in
 from tests.ledger.harness import BLOCK_MS, GENERAL, digest, registration
 from tests.ledger.harness import key as signing_key
-from tests.ledger.supply.harness import SupplyWorld, groups, pack
+from tests.ledger.supply.harness import SupplyHarness, groups, pack
 
 ONE = pack("1")
 
 
-def test_an_event_stands_where_it_was_said(chain: SupplyWorld) -> None:
+def test_an_event_stands_where_it_was_said(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE], disposition="active")
     prepared = chain.prepared(
         "maker-service", chain.event("object", "ADD", "commissioning", [pack("2")]), event
@@ -40,7 +40,7 @@ def test_an_event_stands_where_it_was_said(chain: SupplyWorld) -> None:
     assert entry.content == event.content
 
 
-def test_administrators_clinicians_services_and_devices_capture(chain: SupplyWorld) -> None:
+def test_administrators_clinicians_services_and_devices_capture(chain: SupplyHarness) -> None:
     for serial, who in enumerate(("maker-admin", "maker-nurse", "maker-service", "maker-logger")):
         event = chain.event("object", "ADD", "commissioning", [pack(str(serial))])
         assert chain.submit(who, event) == OK
@@ -51,7 +51,7 @@ def test_administrators_clinicians_services_and_devices_capture(chain: SupplyWor
     assert chain.submit("anna", event).code == "supply.not_capturer"
 
 
-def test_an_id_names_one_event_of_an_organisation_for_ever(chain: SupplyWorld) -> None:
+def test_an_id_names_one_event_of_an_organization_for_ever(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE])
     assert chain.capture("maker", event) == OK
     again = replace(event, items=chain.event("object", "ADD", "x", [pack("2")]).items)
@@ -70,7 +70,7 @@ def test_an_id_names_one_event_of_an_organisation_for_ever(chain: SupplyWorld) -
     ],
 )
 def test_nobody_takes_an_id_from_an_event_that_takes_effect(
-    chain: SupplyWorld, member: str, first: dict[str, Any]
+    chain: SupplyHarness, member: str, first: dict[str, Any]
 ) -> None:
     """Neither by recording the event first, nor by capturing something else under its id."""
     event = chain.event("object", "ADD", "commissioning", [ONE])
@@ -79,7 +79,7 @@ def test_nobody_takes_an_id_from_an_event_that_takes_effect(
     assert chain.ship("maker", "pharmacy", ONE) == OK
 
 
-def test_the_same_event_of_another_member_is_no_attempt(chain: SupplyWorld) -> None:
+def test_the_same_event_of_another_member_is_no_attempt(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE])
     early = chain.capture("rival", event)
     assert early.code == "supply.not_manufacturer"
@@ -92,7 +92,7 @@ def test_the_same_event_of_another_member_is_no_attempt(chain: SupplyWorld) -> N
     assert list(evidence_in({0: forged}, early))
 
 
-def test_an_event_is_not_of_the_future(chain: SupplyWorld) -> None:
+def test_an_event_is_not_of_the_future(chain: SupplyHarness) -> None:
     ahead = chain.next_block.timestamp_ms + 10 * MINUTE_MS
     assert chain.commission("maker", ONE, event_time_ms=ahead + 1) == Result(
         "supply.future_event", "actions[0].event_time_ms"
@@ -101,14 +101,14 @@ def test_an_event_is_not_of_the_future(chain: SupplyWorld) -> None:
     assert chain.commission("maker", ONE, event_time_ms=ahead) == OK
 
 
-def test_policies_of_the_supply_chain_have_a_key_of_their_own(chain: SupplyWorld) -> None:
+def test_policies_of_the_supply_chain_have_a_key_of_their_own(chain: SupplyHarness) -> None:
     chain.supply_obeys(SupplyPolicies(future_ms=0))
     now_ms = chain.next_block.timestamp_ms
     assert chain.commission("maker", ONE, event_time_ms=now_ms + 1).code == "supply.future_event"
     assert chain.commission("maker", ONE, event_time_ms=now_ms) == OK
 
 
-def test_the_document_is_under_a_current_key_of_the_organisations_own(chain: SupplyWorld) -> None:
+def test_the_document_is_under_a_current_key_of_the_organizations_own(chain: SupplyHarness) -> None:
     content = EventContent(b"o" * 16, 0, digest("document"), digest("commitment"))
     assert chain.commission("maker", ONE, content=content) == Result(
         "category.not_open", "actions[0].content.category"
@@ -119,7 +119,7 @@ def test_the_document_is_under_a_current_key_of_the_organisations_own(chain: Sup
     )
 
 
-def test_what_does_not_bind_is_kept_and_moves_nothing(chain: SupplyWorld) -> None:
+def test_what_does_not_bind_is_kept_and_moves_nothing(chain: SupplyHarness) -> None:
     event = chain.event("object", "OBSERVE", "shipping", [pack("unknown")], binding=False)
     assert chain.capture("pharmacy", event) == OK
     entry = items.event(chain.state, 1)
@@ -129,7 +129,7 @@ def test_what_does_not_bind_is_kept_and_moves_nothing(chain: SupplyWorld) -> Non
     assert chain.capture("pharmacy", event).code == "supply.event_exists"
 
 
-def test_a_refused_event_changes_nothing(chain: SupplyWorld) -> None:
+def test_a_refused_event_changes_nothing(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     before = dict(chain.state.entries)
     assert chain.ship("rival", "pharmacy", ONE).code == "supply.not_custodian"

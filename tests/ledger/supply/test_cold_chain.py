@@ -11,7 +11,7 @@ from ledger.supply.quality.cold_chain import added
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person
 from tests.ledger.supply.harness import (
     COLD,
-    SupplyWorld,
+    SupplyHarness,
     pack,
     quantities,
     reading,
@@ -25,7 +25,7 @@ WARM = {"min_mc": 7_000, "max_mc": 9_000}
 
 
 @pytest.fixture
-def cold(chain: SupplyWorld) -> SupplyWorld:
+def cold(chain: SupplyHarness) -> SupplyHarness:
     """Three cold packs in a case on a pallet that a logger measures, at `START_MS`."""
     assert chain.commission("maker", *PACKS) == OK
     assert chain.pack("maker", CASE, *PACKS) == OK
@@ -39,18 +39,18 @@ def at(minute: int) -> int:
     return START_MS + minute * MINUTE
 
 
-def report(chain: SupplyWorld, first: int, last: int, *items: str, **fields: int) -> Result:
+def report(chain: SupplyHarness, first: int, last: int, *items: str, **fields: int) -> Result:
     """What the logger measured in some minutes, warm where `fields` say so."""
     measured = reading(LOGGER, at(first), at(last), **fields)
     return chain.observe("maker", "sensor_reporting", *(items or (PALLET,)), readings=(measured,))
 
 
-def excursion(chain: SupplyWorld, item: str) -> ExcursionEntry | None:
+def excursion(chain: SupplyHarness, item: str) -> ExcursionEntry | None:
     raw = chain.state.entries.get(excursion_key(item))
     return None if raw is None else EXCURSION.decode(raw)
 
 
-def test_what_is_warm_for_longer_than_its_budget_is_held(cold: SupplyWorld) -> None:
+def test_what_is_warm_for_longer_than_its_budget_is_held(cold: SupplyHarness) -> None:
     assert report(cold, 0, 20) == OK
     assert report(cold, 20, 80, **WARM) == OK
     assert cold.stands(PACKS[0]).exposure_ms == 60 * MINUTE
@@ -70,14 +70,14 @@ def test_what_is_warm_for_longer_than_its_budget_is_held(cold: SupplyWorld) -> N
     assert cold.ship("maker", "wholesaler", PALLET, disposition="destroyed") == OK
 
 
-def test_at_the_edge_of_the_range_it_is_cold_enough(cold: SupplyWorld) -> None:
+def test_at_the_edge_of_the_range_it_is_cold_enough(cold: SupplyHarness) -> None:
     assert report(cold, 0, 90, min_mc=2_000, max_mc=8_000) == OK
     assert cold.stands(PACKS[0]).exposure_ms == 0
     assert report(cold, 90, 91, min_mc=1_999, max_mc=2_000) == OK
     assert cold.stands(PACKS[0]).exposure_ms == MINUTE
 
 
-def test_unmeasured_for_too_long_is_held_as_well(cold: SupplyWorld) -> None:
+def test_unmeasured_for_too_long_is_held_as_well(cold: SupplyHarness) -> None:
     assert report(cold, 30, 40) == OK
     assert excursion(cold, PALLET) is None
     assert report(cold, 71, 72) == OK
@@ -87,13 +87,13 @@ def test_unmeasured_for_too_long_is_held_as_well(cold: SupplyWorld) -> None:
     assert cold.stands(PACKS[0]).holds == HELD_EXCURSION
 
 
-def test_silence_is_noticed_before_anything_leaves(cold: SupplyWorld) -> None:
+def test_silence_is_noticed_before_anything_leaves(cold: SupplyHarness) -> None:
     assert cold.unpack("maker", PALLET, CASE) == OK
     assert cold.stands(PACKS[0]).holds == HELD_EXCURSION
     assert excursion(cold, CASE) is not None
 
 
-def test_what_comes_out_keeps_exposure_and_hold(cold: SupplyWorld) -> None:
+def test_what_comes_out_keeps_exposure_and_hold(cold: SupplyHarness) -> None:
     report(cold, 0, 61, **WARM)
     assert cold.unpack("maker", PALLET) == OK
     assert excursion(cold, PALLET) is None
@@ -107,7 +107,7 @@ def test_what_comes_out_keeps_exposure_and_hold(cold: SupplyWorld) -> None:
     assert cold.ship("maker", "wholesaler", CASE).code == "supply.excursion"
 
 
-def test_a_container_has_no_temperature_of_its_own(cold: SupplyWorld) -> None:
+def test_a_container_has_no_temperature_of_its_own(cold: SupplyHarness) -> None:
     report(cold, 0, 50, **WARM)
     cold.pass_time(-545 * MINUTE)
     cold.unpack("maker", PALLET)
@@ -120,7 +120,7 @@ def test_a_container_has_no_temperature_of_its_own(cold: SupplyWorld) -> None:
     assert cold.stands(PALLET).holds == 0
 
 
-def test_what_a_pack_brought_along_counts_toward_its_budget(cold: SupplyWorld) -> None:
+def test_what_a_pack_brought_along_counts_toward_its_budget(cold: SupplyHarness) -> None:
     report(cold, 0, 50, **WARM)
     cold.pass_time(-545 * MINUTE)
     cold.unpack("maker", PALLET)
@@ -135,7 +135,7 @@ def test_what_a_pack_brought_along_counts_toward_its_budget(cold: SupplyWorld) -
     assert found.exposure_ms == 61 * MINUTE
 
 
-def test_an_inner_device_tells_the_containers_around(cold: SupplyWorld) -> None:
+def test_an_inner_device_tells_the_containers_around(cold: SupplyHarness) -> None:
     cold.commission("maker", pack("own", COLD))
     cold.attach("maker", pack("own", COLD), "rival-logger", event_time_ms=START_MS)
     cold.pack("maker", "00/3", pack("own", COLD))
@@ -149,7 +149,7 @@ def test_an_inner_device_tells_the_containers_around(cold: SupplyWorld) -> None:
     assert cold.stands("00/4").holds == HELD_EXCURSION
 
 
-def test_many_devices_and_repetitions_count_a_time_once(cold: SupplyWorld) -> None:
+def test_many_devices_and_repetitions_count_a_time_once(cold: SupplyHarness) -> None:
     cold.attach("maker", PALLET, "carrier-logger", event_time_ms=START_MS)
     assert report(cold, 0, 30, **WARM) == OK
     assert report(cold, 0, 30, **WARM) == OK
@@ -158,13 +158,13 @@ def test_many_devices_and_repetitions_count_a_time_once(cold: SupplyWorld) -> No
     assert cold.stands(PACKS[0]).exposure_ms == 40 * MINUTE
 
 
-def test_a_single_point_stands_for_the_time_since_the_last_report(cold: SupplyWorld) -> None:
+def test_a_single_point_stands_for_the_time_since_the_last_report(cold: SupplyHarness) -> None:
     for minute in (10, 20):
         assert report(cold, minute, minute, **WARM) == OK
     assert cold.stands(PACKS[0]).exposure_ms == 20 * MINUTE
 
 
-def test_a_device_speaks_for_what_it_is_attached_to_only(cold: SupplyWorld) -> None:
+def test_a_device_speaks_for_what_it_is_attached_to_only(cold: SupplyHarness) -> None:
     field = "actions[0].readings[0].device"
     assert report(cold, 0, 1, PACKS[0]) == OK
     cold.commission("maker", pack("else", COLD))
@@ -179,7 +179,7 @@ def test_a_device_speaks_for_what_it_is_attached_to_only(cold: SupplyWorld) -> N
     )
 
 
-def test_only_the_device_or_its_organisations_service_reports(cold: SupplyWorld) -> None:
+def test_only_the_device_or_its_organizations_service_reports(cold: SupplyHarness) -> None:
     event = cold.event(
         "object", "OBSERVE", "sensor_reporting", [PALLET], readings=(reading(LOGGER, at(0), at(1)),)
     )
@@ -190,7 +190,7 @@ def test_only_the_device_or_its_organisations_service_reports(cold: SupplyWorld)
     assert cold.submit(LOGGER, event) == OK
 
 
-def test_whose_device_it_is_reports_wherever_the_goods_are(cold: SupplyWorld) -> None:
+def test_whose_device_it_is_reports_wherever_the_goods_are(cold: SupplyHarness) -> None:
     report(cold, 0, 5)
     assert cold.ship("maker", "wholesaler", PALLET) == OK
     assert report(cold, 5, 10) == OK
@@ -203,7 +203,7 @@ def test_whose_device_it_is_reports_wherever_the_goods_are(cold: SupplyWorld) ->
     assert report(cold, 21, 22).code == "supply.device_not_attached"
 
 
-def test_a_dispense_hears_its_own_readings_first(cold: SupplyWorld) -> None:
+def test_a_dispense_hears_its_own_readings_first(cold: SupplyHarness) -> None:
     cold.commission("maker", pack("own", COLD))
     cold.attach("maker", pack("own", COLD), "hospital-logger", event_time_ms=at(600))
     cold.ship("maker", "hospital", pack("own", COLD))
@@ -214,7 +214,7 @@ def test_a_dispense_hears_its_own_readings_first(cold: SupplyWorld) -> None:
     assert result == Result("supply.excursion", "actions[0].items[0].names[0]")
 
 
-def test_devices_are_enrolled_at_one_place_and_few(cold: SupplyWorld) -> None:
+def test_devices_are_enrolled_at_one_place_and_few(cold: SupplyHarness) -> None:
     field = "actions[0].devices[0]"
     for stranger in ("nobody", "maker-service"):
         assert cold.attach("maker", PALLET, stranger) == Result("supply.unknown_device", field)
@@ -229,7 +229,7 @@ def test_devices_are_enrolled_at_one_place_and_few(cold: SupplyWorld) -> None:
     assert (attached.container, attached.since_ms) == ("urn:box", at(9))
 
 
-def test_what_was_measured_before_a_device_was_attached_says_nothing(cold: SupplyWorld) -> None:
+def test_what_was_measured_before_a_device_was_attached_says_nothing(cold: SupplyHarness) -> None:
     cold.commission("maker", pack("own", COLD))
     cold.attach("maker", pack("own", COLD), "rival-logger", event_time_ms=at(100))
     early = reading("rival-logger", at(0), at(100), **WARM)
@@ -239,7 +239,7 @@ def test_what_was_measured_before_a_device_was_attached_says_nothing(cold: Suppl
         assert cold.stands(pack("own", COLD)).exposure_ms == minutes * MINUTE
 
 
-def test_without_a_range_nothing_is_measured(chain: SupplyWorld) -> None:
+def test_without_a_range_nothing_is_measured(chain: SupplyHarness) -> None:
     chain.commission("maker", pack("1"), quantities=quantities())
     chain.attach("maker", pack("1"), LOGGER, event_time_ms=START_MS)
     chain.pass_time(100 * MINUTE)
@@ -247,7 +247,7 @@ def test_without_a_range_nothing_is_measured(chain: SupplyWorld) -> None:
     assert chain.stands(pack("1")).exposure_ms == 0
 
 
-def test_assets_are_attached_and_behave_as_children(chain: SupplyWorld) -> None:
+def test_assets_are_attached_and_behave_as_children(chain: SupplyHarness) -> None:
     chain.commission("maker", "8004/1", "8004/2", pack("1", COLD))
     on = chain.event("association", "ADD", "x", ["8004/1", "8004/2"], parent=pack("1", COLD))
     assert chain.capture("maker", on) == OK
@@ -258,7 +258,7 @@ def test_assets_are_attached_and_behave_as_children(chain: SupplyWorld) -> None:
     assert chain.stands("8004/2").containers == ()
 
 
-def test_too_many_devices_are_refused(chain: SupplyWorld) -> None:
+def test_too_many_devices_are_refused(chain: SupplyHarness) -> None:
     names = [f"logger {number}" for number in range(17)]
     for name in names:
         enrol = PrincipalEnrol(person(name), "device", key(name).public, ENCRYPTION)
@@ -285,7 +285,7 @@ def test_times_outside_are_joined() -> None:
 
 @pytest.mark.parametrize("device", [None, person("maker-logger"), person("nobody")])
 def test_what_custodians_measure_against_their_goods_needs_no_proof(
-    chain: SupplyWorld, device: bytes | None
+    chain: SupplyHarness, device: bytes | None
 ) -> None:
     ambient = pack("1")
     assert chain.commission("maker", *PACKS) == OK

@@ -6,14 +6,14 @@ from chain.block import OK, Result
 from ledger.schema.goods import ProductRegister, lot_expiry_key
 from ledger.schema.supply_fields import LotFacts
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import COLD, GTIN, SupplyWorld, groups, lot, pack, quantities
+from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness, groups, lot, pack, quantities
 
 ONE, TWO = pack("1"), pack("2")
 TOTE = "8003/0095211410123451001"
 DAY_MS = 86_400_000
 
 
-def test_a_pack_is_commissioned_once(chain: SupplyWorld) -> None:
+def test_a_pack_is_commissioned_once(chain: SupplyHarness) -> None:
     assert chain.commission("maker", ONE, TWO) == OK
     assert chain.commission("maker", TWO, lot="L2") == Result(
         "supply.already_commissioned", "actions[0].items[0].names[0]"
@@ -23,7 +23,7 @@ def test_a_pack_is_commissioned_once(chain: SupplyWorld) -> None:
     assert chain.commission("maker", ONE).code == "supply.already_commissioned"
 
 
-def test_only_the_registered_manufacturer_commissions_a_gtin(chain: SupplyWorld) -> None:
+def test_only_the_registered_manufacturer_commissions_a_gtin(chain: SupplyHarness) -> None:
     field = "actions[0].items[0].names[0]"
     assert chain.commission("rival", ONE) == Result("supply.not_manufacturer", field)
     assert chain.commission("wholesaler", ONE).code == "supply.not_manufacturer"
@@ -31,13 +31,13 @@ def test_only_the_registered_manufacturer_commissions_a_gtin(chain: SupplyWorld)
     assert chain.commission("maker", unknown) == Result("supply.unknown_product", field)
 
 
-def test_a_hidden_serial_is_a_serial_like_any_other(chain: SupplyWorld) -> None:
+def test_a_hidden_serial_is_a_serial_like_any_other(chain: SupplyHarness) -> None:
     hidden = pack("~AAAAAAAAAAAAAAAAAAAAAA")
     assert chain.commission("maker", hidden) == OK
     assert chain.commission("maker", hidden).code == "supply.already_commissioned"
 
 
-def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyWorld) -> None:
+def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + 5 * DAY_MS
     assert chain.commission("maker", ONE, expires_ms=expires_ms) == OK
     assert chain.commission("maker", TWO) == OK
@@ -51,14 +51,14 @@ def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyWorld) ->
     )
 
 
-def test_an_expiry_may_be_told_later(chain: SupplyWorld) -> None:
+def test_an_expiry_may_be_told_later(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + 5 * DAY_MS
     assert chain.commission("maker", ONE) == OK
     assert chain.commission("maker", TWO, expires_ms=expires_ms) == OK
     assert chain.commission("maker", pack("3"), expires_ms=1).code == "supply.lot_expiry_differs"
 
 
-def test_a_lot_does_not_outlive_its_products_shelf_life(chain: SupplyWorld) -> None:
+def test_a_lot_does_not_outlive_its_products_shelf_life(chain: SupplyHarness) -> None:
     made_ms = chain.timestamp_ms
     late = made_ms + 1_000_000_000 + 1
     assert chain.commission("maker", ONE, expires_ms=late, event_time_ms=made_ms) == Result(
@@ -67,7 +67,7 @@ def test_a_lot_does_not_outlive_its_products_shelf_life(chain: SupplyWorld) -> N
     assert chain.commission("maker", ONE, expires_ms=late - 1, event_time_ms=made_ms) == OK
 
 
-def test_packs_without_a_lot_are_of_their_product(chain: SupplyWorld) -> None:
+def test_packs_without_a_lot_are_of_their_product(chain: SupplyHarness) -> None:
     assert chain.commission("maker", ONE, lot=None) == OK
     assert chain.stands(ONE).entry.lot == f"01/{GTIN}"
     entry = items.lot(chain.state, f"01/{GTIN}")
@@ -76,7 +76,7 @@ def test_packs_without_a_lot_are_of_their_product(chain: SupplyWorld) -> None:
 
 
 @pytest.mark.parametrize("by", ["commissioning", "a transformation"])
-def test_packs_of_medicine_have_a_lot_and_an_expiry_date(chain: SupplyWorld, by: str) -> None:
+def test_packs_of_medicine_have_a_lot_and_an_expiry_date(chain: SupplyHarness, by: str) -> None:
     gtin = "09521141000901"
     medicine = ProductRegister(gtin, None, 0, None, True, None, None)
     assert chain.submit("maker-service", medicine) == OK
@@ -98,12 +98,12 @@ def test_packs_of_medicine_have_a_lot_and_an_expiry_date(chain: SupplyWorld, by:
     assert by != "commissioning" or make("2", LotFacts("L7", None)) == OK
 
 
-def test_one_event_may_commission_packs_of_several_products(chain: SupplyWorld) -> None:
+def test_one_event_may_commission_packs_of_several_products(chain: SupplyHarness) -> None:
     assert chain.commission("maker", ONE, pack("1", COLD)) == OK
     assert chain.stands(pack("1", COLD)).entry.lot == lot(gtin=COLD)
 
 
-def test_anybody_labels_containers_again_once_the_label_is_off(chain: SupplyWorld) -> None:
+def test_anybody_labels_containers_again_once_the_label_is_off(chain: SupplyHarness) -> None:
     assert chain.commission("wholesaler", TOTE, "urn:tote:1", lot=None) == OK
     assert chain.commission("pharmacy", TOTE).code == "supply.already_commissioned"
     assert chain.observe("wholesaler", "decommissioning", TOTE) == OK
@@ -111,7 +111,7 @@ def test_anybody_labels_containers_again_once_the_label_is_off(chain: SupplyWorl
     assert chain.stands(TOTE).custodian == "pharmacy"
 
 
-def test_a_manufacturer_commissions_amounts_without_serials(chain: SupplyWorld) -> None:
+def test_a_manufacturer_commissions_amounts_without_serials(chain: SupplyHarness) -> None:
     milligrams = quantities((lot(), 25, -1, "MGM"))
     assert chain.commission("maker", quantities=milligrams) == OK
     assert chain.commission("maker", quantities=milligrams) == OK
@@ -126,7 +126,7 @@ def test_a_manufacturer_commissions_amounts_without_serials(chain: SupplyWorld) 
     )
 
 
-def test_a_lot_has_an_end_to_its_amount(chain: SupplyWorld) -> None:
+def test_a_lot_has_an_end_to_its_amount(chain: SupplyHarness) -> None:
     most = quantities((lot(), 10**9, 0, ""))
     assert chain.commission("maker", quantities=most) == OK
     assert chain.commission("maker", quantities=quantities((lot(), 1, -6, ""))) == Result(

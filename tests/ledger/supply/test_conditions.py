@@ -11,7 +11,7 @@ from ledger.schema.supply_fields import ENDS, Amount, ClassQuantities
 from ledger.supply.quality import conditions, verdicts
 from ledger.supply.queries.reading import where_is
 from ledger.supply.queries.stocks import stocks
-from tests.ledger.supply.harness import TAG, SupplyWorld, groups, lot, pack, quantities
+from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import quarantine
 
 ONE, TWO = pack("1"), pack("2")
@@ -21,12 +21,12 @@ FOR = sorted(word for word, verdict in conditions.DISPOSITIONS.items() if verdic
 
 
 @pytest.fixture
-def made(chain: SupplyWorld) -> SupplyWorld:
+def made(chain: SupplyHarness) -> SupplyHarness:
     assert chain.commission("maker", ONE, TWO) == OK
     return chain
 
 
-def is_held(chain: SupplyWorld, item: str = ONE) -> bool:
+def is_held(chain: SupplyHarness, item: str = ONE) -> bool:
     """Whether its custodian could not send the item on."""
     found = where_is(chain.state, item, chain.timestamp_ms)
     assert found is not None
@@ -52,7 +52,7 @@ def test_every_word_of_the_standard_is_decided() -> None:
     ids=str,
 )
 def test_a_word_against_goods_holds_them_until_the_opposite_is_said(
-    made: SupplyWorld, said: dict[str, Any]
+    made: SupplyHarness, said: dict[str, Any]
 ) -> None:
     step = said.get("step", "inspecting")
     rest = {name: value for name, value in said.items() if name != "step"}
@@ -75,7 +75,7 @@ def test_a_word_against_goods_holds_them_until_the_opposite_is_said(
 
 @pytest.mark.parametrize("word", AGAINST)
 def test_the_end_of_a_persistent_disposition_says_the_opposite(
-    made: SupplyWorld, word: str
+    made: SupplyHarness, word: str
 ) -> None:
     assert made.observe("maker", "inspecting", ONE, conditions=(word,)) == OK
     assert made.observe("maker", "inspecting", ONE, conditions=(ENDS + word,)) == OK
@@ -98,7 +98,7 @@ EVENTS: dict[str, tuple[Any, ...]] = {
 
 
 @pytest.mark.parametrize("name", EVENTS)
-def test_it_holds_goods_in_every_kind_of_event(made: SupplyWorld, name: str) -> None:
+def test_it_holds_goods_in_every_kind_of_event(made: SupplyHarness, name: str) -> None:
     kind, action, step, items, *parent = EVENTS[name]
     assert made.pack("maker", CASE, TWO) == OK
     more: dict[str, Any] = {"parent": parent[0] if parent else None}
@@ -113,7 +113,7 @@ def test_it_holds_goods_in_every_kind_of_event(made: SupplyWorld, name: str) -> 
 
 
 @pytest.mark.parametrize("step", ["inspecting", "transporting"])
-def test_goods_that_are_lost_on_their_way_are_held(made: SupplyWorld, step: str) -> None:
+def test_goods_that_are_lost_on_their_way_are_held(made: SupplyHarness, step: str) -> None:
     assert made.ship("maker", "pharmacy", ONE) == OK
     assert made.observe("maker", "inspecting", ONE).code == "supply.in_transit"
     assert made.observe("maker", step, ONE, disposition="stolen") == OK
@@ -129,7 +129,7 @@ def test_goods_that_are_lost_on_their_way_are_held(made: SupplyWorld, step: str)
     [("OBSERVE", "destroying"), ("OBSERVE", "decommissioning"), ("DELETE", "inspecting")],
 )
 @pytest.mark.parametrize("way", ["packed", "in transit", "packed and in transit"])
-def test_what_cannot_end_yet_is_held(made: SupplyWorld, action: str, step: str, way: str) -> None:
+def test_what_cannot_end_yet_is_held(made: SupplyHarness, action: str, step: str, way: str) -> None:
     assert made.commission("maker", pack("loose")) == OK
     if "packed" in way:
         assert made.pack("maker", CASE, ONE, TWO) == OK
@@ -156,14 +156,14 @@ def test_what_cannot_end_yet_is_held(made: SupplyWorld, action: str, step: str, 
 
 @pytest.mark.parametrize("items", [(ONE, CASE), (CASE, ONE)])
 def test_a_container_is_destroyed_with_what_is_named_beside_it(
-    made: SupplyWorld, items: tuple[str, ...]
+    made: SupplyHarness, items: tuple[str, ...]
 ) -> None:
     assert made.pack("maker", CASE, ONE) == OK
     assert made.observe("maker", "destroying", *items) == OK
     assert made.stands(ONE).status == "destroyed"
 
 
-def test_only_the_custodian_holds_goods_by_a_word(made: SupplyWorld) -> None:
+def test_only_the_custodian_holds_goods_by_a_word(made: SupplyHarness) -> None:
     assert made.ship("maker", "pharmacy", ONE) == OK
     assert made.observe("pharmacy", "arriving", ONE, disposition="damaged") == OK
     assert not is_held(made)
@@ -173,7 +173,7 @@ def test_only_the_custodian_holds_goods_by_a_word(made: SupplyWorld) -> None:
     assert made.capture("rival", stated).code == "supply.not_custodian"
 
 
-def test_a_word_ends_no_quarantine_and_a_release_ends_both(made: SupplyWorld) -> None:
+def test_a_word_ends_no_quarantine_and_a_release_ends_both(made: SupplyHarness) -> None:
     assert made.observe("maker", "inspecting", ONE, disposition="damaged") == OK
     assert made.submit("maker-service", quarantine(ONE)) == OK
     assert made.observe("maker", "inspecting", ONE, disposition="conformant") == OK
@@ -189,7 +189,7 @@ def test_a_word_ends_no_quarantine_and_a_release_ends_both(made: SupplyWorld) ->
     assert not is_held(made, TWO)
 
 
-def test_the_reason_names_the_word_and_who_said_it(made: SupplyWorld) -> None:
+def test_the_reason_names_the_word_and_who_said_it(made: SupplyHarness) -> None:
     assert made.observe("maker", "inspecting", ONE, disposition="stolen") == OK
     said_ms = made.timestamp_ms
     assert made.observe("maker", "storing", ONE) == OK
@@ -199,13 +199,13 @@ def test_the_reason_names_the_word_and_who_said_it(made: SupplyWorld) -> None:
     assert (reason.organization, reason.since_ms, reason.reason) == ("maker", said_ms, "stolen")
 
 
-def test_a_statement_holds_nothing(made: SupplyWorld) -> None:
+def test_a_statement_holds_nothing(made: SupplyHarness) -> None:
     assert made.observe("maker", "inspecting", ONE, disposition="stolen", binding=False) == OK
     assert not is_held(made)
 
 
 def test_containers_around_what_is_held_are_limited(
-    made: SupplyWorld, monkeypatch: pytest.MonkeyPatch
+    made: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verdicts, "EVENT_CONTAINERS_MAX", 1)
     assert made.pack("maker", "00/1", ONE) == OK
@@ -215,7 +215,7 @@ def test_containers_around_what_is_held_are_limited(
     assert made.observe("maker", "inspecting", ONE, disposition="damaged") == OK
 
 
-def test_amounts_are_held_by_a_word_too(made: SupplyWorld) -> None:
+def test_amounts_are_held_by_a_word_too(made: SupplyHarness) -> None:
     def some(count: int) -> ClassQuantities:
         return quantities((lot(), count, 0, ""))
 
@@ -240,7 +240,7 @@ def test_amounts_are_held_by_a_word_too(made: SupplyWorld) -> None:
     assert made.ship("maker", "hospital", quantities=some(3)) == OK
 
 
-def test_amounts_come_out_of_a_container_as_it_is_held(made: SupplyWorld) -> None:
+def test_amounts_come_out_of_a_container_as_it_is_held(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     assert made.commission("maker", quantities=ten) == OK
     assert made.pack("maker", CASE, quantities=ten) == OK
@@ -250,7 +250,7 @@ def test_amounts_come_out_of_a_container_as_it_is_held(made: SupplyWorld) -> Non
     assert made.observe("maker", "destroying", quantities=ten) == OK
 
 
-def test_the_most_serious_hold_is_the_one_that_is_told(made: SupplyWorld) -> None:
+def test_the_most_serious_hold_is_the_one_that_is_told(made: SupplyHarness) -> None:
     assert made.observe("maker", "inspecting", ONE, disposition="damaged") == OK
     made.recall(lot())
     assert made.ship("maker", "pharmacy", ONE).code == "supply.recalled"

@@ -1,13 +1,13 @@
 """One pack from its maker to a patient, on a pallet: who has it at every step."""
 
 from chain.block import OK
-from tests.ledger.supply.harness import SupplyWorld, pack
+from tests.ledger.supply.harness import SupplyHarness, pack
 
 PACKS = tuple(pack(f"{number:03}") for number in range(20))
 CASE, PALLET = "00/095211410000000010", "00/095211410000000027"
 
 
-def test_a_pack_goes_from_its_maker_to_a_patient_on_a_pallet(chain: SupplyWorld) -> None:
+def test_a_pack_goes_from_its_maker_to_a_patient_on_a_pallet(chain: SupplyHarness) -> None:
     assert chain.commission("maker", *PACKS) == OK
     assert chain.pack("maker", CASE, *PACKS) == OK
     assert chain.pack("maker", PALLET, CASE) == OK

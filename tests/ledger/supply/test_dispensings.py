@@ -19,7 +19,7 @@ from tests.ledger.supply.harness import (
     COLD,
     RIVALS,
     TAG,
-    SupplyWorld,
+    SupplyHarness,
     lot,
     pack,
     quantities,
@@ -39,7 +39,7 @@ PACKS = tuple(pack(each) for each in "123456")
 SALINE = lot("SALINE")
 
 
-def given(chain: SupplyWorld) -> None:
+def given(chain: SupplyHarness) -> None:
     """Lot L1: two packs dispensed and one administered at the pharmacy, where one is left; one
     dispensed at the hospital. Lot L2: one dispensed at the pharmacy."""
     chain.commission("maker", *PACKS[:5])
@@ -51,20 +51,20 @@ def given(chain: SupplyWorld) -> None:
     assert chain.dispense("hospital", PACKS[4]).ok
 
 
-def found(chain: SupplyWorld, member: str) -> list[Dispensing]:
+def found(chain: SupplyHarness, member: str) -> list[Dispensing]:
     page = dispensings(chain.state, RECALL, member, 100)
     assert page.next is None
     return list(page.dispensings)
 
 
-def told(chain: SupplyWorld, member: str) -> Progress:
+def told(chain: SupplyHarness, member: str) -> Progress:
     progress, cut = progress_of(chain.state, RECALL)
     assert not cut
     (own,) = [each for each in progress if each.organization == member]
     return own
 
 
-def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyWorld) -> None:
+def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyHarness) -> None:
     given(chain)
     chain.submit("maker-admin", recall(lot()))
     first, second = found(chain, "pharmacy")
@@ -80,7 +80,7 @@ def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyWorld) -> None:
 
 
 def test_of_a_product_every_lot_is_looked_at_and_of_several_products_each(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     given(chain)
     cold, foreign = pack("c", COLD), pack("r", RIVALS)
@@ -94,7 +94,7 @@ def test_of_a_product_every_lot_is_looked_at_and_of_several_products_each(
     assert lots == [lot(), lot(), lot("L2"), lot(gtin=COLD)], "a lot beside its product once"
 
 
-def test_who_got_goods_without_serial_numbers_is_found(chain: SupplyWorld) -> None:
+def test_who_got_goods_without_serial_numbers_is_found(chain: SupplyHarness) -> None:
     """Bags by the piece, and half a litre of another lot of the product."""
     bags, syrup = quantities((SALINE, 100, 0, "")), quantities((lot("SYRUP"), 25, -1, "LTR"))
     for amount in (bags, syrup):
@@ -119,7 +119,9 @@ def test_who_got_goods_without_serial_numbers_is_found(chain: SupplyWorld) -> No
 
 
 @pytest.mark.parametrize("action", ["ADD", "OBSERVE"])
-def test_who_got_a_pack_on_a_prescription_is_found(chain: SupplyWorld, action: EventAction) -> None:
+def test_who_got_a_pack_on_a_prescription_is_found(
+    chain: SupplyHarness, action: EventAction
+) -> None:
     """Pharmacies that link packs to prescriptions send transaction events."""
     chain.commission("maker", PACKS[0])
     sold_to(chain, "pharmacy", PACKS[0])
@@ -130,7 +132,7 @@ def test_who_got_a_pack_on_a_prescription_is_found(chain: SupplyWorld, action: E
     assert [each.event.tag for each in found(chain, "pharmacy")] == [TAG]
 
 
-def test_who_got_a_whole_container_is_found(chain: SupplyWorld) -> None:
+def test_who_got_a_whole_container_is_found(chain: SupplyHarness) -> None:
     tablets = quantities((lot("L2"), 7, 0, ""))
     chain.commission("maker", *PACKS[:2], quantities=tablets)
     sold_to(chain, "hospital", *PACKS[:2])
@@ -145,7 +147,9 @@ def test_who_got_a_whole_container_is_found(chain: SupplyWorld) -> None:
     ]
 
 
-def test_every_patient_of_a_pack_in_use_is_found_wherever_the_rest_went(chain: SupplyWorld) -> None:
+def test_every_patient_of_a_pack_in_use_is_found_wherever_the_rest_went(
+    chain: SupplyHarness,
+) -> None:
     chain.commission("maker", *PACKS[:2])
     sold_to(chain, "hospital", *PACKS[:2])
     tags = [bytes([number]) * 16 for number in range(3)]
@@ -164,7 +168,7 @@ def test_every_patient_of_a_pack_in_use_is_found_wherever_the_rest_went(chain: S
 @pytest.mark.parametrize("lots_read", [1, 2, 100])
 @pytest.mark.parametrize("limit", [1, 2, 100])
 def test_pages_join_to_the_whole_however_little_each_looks_at(
-    chain: SupplyWorld, monkeypatch: pytest.MonkeyPatch, lots_read: int, limit: int
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, lots_read: int, limit: int
 ) -> None:
     given(chain)
     cold = pack("c", COLD)
@@ -186,7 +190,7 @@ def test_pages_join_to_the_whole_however_little_each_looks_at(
     assert joined == whole
 
 
-def test_a_dispensing_that_was_an_error_is_none(chain: SupplyWorld) -> None:
+def test_a_dispensing_that_was_an_error_is_none(chain: SupplyHarness) -> None:
     amount = quantities((SALINE, 5, 0, ""))
     chain.commission("maker", *PACKS[:2], quantities=amount)
     sold_to(chain, "pharmacy", *PACKS[:2])
@@ -213,7 +217,7 @@ def test_a_dispensing_that_was_an_error_is_none(chain: SupplyWorld) -> None:
 
 
 def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     """What the ledger knows of the goods does not change, and may be nothing."""
     chain.commission("maker", PACKS[0])
@@ -232,7 +236,7 @@ def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
     assert found(chain, "hospital") == []
 
 
-def test_a_statement_about_a_container_counts_for_what_is_in_it(chain: SupplyWorld) -> None:
+def test_a_statement_about_a_container_counts_for_what_is_in_it(chain: SupplyHarness) -> None:
     chain.commission("maker", *PACKS[:2])
     assert chain.pack("maker", CASE, PACKS[0]) == OK
     event = chain.event(
@@ -243,7 +247,7 @@ def test_a_statement_about_a_container_counts_for_what_is_in_it(chain: SupplyWor
     assert [(each.lot, each.pieces) for each in found(chain, "hospital")] == [(lot(), 1)]
 
 
-def test_a_statement_has_an_amount_that_can_be_kept(chain: SupplyWorld) -> None:
+def test_a_statement_has_an_amount_that_can_be_kept(chain: SupplyHarness) -> None:
     """The most that a lot can have, in a case that is named beside the pallet around it."""
     most = quantities((SALINE, 10**15 - 1, -6, "KGM"))
     assert chain.commission("maker", quantities=most) == OK
@@ -254,7 +258,7 @@ def test_a_statement_has_an_amount_that_can_be_kept(chain: SupplyWorld) -> None:
 
 
 def test_the_progress_of_a_recall_names_whoever_is_concerned_or_has_answered(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     given(chain)
     assert chain.ship("pharmacy", "wholesaler", PACKS[3]).ok
@@ -272,7 +276,7 @@ def test_the_progress_of_a_recall_names_whoever_is_concerned_or_has_answered(
 
 
 def test_figures_say_that_not_all_lots_were_read(
-    chain: SupplyWorld, monkeypatch: pytest.MonkeyPatch
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given(chain)
     chain.submit("maker-admin", recall(PRODUCT))

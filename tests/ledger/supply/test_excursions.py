@@ -5,7 +5,7 @@ import pytest
 from chain.block import OK
 from ledger.supply.queries import quality as queries
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import COLD, RIVALS, SupplyWorld, pack, reading
+from tests.ledger.supply.harness import COLD, RIVALS, SupplyHarness, pack, reading
 from tests.ledger.supply.quality_harness import CASE, PALLET, disposal, sold_to
 
 STEP_MS = 1_500_000
@@ -13,7 +13,7 @@ WARM_MC = 12_000
 ONE, TWO = pack("1", COLD), pack("2", COLD)
 
 
-def warm(chain: SupplyWorld, who: str, thing: str, steps: int) -> str:
+def warm(chain: SupplyHarness, who: str, thing: str, steps: int) -> str:
     """The logger at `thing` measures it too warm for so many steps; the last report's event."""
     result, event = OK, chain.event("object", "OBSERVE", "sensor_reporting", [thing])
     for _ in range(steps):
@@ -26,14 +26,14 @@ def warm(chain: SupplyWorld, who: str, thing: str, steps: int) -> str:
     return event.event.hex()
 
 
-def attach(chain: SupplyWorld, who: str, thing: str) -> None:
+def attach(chain: SupplyHarness, who: str, thing: str) -> None:
     event = chain.event(
         "association", "ADD", "installing", parent=thing, devices=(person(f"{who}-logger"),)
     )
     assert chain.capture(who, event) == OK
 
 
-def held_case(chain: SupplyWorld) -> str:
+def held_case(chain: SupplyHarness) -> str:
     """A case of two packs with the wholesaler, too warm for too long; the event that found it."""
     chain.commission("maker", ONE, TWO)
     chain.pack("maker", CASE, ONE, TWO)
@@ -55,7 +55,7 @@ def held_case(chain: SupplyWorld) -> str:
         "maker-logger",
     ],
 )
-def test_nobody_but_the_makers_quality_unit_decides(chain: SupplyWorld, sender: str) -> None:
+def test_nobody_but_the_makers_quality_unit_decides(chain: SupplyHarness, sender: str) -> None:
     held_case(chain)
     result = chain.submit(sender, disposal(CASE))
     assert (result.code, result.field) == ("excursion.not_permitted", "actions[0].item")
@@ -65,7 +65,7 @@ def test_nobody_but_the_makers_quality_unit_decides(chain: SupplyWorld, sender: 
     assert (found.disposal, found.disposed_ms) == ("release", chain.timestamp_ms)
 
 
-def test_an_event_says_what_it_found(chain: SupplyWorld) -> None:
+def test_an_event_says_what_it_found(chain: SupplyHarness) -> None:
     event = held_case(chain)
     assert queries.excursions_of_event(chain.state, bytes.fromhex(event), "wholesaler") == (CASE,)
     assert queries.excursions_of_event(chain.state, bytes.fromhex(event), "maker") == ()
@@ -73,7 +73,7 @@ def test_an_event_says_what_it_found(chain: SupplyWorld) -> None:
     assert (item, found.custodian, found.disposal) == (CASE, "wholesaler", None)
 
 
-def test_released_goods_go_on_with_their_whole_budget(chain: SupplyWorld) -> None:
+def test_released_goods_go_on_with_their_whole_budget(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("maker-admin", disposal(CASE)) == OK
     warm(chain, "wholesaler", CASE, 2)
@@ -86,7 +86,7 @@ def test_released_goods_go_on_with_their_whole_budget(chain: SupplyWorld) -> Non
 
 
 def test_what_was_not_inside_when_it_was_released_keeps_its_own_time(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     held_case(chain)
     chain.submit("maker-admin", disposal(CASE))
@@ -104,7 +104,7 @@ def test_what_was_not_inside_when_it_was_released_keeps_its_own_time(
     assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.excursion"
 
 
-def test_everything_that_comes_out_at_once_is_released_as_well(chain: SupplyWorld) -> None:
+def test_everything_that_comes_out_at_once_is_released_as_well(chain: SupplyHarness) -> None:
     held_case(chain)
     chain.submit("maker-admin", disposal(CASE))
     assert chain.unpack("wholesaler", CASE) == OK
@@ -112,7 +112,7 @@ def test_everything_that_comes_out_at_once_is_released_as_well(chain: SupplyWorl
     assert chain.ship("wholesaler", "pharmacy", TWO) == OK
 
 
-def test_what_is_condemned_may_only_go_back_or_be_destroyed(chain: SupplyWorld) -> None:
+def test_what_is_condemned_may_only_go_back_or_be_destroyed(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("maker-admin", disposal(CASE, "destroy")) == OK
     assert chain.submit("maker-admin", disposal(CASE)).code == "excursion.decided_already"
@@ -123,7 +123,7 @@ def test_what_is_condemned_may_only_go_back_or_be_destroyed(chain: SupplyWorld) 
     assert chain.observe("wholesaler", "destroying", TWO) == OK
 
 
-def test_what_is_condemned_stays_so_when_it_is_too_warm_again(chain: SupplyWorld) -> None:
+def test_what_is_condemned_stays_so_when_it_is_too_warm_again(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("maker-admin", disposal(CASE, "destroy")) == OK
     warm(chain, "wholesaler", CASE, 3)
@@ -131,7 +131,7 @@ def test_what_is_condemned_stays_so_when_it_is_too_warm_again(chain: SupplyWorld
     assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.excursion"
 
 
-def test_what_is_condemned_stays_so_in_a_case_that_is_not(chain: SupplyWorld) -> None:
+def test_what_is_condemned_stays_so_in_a_case_that_is_not(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.unpack("wholesaler", CASE, ONE) == OK
     assert chain.submit("maker-admin", disposal(ONE, "destroy")) == OK
@@ -140,7 +140,7 @@ def test_what_is_condemned_stays_so_in_a_case_that_is_not(chain: SupplyWorld) ->
     assert chain.submit("maker-admin", disposal(ONE)).code == "excursion.decided_already"
 
 
-def test_a_container_that_was_released_counts_on_under_another_label(chain: SupplyWorld) -> None:
+def test_a_container_that_was_released_counts_on_under_another_label(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("maker-admin", disposal(CASE)) == OK
     assert chain.unpack("wholesaler", CASE, ONE, TWO) == OK
@@ -154,7 +154,7 @@ def test_a_container_that_was_released_counts_on_under_another_label(chain: Supp
 
 @pytest.mark.parametrize("bulk", [False, True])
 def test_what_came_out_of_a_held_case_is_decided_about_by_itself(
-    chain: SupplyWorld, bulk: bool
+    chain: SupplyHarness, bulk: bool
 ) -> None:
     held_case(chain)
     assert chain.unpack("wholesaler", CASE, *(() if bulk else (ONE, TWO))) == OK
@@ -166,7 +166,7 @@ def test_what_came_out_of_a_held_case_is_decided_about_by_itself(
     assert chain.submit("maker-admin", disposal(TWO)).code == "excursion.decided_already"
 
 
-def test_one_pack_with_its_own_logger_starts_anew(chain: SupplyWorld) -> None:
+def test_one_pack_with_its_own_logger_starts_anew(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     attach(chain, "maker", ONE)
     warm(chain, "maker", ONE, 3)
@@ -175,7 +175,7 @@ def test_one_pack_with_its_own_logger_starts_anew(chain: SupplyWorld) -> None:
     assert chain.ship("maker", "pharmacy", ONE) == OK
 
 
-def test_what_is_not_held_has_nothing_to_decide(chain: SupplyWorld) -> None:
+def test_what_is_not_held_has_nothing_to_decide(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     assert chain.submit("maker-admin", disposal(ONE)).code == "excursion.unknown"
     assert chain.submit("maker-admin", disposal(pack("0"))).code == "supply.unknown_item"
@@ -183,7 +183,7 @@ def test_what_is_not_held_has_nothing_to_decide(chain: SupplyWorld) -> None:
     assert chain.submit("maker-admin", disposal(ONE)).code == "supply.final"
 
 
-def test_goods_of_several_makers_are_decided_about_one_by_one(chain: SupplyWorld) -> None:
+def test_goods_of_several_makers_are_decided_about_one_by_one(chain: SupplyHarness) -> None:
     other = pack("1", RIVALS)
     chain.commission("rival", other)
     sold_to(chain, "wholesaler", other, maker="rival")
@@ -200,7 +200,7 @@ def test_goods_of_several_makers_are_decided_about_one_by_one(chain: SupplyWorld
     assert chain.submit("rival-admin", disposal(other)) == OK
 
 
-def test_a_pallet_is_released_as_a_whole(chain: SupplyWorld) -> None:
+def test_a_pallet_is_released_as_a_whole(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE, TWO)
     chain.pack("maker", CASE, ONE, TWO)
     chain.pack("maker", PALLET, CASE)

@@ -6,7 +6,7 @@ import pytest
 from chain.block import OK, Result
 from ledger.schema.goods import HELD_EXCURSION, HELD_QUARANTINED, HELD_SUSPECT
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import GTIN, TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 CASE = "00/095211410000000010"
@@ -14,7 +14,7 @@ FIELD = "actions[0].items[0].names[0]"
 
 
 @pytest.fixture
-def made(chain: SupplyWorld) -> SupplyWorld:
+def made(chain: SupplyHarness) -> SupplyHarness:
     """Four packs and ten tablets in the pharmacy, that expire after ten minutes."""
     tablets = quantities((lot(), 10, 0, ""))
     expires_ms = chain.timestamp_ms + 600_000
@@ -24,11 +24,11 @@ def made(chain: SupplyWorld) -> SupplyWorld:
     return chain
 
 
-def places(chain: SupplyWorld) -> dict[str, int]:
+def places(chain: SupplyHarness) -> dict[str, int]:
     return {place: each.pieces for place, each in items.holders(chain.state, lot(), limit=99)}
 
 
-def test_dispensed_is_final(made: SupplyWorld) -> None:
+def test_dispensed_is_final(made: SupplyHarness) -> None:
     assert made.dispense("pharmacy", PACKS[0]) == OK
     assert made.stands(PACKS[0]).status == "dispensed"
     for step in ("storing", "dispensing", "destroying", "shipping", "receiving", "void_shipping"):
@@ -38,7 +38,7 @@ def test_dispensed_is_final(made: SupplyWorld) -> None:
     assert places(made) == {"pharmacy": 3, "pharmacy!dispensed": 1}
 
 
-def test_who_cares_for_patients_dispenses_and_leaves_a_tag(made: SupplyWorld) -> None:
+def test_who_cares_for_patients_dispenses_and_leaves_a_tag(made: SupplyHarness) -> None:
     assert made.ship("pharmacy", "wholesaler", PACKS[3]) == OK
     assert made.receive("wholesaler", PACKS[3]) == OK
     for step in ("dispensing", "retail_selling", "administering"):
@@ -51,7 +51,7 @@ def test_who_cares_for_patients_dispenses_and_leaves_a_tag(made: SupplyWorld) ->
         )
 
 
-def test_what_was_dispensed_may_be_administered(made: SupplyWorld) -> None:
+def test_what_was_dispensed_may_be_administered(made: SupplyHarness) -> None:
     made.dispense("pharmacy", PACKS[0])
     assert made.observe("pharmacy", "administering", *PACKS[:2], tag=TAG) == OK
     assert places(made) == {"pharmacy": 2, "pharmacy!administered": 2}
@@ -59,7 +59,7 @@ def test_what_was_dispensed_may_be_administered(made: SupplyWorld) -> None:
     assert made.dispense("pharmacy", PACKS[0]).code == "supply.final"
 
 
-def test_a_pack_serves_several_patients_until_it_is_dispensed(made: SupplyWorld) -> None:
+def test_a_pack_serves_several_patients_until_it_is_dispensed(made: SupplyHarness) -> None:
     part = {"disposition": "partially_dispensed"}
     for uses in (1, 2):
         assert made.dispense("pharmacy", PACKS[0], **part) == OK
@@ -72,7 +72,7 @@ def test_a_pack_serves_several_patients_until_it_is_dispensed(made: SupplyWorld)
     assert made.dispense("pharmacy", PACKS[0], **part) == Result("supply.final", FIELD)
 
 
-def test_a_pack_in_use_is_neither_sold_nor_packed(made: SupplyWorld) -> None:
+def test_a_pack_in_use_is_neither_sold_nor_packed(made: SupplyHarness) -> None:
     part = {"disposition": "partially_dispensed"}
     assert made.dispense("pharmacy", *PACKS[:2], **part) == OK
     assert made.ship("pharmacy", "hospital", PACKS[0]) == Result("supply.in_use", FIELD)
@@ -82,14 +82,14 @@ def test_a_pack_in_use_is_neither_sold_nor_packed(made: SupplyWorld) -> None:
     assert made.observe("pharmacy", "destroying", PACKS[1]) == OK
 
 
-def test_expiry_ends_the_use_of_a_pack(made: SupplyWorld) -> None:
+def test_expiry_ends_the_use_of_a_pack(made: SupplyHarness) -> None:
     part = {"disposition": "partially_dispensed"}
     assert made.dispense("pharmacy", PACKS[0], **part) == OK
     made.pass_time(600_000)
     assert made.dispense("pharmacy", PACKS[0], **part) == Result("supply.expired", FIELD)
 
 
-def test_goods_without_serial_numbers_stay_in_use_as_well(made: SupplyWorld) -> None:
+def test_goods_without_serial_numbers_stay_in_use_as_well(made: SupplyHarness) -> None:
     part, ten = {"disposition": "partially_dispensed"}, quantities((lot(), 10, 0, ""))
     for _ in range(2):
         assert made.dispense("pharmacy", quantities=ten, **part) == OK
@@ -100,13 +100,13 @@ def test_goods_without_serial_numbers_stay_in_use_as_well(made: SupplyWorld) -> 
     assert made.dispense("pharmacy", quantities=ten) == OK
 
 
-def test_a_container_is_unpacked_before_a_patient_gets_a_part_of_it(made: SupplyWorld) -> None:
+def test_a_container_is_unpacked_before_a_patient_gets_a_part_of_it(made: SupplyHarness) -> None:
     assert made.pack("pharmacy", CASE, PACKS[0]) == OK
     part = made.dispense("pharmacy", CASE, disposition="partially_dispensed")
     assert part == Result("supply.not_empty", FIELD)
 
 
-def test_selling_and_deleting_are_ends_as_well(made: SupplyWorld) -> None:
+def test_selling_and_deleting_are_ends_as_well(made: SupplyHarness) -> None:
     sold = made.event("object", "DELETE", "retail_selling", [PACKS[0]], tag=TAG)
     assert made.capture("pharmacy", sold) == OK
     gone = made.event("object", "DELETE", "inspecting", [PACKS[1]])
@@ -120,7 +120,7 @@ def test_selling_and_deleting_are_ends_as_well(made: SupplyWorld) -> None:
     }
 
 
-def test_tablets_are_dispensed_by_number(made: SupplyWorld) -> None:
+def test_tablets_are_dispensed_by_number(made: SupplyHarness) -> None:
     seven = quantities((lot(), 7, 0, ""))
     assert made.dispense("pharmacy", quantities=seven) == OK
     assert made.dispense("pharmacy", quantities=seven) == Result(
@@ -128,7 +128,7 @@ def test_tablets_are_dispensed_by_number(made: SupplyWorld) -> None:
     )
 
 
-def test_a_container_ends_with_what_lies_in_it(made: SupplyWorld) -> None:
+def test_a_container_ends_with_what_lies_in_it(made: SupplyHarness) -> None:
     made.pack("pharmacy", CASE, *PACKS[:2])
     assert made.dispense("pharmacy", PACKS[0]) == Result("supply.packed", FIELD)
     assert made.observe("pharmacy", "decommissioning", CASE) == Result("supply.not_empty", FIELD)
@@ -139,7 +139,7 @@ def test_a_container_ends_with_what_lies_in_it(made: SupplyWorld) -> None:
     assert places(made) == {"pharmacy": 2, "pharmacy!destroyed": 2}
 
 
-def test_under_way_nothing_ends(made: SupplyWorld) -> None:
+def test_under_way_nothing_ends(made: SupplyHarness) -> None:
     made.ship("pharmacy", "maker", PACKS[0])
     assert made.dispense("pharmacy", PACKS[0]) == Result("supply.in_transit", FIELD)
     assert made.observe("maker", "destroying", PACKS[0]).code == "supply.in_transit"
@@ -155,7 +155,7 @@ def test_under_way_nothing_ends(made: SupplyWorld) -> None:
     ],
 )
 def test_what_is_held_goes_nowhere_but_back_or_to_its_end(
-    made: SupplyWorld, bit: int, code: str
+    made: SupplyHarness, bit: int, code: str
 ) -> None:
     made.hold(PACKS[0], bit)
     for step in ("dispensing", "retail_selling", "administering", "shipping"):
@@ -170,7 +170,7 @@ def test_what_is_held_goes_nowhere_but_back_or_to_its_end(
     assert made.observe("maker", "destroying", PACKS[1]) == OK
 
 
-def test_a_recall_of_a_lot_or_a_product_holds_all_of_it(made: SupplyWorld) -> None:
+def test_a_recall_of_a_lot_or_a_product_holds_all_of_it(made: SupplyHarness) -> None:
     made.recall(lot())
     assert made.dispense("pharmacy", PACKS[0]) == Result("supply.recalled", FIELD)
     assert made.dispense("pharmacy", quantities=quantities((lot(), 1, 0, ""))) == Result(
@@ -186,7 +186,7 @@ def test_a_recall_of_a_lot_or_a_product_holds_all_of_it(made: SupplyWorld) -> No
     assert made.ship("pharmacy", "maker", pack("other"), disposition="recalled") == OK
 
 
-def test_a_lot_expires_by_block_time(made: SupplyWorld) -> None:
+def test_a_lot_expires_by_block_time(made: SupplyHarness) -> None:
     assert made.dispense("pharmacy", PACKS[0]) == OK
     made.pass_time(600_000)
     assert made.dispense("pharmacy", PACKS[1]) == Result("supply.expired", FIELD)
@@ -194,7 +194,7 @@ def test_a_lot_expires_by_block_time(made: SupplyWorld) -> None:
     assert made.dispense("pharmacy", PACKS[1]).code == "supply.recalled"
 
 
-def test_a_container_does_not_go_on_with_something_held(made: SupplyWorld) -> None:
+def test_a_container_does_not_go_on_with_something_held(made: SupplyHarness) -> None:
     made.pack("pharmacy", CASE, *PACKS)
     made.hold(PACKS[0])
     assert made.ship("pharmacy", "maker", CASE) == Result("supply.held_inside", FIELD)
@@ -204,7 +204,7 @@ def test_a_container_does_not_go_on_with_something_held(made: SupplyWorld) -> No
     assert made.ship("pharmacy", "maker", CASE, disposition="returned") == OK
 
 
-def test_what_comes_out_of_a_held_container_is_held(made: SupplyWorld) -> None:
+def test_what_comes_out_of_a_held_container_is_held(made: SupplyHarness) -> None:
     made.pack("pharmacy", CASE, *PACKS, quantities=quantities((lot(), 5, 0, "")))
     made.hold(CASE)
     view = items.item(made.state, PACKS[0], made.timestamp_ms)

@@ -5,13 +5,13 @@ import pytest
 from chain.block import OK
 from ledger.schema.goods import history_key
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import SupplyWorld, pack
+from tests.ledger.supply.harness import SupplyHarness, pack
 
 ONE = pack("1")
 
 
 @pytest.mark.parametrize("events", [1, 16, 17, 33, 50])
-def test_all_events_of_a_thing_are_found(chain: SupplyWorld, events: int) -> None:
+def test_all_events_of_a_thing_are_found(chain: SupplyHarness, events: int) -> None:
     chain.commission("maker", ONE)
     for _ in range(events - 1):
         assert chain.observe("maker", "storing", ONE) == OK
@@ -33,7 +33,7 @@ def test_all_events_of_a_thing_are_found(chain: SupplyWorld, events: int) -> Non
             assert items.history(state, ONE, limit, before=edge) == below[:limit]
 
 
-def test_nobody_knows_of_what_was_never_there(chain: SupplyWorld) -> None:
+def test_nobody_knows_of_what_was_never_there(chain: SupplyHarness) -> None:
     assert items.history(chain.state, ONE, limit=9) == ()
     assert items.item(chain.state, ONE, chain.timestamp_ms) is None
     assert items.event(chain.state, 1) is None

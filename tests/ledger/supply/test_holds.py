@@ -4,18 +4,18 @@ from chain.block import OK
 from ledger.schema.goods import HELD_EXCURSION, HELD_SUSPECT
 from ledger.state import DecodedState
 from ledger.supply.custody import container_of
-from tests.ledger.supply.harness import SupplyWorld, pack
+from tests.ledger.supply.harness import SupplyHarness, pack
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 CASE, PALLET = "00/1", "00/2"
 
 
-def counted(chain: SupplyWorld) -> tuple[int, int]:
+def counted(chain: SupplyHarness) -> tuple[int, int]:
     state = DecodedState(chain.state)
     return container_of(state, CASE).held, container_of(state, PALLET).held
 
 
-def test_a_held_thing_counts_in_every_container_around_it(chain: SupplyWorld) -> None:
+def test_a_held_thing_counts_in_every_container_around_it(chain: SupplyHarness) -> None:
     chain.commission("maker", *PACKS)
     chain.hold(PACKS[0])
     assert chain.pack("maker", CASE, *PACKS[:3]) == OK
@@ -37,7 +37,7 @@ def test_a_held_thing_counts_in_every_container_around_it(chain: SupplyWorld) ->
     assert chain.stands(PACKS[0]).entry.holds != 0
 
 
-def test_what_a_container_had_is_held_outside_for_its_own_sake(chain: SupplyWorld) -> None:
+def test_what_a_container_had_is_held_outside_for_its_own_sake(chain: SupplyHarness) -> None:
     chain.commission("maker", *PACKS)
     chain.pack("maker", CASE, *PACKS)
     chain.hold(CASE)

@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from ledger.schema.supply_fields import ClassQuantities, ClassQuantity
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import TAG, SupplyWorld, lot
+from tests.ledger.supply.harness import TAG, SupplyHarness, lot
 from tests.support import campaign
 
 LOTS = (lot("L1"), lot("L2"))
@@ -36,7 +36,7 @@ class Amounts(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.chain = SupplyWorld()
+        self.chain = SupplyHarness()
         self.made: Pot = Counter()
         self.loose: dict[str, Pot] = {member: Counter() for member in MEMBERS}
         self.sent: dict[tuple[str, str], Pot] = {

@@ -13,7 +13,7 @@ from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState
 from ledger.supply.custody import custody_of
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import TAG, SupplyWorld, lot, pack
+from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack
 from tests.support import campaign
 
 PACKS = tuple(pack(str(number)) for number in range(6))
@@ -53,7 +53,7 @@ class Custody(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.chain = SupplyWorld()
+        self.chain = SupplyHarness()
         self.things: dict[str, Thing] = {}
         self.held: set[str] = set()
         self.events: list[Event] = []

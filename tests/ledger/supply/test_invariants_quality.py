@@ -17,7 +17,7 @@ from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
     COLD,
     TAG,
-    SupplyWorld,
+    SupplyHarness,
     lot,
     pack,
     reading,
@@ -79,7 +79,7 @@ class Quality(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.chain = SupplyWorld()
+        self.chain = SupplyHarness()
         self.count = 0
         self.things: dict[str, Thing] = {}
         self.lots: dict[str, dict[str, str]] = {lot(each, COLD): {} for each in LOTS}

@@ -18,7 +18,7 @@ from ledger.supply.queries.recalled import dispensings, progress_of
 from tests.ledger.harness import DictState, digest, person
 from tests.ledger.supply import brute_force
 from tests.ledger.supply.brute_force import Captured, Sheet
-from tests.ledger.supply.harness import GTIN, RIVALS, SupplyWorld, groups, lot, pack
+from tests.ledger.supply.harness import GTIN, RIVALS, SupplyHarness, groups, lot, pack
 from tests.ledger.supply.quality_harness import recall
 from tests.support import campaign
 
@@ -44,7 +44,7 @@ class Recalls(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.chain = SupplyWorld()
+        self.chain = SupplyHarness()
         self.events: list[Captured] = []
         self.open: dict[str, tuple[set[str], set[str]]] = {}
         """The scope of a recall, and the lots that it covered when it was opened."""

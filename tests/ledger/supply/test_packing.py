@@ -8,14 +8,14 @@ import pytest
 from chain.block import OK, Result
 from ledger.schema.supply_fields import Amount, ClassQuantities, EventKind
 from ledger.supply.queries import items as queries
-from tests.ledger.supply.harness import COLD, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import COLD, SupplyHarness, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 CASE, PALLET, OTHER = (f"00/09521141000000{number:04}" for number in range(3))
 
 
 @pytest.fixture
-def packed(chain: SupplyWorld) -> SupplyWorld:
+def packed(chain: SupplyHarness) -> SupplyHarness:
     """Four packs in a case on a pallet."""
     assert chain.commission("maker", *PACKS) == OK
     assert chain.pack("maker", CASE, *PACKS) == OK
@@ -23,7 +23,7 @@ def packed(chain: SupplyWorld) -> SupplyWorld:
     return chain
 
 
-def test_what_is_packed_is_touched_with_its_container_only(packed: SupplyWorld) -> None:
+def test_what_is_packed_is_touched_with_its_container_only(packed: SupplyHarness) -> None:
     field = "actions[0].items[0].names[0]"
     assert packed.ship("maker", "wholesaler", PACKS[0]) == Result("supply.packed", field)
     assert packed.pack("maker", OTHER, PACKS[0]).code == "supply.packed"
@@ -33,7 +33,7 @@ def test_what_is_packed_is_touched_with_its_container_only(packed: SupplyWorld) 
     assert packed.pack("maker", CASE, pack("9")).code == "supply.packed"
 
 
-def test_packing_knows_its_things_and_who_has_them(packed: SupplyWorld) -> None:
+def test_packing_knows_its_things_and_who_has_them(packed: SupplyHarness) -> None:
     packed.commission("rival", "urn:theirs")
     assert packed.pack("maker", OTHER, pack("nobody")).code == "supply.unknown_item"
     assert packed.pack("maker", pack("nobody"), "urn:theirs") == Result(
@@ -49,14 +49,14 @@ def test_packing_knows_its_things_and_who_has_them(packed: SupplyWorld) -> None:
     assert packed.pack("maker", "urn:gone", "urn:theirs").code == "supply.final"
 
 
-def test_no_cycle_can_be_packed(packed: SupplyWorld) -> None:
+def test_no_cycle_can_be_packed(packed: SupplyHarness) -> None:
     assert packed.pack("maker", CASE, PALLET).code == "supply.packed"
     assert packed.unpack("maker", PALLET, CASE) == OK
     assert packed.pack("maker", CASE, PALLET) == OK
     assert packed.pack("maker", PALLET, CASE).code == "supply.packed"
 
 
-def test_what_comes_out_must_be_in(packed: SupplyWorld) -> None:
+def test_what_comes_out_must_be_in(packed: SupplyHarness) -> None:
     assert packed.unpack("maker", PALLET, PACKS[0]).code == "supply.not_in_container"
     assert packed.unpack("maker", PALLET, CASE) == OK
     assert packed.unpack("maker", PALLET, CASE).code == "supply.not_in_container"
@@ -65,7 +65,7 @@ def test_what_comes_out_must_be_in(packed: SupplyWorld) -> None:
     assert packed.stands(PACKS[1]).containers == (CASE,)
 
 
-def test_only_the_custodian_unpacks_and_not_under_way(packed: SupplyWorld) -> None:
+def test_only_the_custodian_unpacks_and_not_under_way(packed: SupplyHarness) -> None:
     assert packed.unpack("rival", PALLET).code == "supply.not_custodian"
     packed.ship("maker", "wholesaler", PALLET)
     assert packed.unpack("maker", PALLET) == Result("supply.in_transit", "actions[0].parent")
@@ -74,7 +74,7 @@ def test_only_the_custodian_unpacks_and_not_under_way(packed: SupplyWorld) -> No
     assert packed.unpack("wholesaler", PALLET) == OK
 
 
-def test_emptying_at_once_writes_no_child_and_each_goes_on_alone(packed: SupplyWorld) -> None:
+def test_emptying_at_once_writes_no_child_and_each_goes_on_alone(packed: SupplyHarness) -> None:
     assert packed.unpack("maker", PALLET) == OK
     before = dict(packed.state.entries)
     assert packed.unpack("maker", CASE) == OK
@@ -93,14 +93,14 @@ def test_emptying_at_once_writes_no_child_and_each_goes_on_alone(packed: SupplyW
     assert packed.ship("maker", "pharmacy", PACKS[0]) == OK
 
 
-def test_a_refilled_container_is_not_that_of_before(packed: SupplyWorld) -> None:
+def test_a_refilled_container_is_not_that_of_before(packed: SupplyHarness) -> None:
     packed.unpack("maker", PALLET)
     packed.unpack("maker", CASE)
     packed.pack("maker", CASE, PACKS[0])
     assert packed.unpack("maker", CASE, PACKS[1]).code == "supply.not_in_container"
 
 
-def test_containers_nest_eight_deep(chain: SupplyWorld) -> None:
+def test_containers_nest_eight_deep(chain: SupplyHarness) -> None:
     chain.commission("maker", PACKS[0])
     names = [f"urn:level:{number}" for number in range(9)]
     inner = PACKS[0]
@@ -113,7 +113,7 @@ def test_containers_nest_eight_deep(chain: SupplyWorld) -> None:
     )
 
 
-def test_a_container_holds_so_many_lots_and_no_more(chain: SupplyWorld) -> None:
+def test_a_container_holds_so_many_lots_and_no_more(chain: SupplyHarness) -> None:
     items = [pack(f"{number:03}") for number in range(65)]
     for number, item in enumerate(items):
         assert chain.commission("maker", item, lot=f"L{number}") == OK
@@ -122,7 +122,7 @@ def test_a_container_holds_so_many_lots_and_no_more(chain: SupplyWorld) -> None:
     assert chain.pack("maker", CASE, items[64]).code == "supply.too_many_lots"
 
 
-def test_a_case_with_a_gtin_of_its_own_is_a_pack_and_a_container(chain: SupplyWorld) -> None:
+def test_a_case_with_a_gtin_of_its_own_is_a_pack_and_a_container(chain: SupplyHarness) -> None:
     case = pack("case", COLD)
     chain.commission("maker", *PACKS)
     chain.commission("maker", case)
@@ -135,7 +135,7 @@ def test_a_case_with_a_gtin_of_its_own_is_a_pack_and_a_container(chain: SupplyWo
     ]
 
 
-def test_amounts_go_in_and_out_of_containers(chain: SupplyWorld) -> None:
+def test_amounts_go_in_and_out_of_containers(chain: SupplyHarness) -> None:
     ten, four = (quantities((lot(), each, 0, "")) for each in (10, 4))
     chain.commission("maker", quantities=ten)
     assert chain.pack("maker", CASE, quantities=four) == OK
@@ -158,7 +158,7 @@ def test_amounts_go_in_and_out_of_containers(chain: SupplyWorld) -> None:
     ]
 
 
-def test_amounts_come_out_when_a_container_is_emptied_at_once(chain: SupplyWorld) -> None:
+def test_amounts_come_out_when_a_container_is_emptied_at_once(chain: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     chain.commission("maker", quantities=ten)
     chain.pack("maker", CASE, quantities=ten)
@@ -169,7 +169,7 @@ def test_amounts_come_out_when_a_container_is_emptied_at_once(chain: SupplyWorld
     assert chain.observe("maker", "storing", quantities=ten).code == "supply.not_enough"
 
 
-def test_an_aggregation_that_was_seen_is_as_it_says(packed: SupplyWorld) -> None:
+def test_an_aggregation_that_was_seen_is_as_it_says(packed: SupplyHarness) -> None:
     seen = packed.event("aggregation", "OBSERVE", "storing", PACKS, parent=CASE)
     assert packed.capture("maker", seen) == OK
     assert queries.history(packed.state, PACKS[0], limit=1) == (4,)
@@ -185,7 +185,7 @@ def test_an_aggregation_that_was_seen_is_as_it_says(packed: SupplyWorld) -> None
 
 @pytest.mark.parametrize("kind", ["aggregation", "transaction"])
 def test_amounts_beside_a_parent_are_in_it_and_not_loose(
-    chain: SupplyWorld, kind: EventKind
+    chain: SupplyHarness, kind: EventKind
 ) -> None:
     """An aggregation says what is on a pallet, also where the pallet is shipped or received."""
     ten = quantities((lot(), 10, 0, ""))

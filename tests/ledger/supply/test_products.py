@@ -11,7 +11,7 @@ from ledger.schema.goods import (
 )
 from ledger.supply.queries import items
 from tests.ledger.harness import digest
-from tests.ledger.supply.harness import COLD, GTIN, SupplyWorld
+from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 
 GLN = "9521141000018"
 NEW = "09521141099999"
@@ -21,7 +21,7 @@ def registration(gtin: str = NEW, seals: bytes | None = None) -> ProductRegister
     return ProductRegister(gtin, (2_000, 8_000), 60_000, None, True, None, seals)
 
 
-def test_a_location_belongs_to_one_organisation(chain: SupplyWorld) -> None:
+def test_a_location_belongs_to_one_organization(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)) == OK
     assert items.organization_at(chain.state, GLN) == "pharmacy"
     assert items.organization_at(chain.state, "0" * 13) is None
@@ -29,7 +29,7 @@ def test_a_location_belongs_to_one_organisation(chain: SupplyWorld) -> None:
         assert chain.submit(who, PartyRegister(GLN)) == Result("party.exists", "actions[0].gln")
 
 
-def test_administrators_and_services_register(chain: SupplyWorld) -> None:
+def test_administrators_and_services_register(chain: SupplyHarness) -> None:
     for who in ("maker-nurse", "maker-logger", "maker-auditor"):
         assert chain.submit(who, PartyRegister(GLN)) == Result(
             "party.not_registrar", "actions[0].gln"
@@ -37,7 +37,7 @@ def test_administrators_and_services_register(chain: SupplyWorld) -> None:
         assert chain.submit(who, registration()) == Result("party.not_registrar", "actions[0].gtin")
 
 
-def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyWorld) -> None:
+def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyHarness) -> None:
     assert chain.submit("wholesaler-admin", registration()) == Result(
         "product.not_manufacturer", "actions[0].gtin"
     )
@@ -55,7 +55,7 @@ def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyWorld) -> None:
     )
 
 
-def test_the_manufacturer_shares_a_products_key(chain: SupplyWorld) -> None:
+def test_the_manufacturer_shares_a_products_key(chain: SupplyHarness) -> None:
     share = ProductShare(COLD, "wholesaler", digest("sealed"))
     assert chain.submit("maker-service", share) == OK
     raw = chain.state.entries[product_share_key(COLD, organization_owner("wholesaler"))]

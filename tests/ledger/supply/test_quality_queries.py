@@ -2,13 +2,13 @@
 
 from ledger.supply.queries import quality as queries
 from ledger.supply.queries.inventory import lots_of, whereabouts
-from tests.ledger.supply.harness import GTIN, RIVALS, TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import GTIN, RIVALS, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import CASE, PRODUCT, doubt, quarantine, sold_to
 
 PACKS = tuple(pack(str(number)) for number in range(9))
 
 
-def spread(chain: SupplyWorld) -> None:
+def spread(chain: SupplyHarness) -> None:
     """Lot L1: two packs in the pharmacy, three dispensed, one administered, one on its way, two
     (in a case) with the maker. Lot L2: one with the wholesaler."""
     chain.commission("maker", *PACKS)
@@ -22,7 +22,7 @@ def spread(chain: SupplyWorld) -> None:
     sold_to(chain, "wholesaler", pack("b"))
 
 
-def test_amounts_without_serial_numbers_are_found_as_well(chain: SupplyWorld) -> None:
+def test_amounts_without_serial_numbers_are_found_as_well(chain: SupplyHarness) -> None:
     event = chain.event(
         "object", "ADD", "commissioning", quantities=quantities((lot("L9"), 25, -1, "KGM"))
     )
@@ -33,7 +33,7 @@ def test_amounts_without_serial_numbers_are_found_as_well(chain: SupplyWorld) ->
     assert (found.amount.mantissa, found.amount.exponent) == (25, -1)
 
 
-def test_a_scope_walks_each_lot_once_and_from_anywhere(chain: SupplyWorld) -> None:
+def test_a_scope_walks_each_lot_once_and_from_anywhere(chain: SupplyHarness) -> None:
     spread(chain)
     chain.commission("rival", pack("r", RIVALS), lot="R1")
     scope = (PRODUCT, lot("L1"), lot("R1", RIVALS))
@@ -48,7 +48,7 @@ def test_a_scope_walks_each_lot_once_and_from_anywhere(chain: SupplyWorld) -> No
     assert GTIN < RIVALS
 
 
-def test_lists_are_paged(chain: SupplyWorld) -> None:
+def test_lists_are_paged(chain: SupplyHarness) -> None:
     spread(chain)
     for number, subject in enumerate((PACKS[0], PACKS[1], lot("L1"))):
         who = "maker" if subject == lot("L1") else "pharmacy"

@@ -5,7 +5,7 @@ import pytest
 from chain.block import OK
 from ledger.schema.supply_fields import LotFacts
 from ledger.supply.queries import quality as queries
-from tests.ledger.supply.harness import RIVALS, TAG, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
@@ -18,7 +18,7 @@ from tests.ledger.supply.quality_harness import (
 ONE, TWO = pack("1"), pack("2")
 
 
-def in_pharmacy(chain: SupplyWorld) -> None:
+def in_pharmacy(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE, TWO)
     sold_to(chain, "pharmacy", ONE, TWO)
 
@@ -26,7 +26,7 @@ def in_pharmacy(chain: SupplyWorld) -> None:
 @pytest.mark.parametrize("sender", ["pharmacy-nurse", "pharmacy-service", "maker-admin"])
 @pytest.mark.parametrize("subject", [ONE, lot(), PRODUCT])
 def test_the_custodian_holds_items_and_the_maker_anything_it_made(
-    chain: SupplyWorld, sender: str, subject: str
+    chain: SupplyHarness, sender: str, subject: str
 ) -> None:
     in_pharmacy(chain)
     allowed = subject == ONE or sender == "maker-admin"
@@ -37,7 +37,7 @@ def test_the_custodian_holds_items_and_the_maker_anything_it_made(
 
 
 def test_what_is_held_is_neither_dispensed_nor_administered_but_may_go_back(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-nurse", quarantine(ONE))
@@ -58,19 +58,19 @@ def test_what_is_held_is_neither_dispensed_nor_administered_but_may_go_back(
         ("maker-admin", "01/00000000000000/10/L", "supply.unknown_product"),
     ],
 )
-def test_others_hold_nothing(chain: SupplyWorld, sender: str, subject: str, code: str) -> None:
+def test_others_hold_nothing(chain: SupplyHarness, sender: str, subject: str, code: str) -> None:
     in_pharmacy(chain)
     result = chain.submit(sender, quarantine(subject))
     assert (result.code, result.field) == (code, "actions[0].subject")
 
 
-def test_what_came_to_its_end_is_not_held(chain: SupplyWorld) -> None:
+def test_what_came_to_its_end_is_not_held(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.dispense("pharmacy", ONE)
     assert chain.submit("pharmacy-nurse", quarantine(ONE)).code == "supply.final"
 
 
-def test_everybody_has_a_quarantine_of_his_own(chain: SupplyWorld) -> None:
+def test_everybody_has_a_quarantine_of_his_own(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for sender in ("pharmacy-nurse", "maker-admin", "regulator-admin"):
         assert chain.submit(sender, quarantine(ONE)) == OK
@@ -89,7 +89,7 @@ def test_everybody_has_a_quarantine_of_his_own(chain: SupplyWorld) -> None:
 
 
 @pytest.mark.parametrize("subject", [ONE, lot(), PRODUCT])
-def test_a_machine_may_hold_and_a_person_lets_go(chain: SupplyWorld, subject: str) -> None:
+def test_a_machine_may_hold_and_a_person_lets_go(chain: SupplyHarness, subject: str) -> None:
     in_pharmacy(chain)
     chain.submit("maker-service", quarantine(subject))
     for sender in ("maker-service", "pharmacy-admin", "rival-admin", "maker-logger"):
@@ -99,7 +99,7 @@ def test_a_machine_may_hold_and_a_person_lets_go(chain: SupplyWorld, subject: st
     assert chain.dispense("pharmacy", ONE) == OK
 
 
-def test_a_regulator_lifts_anybodys(chain: SupplyWorld) -> None:
+def test_a_regulator_lifts_anybodys(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-nurse", quarantine(ONE))
     assert chain.submit("regulator-auditor", releasing(ONE, "pharmacy")) == OK
@@ -107,7 +107,7 @@ def test_a_regulator_lifts_anybodys(chain: SupplyWorld) -> None:
 
 
 @pytest.mark.parametrize("subject", [ONE, lot(), pack("unheard-of")])
-def test_what_is_not_held_cannot_be_released(chain: SupplyWorld, subject: str) -> None:
+def test_what_is_not_held_cannot_be_released(chain: SupplyHarness, subject: str) -> None:
     in_pharmacy(chain)
     result = chain.submit("pharmacy-admin", releasing(subject, "pharmacy"))
     assert result.code == "quarantine.unknown"
@@ -116,7 +116,7 @@ def test_what_is_not_held_cannot_be_released(chain: SupplyWorld, subject: str) -
 @pytest.mark.parametrize("sender", ["hospital-admin", "regulator-auditor"])
 @pytest.mark.parametrize("subject", [lot(), PRODUCT])
 def test_an_amount_that_an_event_holds_is_released(
-    chain: SupplyWorld, sender: str, subject: str
+    chain: SupplyHarness, sender: str, subject: str
 ) -> None:
     ten, one = (quantities((subject, count, 0, "")) for count in (10, 1))
     chain.commission("maker", quantities=ten)
@@ -131,7 +131,7 @@ def test_an_amount_that_an_event_holds_is_released(
     assert chain.dispense("hospital", quantities=ten) == OK
 
 
-def test_a_release_of_amounts_lifts_no_quarantine_of_others(chain: SupplyWorld) -> None:
+def test_a_release_of_amounts_lifts_no_quarantine_of_others(chain: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     chain.commission("maker", quantities=ten)
     chain.ship("maker", "hospital", quantities=ten)
@@ -143,13 +143,13 @@ def test_a_release_of_amounts_lifts_no_quarantine_of_others(chain: SupplyWorld) 
     assert chain.dispense("hospital", quantities=ten) == OK
 
 
-def test_a_lot_is_held_before_it_is_there(chain: SupplyWorld) -> None:
+def test_a_lot_is_held_before_it_is_there(chain: SupplyHarness) -> None:
     assert chain.submit("maker-admin", quarantine(lot())) == OK
     assert chain.commission("maker", ONE) == OK
     assert chain.ship("maker", "pharmacy", ONE).code == "supply.quarantined"
 
 
-def test_what_is_held_inside_holds_its_container(chain: SupplyWorld) -> None:
+def test_what_is_held_inside_holds_its_container(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE, TWO)
     chain.pack("maker", CASE, ONE, TWO)
     chain.pack("maker", PALLET, CASE)
@@ -167,7 +167,7 @@ def test_what_is_held_inside_holds_its_container(chain: SupplyWorld) -> None:
     [("wholesaler", "custodian"), ("maker", "manufacturer"), ("regulator", "regulator")],
 )
 def test_what_comes_out_of_a_held_container_is_let_go_by_the_same_right(
-    chain: SupplyWorld, held_by: str, right: str, bulk: bool
+    chain: SupplyHarness, held_by: str, right: str, bulk: bool
 ) -> None:
     chain.commission("maker", ONE, TWO)
     chain.pack("maker", CASE, ONE, TWO)
@@ -185,7 +185,7 @@ def test_what_comes_out_of_a_held_container_is_let_go_by_the_same_right(
     assert chain.ship("wholesaler", "pharmacy", TWO) == OK
 
 
-def test_a_container_of_several_makers_is_held_by_none_of_them(chain: SupplyWorld) -> None:
+def test_a_container_of_several_makers_is_held_by_none_of_them(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     chain.commission("rival", pack("1", RIVALS))
     sold_to(chain, "wholesaler", ONE)
@@ -196,7 +196,7 @@ def test_a_container_of_several_makers_is_held_by_none_of_them(chain: SupplyWorl
     assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.held_inside"
 
 
-def test_a_label_that_is_put_on_again_lifts_no_quarantine(chain: SupplyWorld) -> None:
+def test_a_label_that_is_put_on_again_lifts_no_quarantine(chain: SupplyHarness) -> None:
     chain.commission("wholesaler", CASE, lot=None)
     chain.commission("maker", ONE)
     assert chain.submit("wholesaler-nurse", quarantine(CASE)) == OK
@@ -210,7 +210,7 @@ def test_a_label_that_is_put_on_again_lifts_no_quarantine(chain: SupplyWorld) ->
     assert chain.ship("maker", "pharmacy", CASE) == OK
 
 
-def test_a_pack_that_is_commissioned_anew_is_still_in_quarantine(chain: SupplyWorld) -> None:
+def test_a_pack_that_is_commissioned_anew_is_still_in_quarantine(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE], lot=LotFacts("L1", None))
     assert chain.capture("maker", event) == OK
     assert chain.submit("regulator-admin", quarantine(ONE)) == OK

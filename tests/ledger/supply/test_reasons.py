@@ -1,7 +1,7 @@
 """Why something may not go on: every cause, where it stands, the worst first."""
 
 from ledger.supply.queries.reading import where_is
-from tests.ledger.supply.harness import SupplyWorld, lot, pack
+from tests.ledger.supply.harness import SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
@@ -17,13 +17,13 @@ from tests.ledger.supply.test_excursions import held_case
 ONE = pack("1")
 
 
-def why(chain: SupplyWorld, item: str) -> list[tuple[str, str, str | None]]:
+def why(chain: SupplyHarness, item: str) -> list[tuple[str, str, str | None]]:
     found = where_is(chain.state, item, chain.timestamp_ms)
     reasons = () if found is None else found.reasons
     return [(each.hold, each.subject, each.organization) for each in reasons]
 
 
-def test_every_cause_is_told_where_it_stands_the_worst_first(chain: SupplyWorld) -> None:
+def test_every_cause_is_told_where_it_stands_the_worst_first(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + 900_000_000
     chain.commission("maker", ONE, expires_ms=expires_ms)
     chain.pack("maker", CASE, ONE)
@@ -47,7 +47,7 @@ def test_every_cause_is_told_where_it_stands_the_worst_first(chain: SupplyWorld)
     assert {hold for hold, _, _ in why(chain, CASE)} == {"quarantined"}
 
 
-def test_what_came_from_a_held_case_is_held_itself(chain: SupplyWorld) -> None:
+def test_what_came_from_a_held_case_is_held_itself(chain: SupplyHarness) -> None:
     held_case(chain)
     assert why(chain, COLD_ONE) == [("excursion", CASE, "wholesaler")]
     chain.submit("wholesaler-nurse", quarantine(CASE))
@@ -58,5 +58,5 @@ def test_what_came_from_a_held_case_is_held_itself(chain: SupplyWorld) -> None:
     ]
 
 
-def test_of_what_nobody_knows_nothing_is_told(chain: SupplyWorld) -> None:
+def test_of_what_nobody_knows_nothing_is_told(chain: SupplyHarness) -> None:
     assert why(chain, pack("unheard-of")) == []

@@ -16,7 +16,7 @@ from tests.ledger.supply.harness import (
     COLD,
     RIVALS,
     TAG,
-    SupplyWorld,
+    SupplyHarness,
     groups,
     lot,
     pack,
@@ -29,14 +29,14 @@ BAG = "urn:example:bag:1"
 
 
 @pytest.fixture
-def made(chain: SupplyWorld) -> SupplyWorld:
+def made(chain: SupplyHarness) -> SupplyHarness:
     """Five kilograms of an ingredient, with the maker."""
     assert chain.commission("maker", quantities=quantities((API, 5, 0, "KGM"))) == OK
     return chain
 
 
 def mix(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
     *inputs: str,
     into: str = "",
     name: str = "L1",
@@ -56,12 +56,12 @@ def mix(
     return chain.capture(who, event)
 
 
-def lots(chain: SupplyWorld) -> set[str]:
+def lots(chain: SupplyHarness) -> set[str]:
     return {each for _, each in covered_lots(chain.state, RECALL)}
 
 
 def test_a_recall_reaches_the_patients_of_what_was_made_by_others_in_several_steps(
-    made: SupplyWorld,
+    made: SupplyHarness,
 ) -> None:
     """Ingredient, pack, pack of another maker, bag that a hospital mixed."""
     first, second = pack("1", COLD), pack("2", RIVALS)
@@ -77,7 +77,9 @@ def test_a_recall_reaches_the_patients_of_what_was_made_by_others_in_several_ste
     assert {API, lot(gtin=COLD), lot(gtin=RIVALS)} < lots(made)
 
 
-def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(made: SupplyWorld) -> None:
+def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(
+    made: SupplyHarness,
+) -> None:
     item, other = pack("1", COLD), pack("2", COLD)
     assert mix(made, into=item, kilograms=1) == OK
     assert made.commission("maker", other, lot="clean") == OK
@@ -91,7 +93,7 @@ def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(made: S
     assert (reason.subject, reason.source, reason.recall) == (lot(gtin=COLD), API, RECALL)
 
 
-def test_a_maker_may_recall_the_named_goods_alone(made: SupplyWorld) -> None:
+def test_a_maker_may_recall_the_named_goods_alone(made: SupplyHarness) -> None:
     item = pack("1", COLD)
     assert mix(made, into=item, kilograms=1) == OK
     assert made.submit("maker-admin", recall(API, outcomes=False)) == OK
@@ -99,7 +101,7 @@ def test_a_maker_may_recall_the_named_goods_alone(made: SupplyWorld) -> None:
     assert made.ship("maker", "pharmacy", item) == OK
 
 
-def test_a_recall_of_a_product_covers_what_any_of_its_lots_became(made: SupplyWorld) -> None:
+def test_a_recall_of_a_product_covers_what_any_of_its_lots_became(made: SupplyHarness) -> None:
     item, later = pack("1", COLD), pack("2", RIVALS)
     assert mix(made, into=item, kilograms=1) == OK
     assert made.submit("maker-admin", recall(PRODUCT)) == OK
@@ -109,7 +111,7 @@ def test_a_recall_of_a_product_covers_what_any_of_its_lots_became(made: SupplyWo
 
 
 def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
-    made: SupplyWorld, monkeypatch: pytest.MonkeyPatch
+    made: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recalls, "FOLLOWED_MAX", 3)
     names = [f"L{number}" for number in range(4)]
@@ -128,7 +130,7 @@ def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
     assert made.submit("maker-admin", action).code == "recall.exists"
 
 
-def test_lifting_a_recall_frees_everything_that_it_covered(made: SupplyWorld) -> None:
+def test_lifting_a_recall_frees_everything_that_it_covered(made: SupplyHarness) -> None:
     item = pack("1", COLD)
     assert mix(made, into=item, kilograms=1) == OK
     made.submit("maker-admin", recall(API))
@@ -138,7 +140,7 @@ def test_lifting_a_recall_frees_everything_that_it_covered(made: SupplyWorld) ->
     assert made.ship("maker", "pharmacy", item) == OK
 
 
-def test_a_transformation_that_was_an_error_leads_nowhere(made: SupplyWorld) -> None:
+def test_a_transformation_that_was_an_error_leads_nowhere(made: SupplyHarness) -> None:
     event = made.event(
         *("transformation", None, "commissioning"),
         quantities=quantities((API, 1, 0, "KGM")),
@@ -154,7 +156,7 @@ def test_a_transformation_that_was_an_error_leads_nowhere(made: SupplyWorld) -> 
 
 @pytest.mark.parametrize("inputs_first", [True, False])
 def test_a_transformation_may_be_described_by_several_events(
-    made: SupplyWorld, inputs_first: bool
+    made: SupplyHarness, inputs_first: bool
 ) -> None:
     """EPCIS 2.0, 7.4.6: events with one transformationID."""
     shared = {"transformation": digest("batch 7")}
@@ -168,7 +170,7 @@ def test_a_transformation_may_be_described_by_several_events(
     assert late == Result("supply.recalled", "actions[0].transformation")
 
 
-def test_a_list_of_what_was_made_ends_where_it_has_to(made: SupplyWorld) -> None:
+def test_a_list_of_what_was_made_ends_where_it_has_to(made: SupplyHarness) -> None:
     for name in "ABC":
         assert mix(made, into=pack(name, COLD), name=name, kilograms=1) == OK
     state = DecodedState(made.state)
@@ -180,7 +182,7 @@ def test_a_list_of_what_was_made_ends_where_it_has_to(made: SupplyWorld) -> None
     assert all_outcomes(state, lot("A", COLD), 9) == ([], False)
 
 
-def test_one_event_links_so_many_lots_at_most(chain: SupplyWorld) -> None:
+def test_one_event_links_so_many_lots_at_most(chain: SupplyHarness) -> None:
     """From 16 lots and their product to 16 others: more than `LINKS_MAX`."""
     assert 17 * 16 > LINKS_MAX > 17 * 15
     sources = [(lot(f"S{number}"), 1, 0, "KGM") for number in range(16)]
@@ -195,7 +197,7 @@ def test_one_event_links_so_many_lots_at_most(chain: SupplyWorld) -> None:
         assert chain.capture("maker", event).code == result
 
 
-def test_the_covered_goods_of_a_recall_are_read_from_any_position(made: SupplyWorld) -> None:
+def test_the_covered_goods_of_a_recall_are_read_from_any_position(made: SupplyHarness) -> None:
     assert mix(made, into=pack("1", COLD), kilograms=1) == OK
     made.submit("maker-admin", recall(API, lot("other")))
     found = list(recalled.covered(made.state, RECALL))

@@ -9,7 +9,7 @@ from ledger.schema.supply_fields import Amount, Totals
 from ledger.supply.quality.classes import RECALLS_OF_ONE_MAX
 from ledger.supply.queries import quality as queries
 from tests.ledger.harness import digest
-from tests.ledger.supply.harness import RIVALS, TAG, SupplyWorld, lot, pack
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
@@ -24,7 +24,7 @@ from tests.ledger.supply.quality_harness import (
 ONE, TWO, THREE = pack("1"), pack("2"), pack("3")
 
 
-def test_what_is_recalled_goes_nowhere_but_back_or_to_its_end(chain: SupplyWorld) -> None:
+def test_what_is_recalled_goes_nowhere_but_back_or_to_its_end(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE, TWO, THREE)
     sold_to(chain, "pharmacy", ONE, TWO, THREE)
     assert chain.submit("maker-admin", recall(lot(), note=digest("glass in it"))) == OK
@@ -35,7 +35,7 @@ def test_what_is_recalled_goes_nowhere_but_back_or_to_its_end(chain: SupplyWorld
     assert chain.observe("pharmacy", "destroying", TWO) == OK
 
 
-def test_a_recall_catches_what_is_under_way_and_what_is_packed(chain: SupplyWorld) -> None:
+def test_a_recall_catches_what_is_under_way_and_what_is_packed(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE, TWO)
     chain.pack("maker", CASE, TWO)
     chain.ship("maker", "pharmacy", ONE)
@@ -50,14 +50,14 @@ def test_a_recall_catches_what_is_under_way_and_what_is_packed(chain: SupplyWorl
 
 
 @pytest.mark.parametrize("scope", [lot(), PRODUCT])
-def test_a_recall_catches_what_is_commissioned_later(chain: SupplyWorld, scope: str) -> None:
+def test_a_recall_catches_what_is_commissioned_later(chain: SupplyHarness, scope: str) -> None:
     assert chain.submit("maker-admin", recall(scope)) == OK
     assert chain.commission("maker", ONE) == OK
     assert chain.ship("maker", "pharmacy", ONE).code == "supply.recalled"
 
 
 def test_a_lot_that_a_recall_named_first_takes_its_expiry_when_it_comes(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     chain.submit("maker-admin", recall(lot()))
     expires_ms = chain.timestamp_ms + 1_000_000
@@ -67,7 +67,7 @@ def test_a_lot_that_a_recall_named_first_takes_its_expiry_when_it_comes(
     assert chain.ship("maker", "pharmacy", ONE).code == "supply.expired"
 
 
-def test_other_lots_go_on(chain: SupplyWorld) -> None:
+def test_other_lots_go_on(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     chain.commission("maker", TWO, lot="L2")
     chain.submit("maker-admin", recall(lot()))
@@ -91,7 +91,7 @@ def test_other_lots_go_on(chain: SupplyWorld) -> None:
     ],
 )
 def test_whoever_did_not_make_all_of_it_recalls_nothing(
-    chain: SupplyWorld, sender: str, scope: tuple[str, ...], code: str, field: str
+    chain: SupplyHarness, sender: str, scope: tuple[str, ...], code: str, field: str
 ) -> None:
     chain.commission("maker", ONE)
     result = chain.submit(sender, recall(*scope))
@@ -100,19 +100,19 @@ def test_whoever_did_not_make_all_of_it_recalls_nothing(
     assert chain.ship("maker", "pharmacy", ONE) == OK
 
 
-def test_a_regulator_recalls_what_others_made(chain: SupplyWorld) -> None:
+def test_a_regulator_recalls_what_others_made(chain: SupplyHarness) -> None:
     scope = (lot(), lot(gtin=RIVALS))
     assert chain.submit("regulator-auditor", recall(*scope)) == OK
     assert chain.submit("maker-admin", closing()).code == "recall.not_permitted"
     assert chain.submit("regulator-admin", closing()) == OK
 
 
-def test_an_id_is_used_once(chain: SupplyWorld) -> None:
+def test_an_id_is_used_once(chain: SupplyHarness) -> None:
     chain.submit("maker-admin", recall(lot()))
     assert chain.submit("rival-admin", recall(lot(gtin=RIVALS))).code == "recall.exists"
 
 
-def test_a_closed_recall_keeps_what_it_caught_until_it_is_lifted(chain: SupplyWorld) -> None:
+def test_a_closed_recall_keeps_what_it_caught_until_it_is_lifted(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     chain.submit("maker-admin", recall(lot()))
     assert chain.submit("rival-admin", closing()).code == "recall.not_permitted"
@@ -131,7 +131,7 @@ def test_a_closed_recall_keeps_what_it_caught_until_it_is_lifted(chain: SupplyWo
     assert chain.submit("maker-admin", closing(lift=True)).code == "recall.closed"
 
 
-def test_lifting_one_of_two_recalls_leaves_the_other(chain: SupplyWorld) -> None:
+def test_lifting_one_of_two_recalls_leaves_the_other(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     chain.submit("maker-admin", recall(lot()))
     chain.submit("regulator-admin", recall(PRODUCT, lot(), name="other"))
@@ -141,8 +141,8 @@ def test_lifting_one_of_two_recalls_leaves_the_other(chain: SupplyWorld) -> None
     assert chain.ship("maker", "pharmacy", ONE) == OK
 
 
-def test_a_lot_is_under_so_many_recalls_at_most(chain: SupplyWorld) -> None:
-    """Of each organisation, so that none keeps others from recalling it."""
+def test_a_lot_is_under_so_many_recalls_at_most(chain: SupplyHarness) -> None:
+    """Of each organization, so that none keeps others from recalling it."""
     for number in range(RECALLS_OF_ONE_MAX):
         assert chain.submit("maker-admin", recall(lot(), name=str(number))) == OK
     assert chain.submit("maker-admin", recall(lot(), name="more")).code == "recall.too_many"
@@ -151,7 +151,7 @@ def test_a_lot_is_under_so_many_recalls_at_most(chain: SupplyWorld) -> None:
     assert chain.submit("maker-admin", recall(lot(), name="more")) == OK
 
 
-def test_any_organisation_acknowledges_and_corrects_itself(chain: SupplyWorld) -> None:
+def test_any_organization_acknowledges_and_corrects_itself(chain: SupplyHarness) -> None:
     chain.submit("maker-admin", recall(lot()))
     assert chain.submit("pharmacy-nurse", acknowledgement(5, 3, 1, 0)) == OK
     assert chain.submit("pharmacy-service", acknowledgement(5, 3, 3, 2)) == OK
@@ -164,7 +164,7 @@ def test_any_organisation_acknowledges_and_corrects_itself(chain: SupplyWorld) -
     assert set(said.values()) == {None}
 
 
-def test_nobody_acknowledges_what_is_closed_or_was_never_opened(chain: SupplyWorld) -> None:
+def test_nobody_acknowledges_what_is_closed_or_was_never_opened(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.unknown"
     assert chain.submit("maker-admin", closing()).code == "recall.unknown"
     chain.submit("maker-admin", recall(lot()))
@@ -173,7 +173,7 @@ def test_nobody_acknowledges_what_is_closed_or_was_never_opened(chain: SupplyWor
     assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.closed"
 
 
-def test_a_scope_is_in_order_and_distinct(chain: SupplyWorld) -> None:
+def test_a_scope_is_in_order_and_distinct(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     for scope in ((lot("L2"), lot("L1")), (lot(), lot())):
         crooked = replace(recall(lot()), scope=scope)
@@ -194,14 +194,14 @@ def test_a_scope_is_in_order_and_distinct(chain: SupplyWorld) -> None:
     ],
 )
 def test_how_much_is_held_has_one_encoding(
-    chain: SupplyWorld, totals: Totals, code: str, field: str
+    chain: SupplyHarness, totals: Totals, code: str, field: str
 ) -> None:
     with pytest.raises(InvalidMessage) as caught:
         chain.submit("pharmacy-nurse", replace(acknowledgement(), held=totals))
     assert (caught.value.code, caught.value.field) == (code, f"actions[0].{field}")
 
 
-def test_more_notified_than_resolved_makes_no_sense(chain: SupplyWorld) -> None:
+def test_more_notified_than_resolved_makes_no_sense(chain: SupplyHarness) -> None:
     with pytest.raises(InvalidMessage) as caught:
         chain.submit("pharmacy-nurse", acknowledgement(5, 5, 1, 2))
     assert caught.value.code == "recall.unclear_counts"

@@ -6,21 +6,21 @@ import pytest
 from chain.block import OK, Result
 from ledger.schema.policies import DAY_MS
 from ledger.supply.queries import items as queries
-from tests.ledger.supply.harness import SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
 FIELD = "actions[0].items[0].names[0]"
 
 
 @pytest.fixture
-def made(chain: SupplyWorld) -> SupplyWorld:
+def made(chain: SupplyHarness) -> SupplyHarness:
     """Four packs and ten tablets with their maker."""
     tablets = quantities((lot(), 10, 0, ""))
     assert chain.commission("maker", *PACKS, quantities=tablets) == OK
     return chain
 
 
-def held(chain: SupplyWorld) -> dict[str, tuple[int, int]]:
+def held(chain: SupplyHarness) -> dict[str, tuple[int, int]]:
     """Of the one lot: pieces and tablets by place."""
     places = queries.holders(chain.state, lot(), limit=99)
     return {
@@ -29,21 +29,21 @@ def held(chain: SupplyWorld) -> dict[str, tuple[int, int]]:
     }
 
 
-def test_only_the_custodian_ships(made: SupplyWorld) -> None:
+def test_only_the_custodian_ships(made: SupplyHarness) -> None:
     assert made.ship("wholesaler", "pharmacy", PACKS[0]) == Result("supply.not_custodian", FIELD)
     assert made.ship("maker", "wholesaler", *PACKS) == OK
     assert made.ship("maker", "pharmacy", PACKS[0]) == Result("supply.in_transit", FIELD)
     assert made.ship("wholesaler", "pharmacy", PACKS[0]).code == "supply.in_transit"
 
 
-def test_a_shipment_names_a_member(made: SupplyWorld) -> None:
+def test_a_shipment_names_a_member(made: SupplyHarness) -> None:
     assert made.ship("maker", None, PACKS[0]) == Result("supply.no_receiver", "actions[0].receiver")
     assert made.ship("maker", "nobody", PACKS[0]) == Result(
         "supply.unknown_receiver", "actions[0].receiver"
     )
 
 
-def test_only_the_named_receiver_receives_and_once(made: SupplyWorld) -> None:
+def test_only_the_named_receiver_receives_and_once(made: SupplyHarness) -> None:
     assert made.receive("wholesaler", PACKS[0]) == Result("supply.not_in_transit", FIELD)
     made.ship("maker", "wholesaler", PACKS[0])
     for other in ("pharmacy", "maker"):
@@ -53,7 +53,7 @@ def test_only_the_named_receiver_receives_and_once(made: SupplyWorld) -> None:
     assert made.stands(PACKS[0]).custodian == "wholesaler"
 
 
-def test_a_partial_receipt_leaves_the_rest_open(made: SupplyWorld) -> None:
+def test_a_partial_receipt_leaves_the_rest_open(made: SupplyHarness) -> None:
     made.ship("maker", "wholesaler", *PACKS, quantities=quantities((lot(), 10, 0, "")))
     assert made.receive("wholesaler", PACKS[0], quantities=quantities((lot(), 3, 0, ""))) == OK
     assert held(made) == {"maker>wholesaler": (3, 7), "wholesaler": (1, 3)}
@@ -70,7 +70,7 @@ def test_a_partial_receipt_leaves_the_rest_open(made: SupplyWorld) -> None:
     assert (closed.items, closed.open, closed.received, closed.void) == (0, (), (3, 4), False)
 
 
-def test_what_is_late_is_overdue_and_moves_nowhere(made: SupplyWorld) -> None:
+def test_what_is_late_is_overdue_and_moves_nowhere(made: SupplyHarness) -> None:
     made.ship("maker", "wholesaler", PACKS[0])
     due_ms = made.timestamp_ms + 7 * DAY_MS
     assert queries.overdue(made.state, due_ms, limit=9) == ()
@@ -82,7 +82,7 @@ def test_what_is_late_is_overdue_and_moves_nowhere(made: SupplyWorld) -> None:
     assert queries.overdue(made.state, due_ms + 1, limit=9) == ()
 
 
-def test_amounts_arrive_from_the_oldest_shipment_first(made: SupplyWorld) -> None:
+def test_amounts_arrive_from_the_oldest_shipment_first(made: SupplyHarness) -> None:
     for amount in (4, 6):
         made.ship("maker", "wholesaler", quantities=quantities((lot(), amount, 0, "")))
     assert made.receive("wholesaler", quantities=quantities((lot(), 5, 0, ""))) == OK
@@ -98,7 +98,7 @@ def test_amounts_arrive_from_the_oldest_shipment_first(made: SupplyWorld) -> Non
     )
 
 
-def test_amounts_are_of_lots_that_are_there(made: SupplyWorld) -> None:
+def test_amounts_are_of_lots_that_are_there(made: SupplyHarness) -> None:
     field = "actions[0].quantities[0]"
     for nothing in ("L9", "unknown"):
         assert made.ship("maker", "rival", quantities=quantities((lot(nothing), 1, 0, ""))) == (
@@ -109,7 +109,7 @@ def test_amounts_are_of_lots_that_are_there(made: SupplyWorld) -> None:
     )
 
 
-def test_a_sender_voids_what_nobody_received(made: SupplyWorld) -> None:
+def test_a_sender_voids_what_nobody_received(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     made.ship("maker", "wholesaler", *PACKS, quantities=ten)
     made.receive("wholesaler", PACKS[0])
@@ -130,7 +130,7 @@ def test_a_sender_voids_what_nobody_received(made: SupplyWorld) -> None:
     assert (shipment.void, shipment.open, shipment.received) == (True, (), (3,))
 
 
-def test_another_senders_loose_amounts_are_not_voided(made: SupplyWorld) -> None:
+def test_another_senders_loose_amounts_are_not_voided(made: SupplyHarness) -> None:
     five = quantities((lot(), 5, 0, ""))
     made.ship("maker", "wholesaler", quantities=five)
     made.receive("wholesaler", quantities=five)
@@ -140,7 +140,7 @@ def test_another_senders_loose_amounts_are_not_voided(made: SupplyWorld) -> None
     )
 
 
-def test_accepting_is_receiving_or_seeing(made: SupplyWorld) -> None:
+def test_accepting_is_receiving_or_seeing(made: SupplyHarness) -> None:
     five = quantities((lot(), 5, 0, ""))
     made.ship("maker", "wholesaler", PACKS[0], quantities=five)
     assert made.observe("pharmacy", "accepting", PACKS[0]).code == "supply.not_receiver"
@@ -152,7 +152,7 @@ def test_accepting_is_receiving_or_seeing(made: SupplyWorld) -> None:
     assert made.observe("wholesaler", "accepting", *PACKS[:2]).code == "supply.not_in_transit"
 
 
-def test_on_the_way_its_parties_carriers_and_regulators_see_it(made: SupplyWorld) -> None:
+def test_on_the_way_its_parties_carriers_and_regulators_see_it(made: SupplyHarness) -> None:
     assert made.observe("carrier", "departing", PACKS[0]) == OK
     assert made.observe("pharmacy", "departing", PACKS[0]).code == "supply.not_custodian"
     made.ship("maker", "wholesaler", PACKS[0])
@@ -164,13 +164,13 @@ def test_on_the_way_its_parties_carriers_and_regulators_see_it(made: SupplyWorld
     assert made.stands(PACKS[0]).shipment == 3
 
 
-def test_elsewhere_its_custodian_sees_it(made: SupplyWorld) -> None:
+def test_elsewhere_its_custodian_sees_it(made: SupplyHarness) -> None:
     assert made.observe("maker", "other", PACKS[0]) == OK
     for who in ("rival", "regulator", "carrier"):
         assert made.observe(who, "inspecting", PACKS[0]) == Result("supply.not_custodian", FIELD)
 
 
-def test_transactions_and_aggregations_ship_as_well(made: SupplyWorld) -> None:
+def test_transactions_and_aggregations_ship_as_well(made: SupplyHarness) -> None:
     made.pack("maker", "00/1", *PACKS[:2])
     shipped = made.event("aggregation", "OBSERVE", "shipping", PACKS[:2], parent="00/1")
     assert made.capture("maker", shipped).code == "supply.no_receiver"
@@ -188,13 +188,13 @@ def test_transactions_and_aggregations_ship_as_well(made: SupplyWorld) -> None:
     assert made.stands(PACKS[1]).custodian == "wholesaler"
 
 
-def test_one_may_ship_to_oneself(made: SupplyWorld) -> None:
+def test_one_may_ship_to_oneself(made: SupplyHarness) -> None:
     assert made.ship("maker", "maker", PACKS[0]) == OK
     assert made.receive("maker", PACKS[0]) == OK
     assert held(made) == {"maker": (4, 10)}
 
 
-def test_what_leaves_the_consortium_is_final(made: SupplyWorld) -> None:
+def test_what_leaves_the_consortium_is_final(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     made.pack("maker", "00/1", *PACKS[:2])
     assert made.ship("maker", None, "00/1", disposition="exported", quantities=ten) == OK
@@ -204,7 +204,7 @@ def test_what_leaves_the_consortium_is_final(made: SupplyWorld) -> None:
     assert made.ship("maker", "wholesaler", "00/1").code == "supply.final"
 
 
-def test_one_event_moves_so_many_lots_and_no_more(chain: SupplyWorld) -> None:
+def test_one_event_moves_so_many_lots_and_no_more(chain: SupplyHarness) -> None:
     items = [pack(f"{number:03}") for number in range(257)]
     for number, item in enumerate(items):
         assert chain.commission("maker", item, lot=f"L{number}") == OK

@@ -6,7 +6,7 @@ import pytest
 
 from ledger.schema.supply_fields import EventAction, EventKind
 from ledger.supply.events.steps import TABLE, Effect, rule_of
-from tests.ledger.supply.harness import SupplyWorld
+from tests.ledger.supply.harness import SupplyHarness
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ from tests.ledger.supply.harness import SupplyWorld
     ],
 )
 def test_an_event_does_what_its_row_says(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
     kind: EventKind,
     action: EventAction | None,
     step: str,
@@ -51,7 +51,7 @@ def test_an_event_does_what_its_row_says(
 
 
 @pytest.mark.parametrize("step", ["administering", "dispensing", "retail_selling"])
-def test_a_pack_of_which_a_part_was_given_stays_in_use(chain: SupplyWorld, step: str) -> None:
+def test_a_pack_of_which_a_part_was_given_stays_in_use(chain: SupplyHarness, step: str) -> None:
     for part in (
         chain.event("object", "OBSERVE", step, disposition="partially_dispensed"),
         chain.event("object", "OBSERVE", step, conditions=("partially_dispensed",)),

@@ -4,13 +4,13 @@ from chain.block import OK
 from ledger.schema.goods import HELD_SUSPECT
 from ledger.schema.policies import DAY_MS
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import GTIN, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(6))
 CASE = "00/1"
 
 
-def test_an_item_says_where_it_is_and_why_it_may_not_go_on(chain: SupplyWorld) -> None:
+def test_an_item_says_where_it_is_and_why_it_may_not_go_on(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + DAY_MS
     chain.commission("maker", *PACKS, expires_ms=expires_ms)
     chain.pack("maker", CASE, *PACKS)
@@ -32,7 +32,7 @@ def test_an_item_says_where_it_is_and_why_it_may_not_go_on(chain: SupplyWorld) -
     assert view.custody.status == "active"
 
 
-def test_the_holders_of_a_lot_come_in_parts(chain: SupplyWorld) -> None:
+def test_the_holders_of_a_lot_come_in_parts(chain: SupplyHarness) -> None:
     chain.commission("maker", *PACKS, quantities=quantities((lot(), 9, 0, "")))
     chain.commission("maker", pack("other"), lot="L10")
     chain.ship("maker", "pharmacy", *PACKS[:4], quantities=quantities((lot(), 2, 0, "")))
@@ -52,7 +52,7 @@ def test_the_holders_of_a_lot_come_in_parts(chain: SupplyWorld) -> None:
     assert items.holders(chain.state, f"01/{GTIN}", limit=9) == ()
 
 
-def test_shipments_come_by_number_and_by_urgency(chain: SupplyWorld) -> None:
+def test_shipments_come_by_number_and_by_urgency(chain: SupplyHarness) -> None:
     chain.commission("maker", *PACKS)
     for item, receiver in zip(PACKS, ("pharmacy", "rival", "pharmacy"), strict=False):
         assert chain.ship("maker", receiver, item) == OK
@@ -71,7 +71,7 @@ def test_shipments_come_by_number_and_by_urgency(chain: SupplyWorld) -> None:
     assert items.overdue(chain.state, late[2][1].due_ms, limit=9) == late[:2]
 
 
-def test_lots_come_in_the_order_in_which_they_expire(chain: SupplyWorld) -> None:
+def test_lots_come_in_the_order_in_which_they_expire(chain: SupplyHarness) -> None:
     day = chain.timestamp_ms + DAY_MS
     for serial, (name, days) in enumerate((("C", 1), ("A", 3), ("B", 2))):
         chain.commission("maker", pack(str(serial)), lot=name, expires_ms=day + days)

@@ -6,7 +6,7 @@ from chain.block import OK, Result
 from ledger.schema.supply_fields import ClassQuantities, LotFacts, Verdict
 from ledger.supply.queries import quality as queries
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import RIVALS, SupplyWorld, lot, pack, quantities
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
@@ -21,7 +21,7 @@ ONE, TWO, FALSE = pack("1"), pack("2"), pack("never-made")
 REPORT, QUESTION = person("report"), person("question")
 
 
-def in_pharmacy(chain: SupplyWorld) -> None:
+def in_pharmacy(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE, TWO)
     sold_to(chain, "pharmacy", ONE, TWO)
 
@@ -37,7 +37,7 @@ def in_pharmacy(chain: SupplyWorld) -> None:
     ],
 )
 def test_anybody_reports_and_only_those_concerned_hold(
-    chain: SupplyWorld, sender: str, holds: bool
+    chain: SupplyHarness, sender: str, holds: bool
 ) -> None:
     in_pharmacy(chain)
     assert chain.submit(sender, doubt(ONE)) == OK
@@ -47,27 +47,27 @@ def test_anybody_reports_and_only_those_concerned_hold(
     assert chain.dispense("pharmacy", ONE).code == ("supply.suspect" if holds else "ok")
 
 
-def test_what_the_ledger_never_saw_is_reported_too(chain: SupplyWorld) -> None:
+def test_what_the_ledger_never_saw_is_reported_too(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-nurse", doubt(FALSE)) == OK
     assert queries.suspect(chain.state, REPORT) is not None
     assert chain.commission("maker", FALSE) == OK
     assert chain.ship("maker", "pharmacy", FALSE) == OK
 
 
-def test_what_came_to_its_end_is_reported_and_stays_as_it_is(chain: SupplyWorld) -> None:
+def test_what_came_to_its_end_is_reported_and_stays_as_it_is(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.dispense("pharmacy", ONE)
     assert chain.submit("pharmacy-nurse", doubt(ONE)) == OK
     assert chain.stands(ONE).status == "dispensed"
 
 
-def test_devices_report_nothing_and_an_id_is_used_once(chain: SupplyWorld) -> None:
+def test_devices_report_nothing_and_an_id_is_used_once(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-logger", doubt(ONE)).code == "suspect.not_permitted"
     chain.submit("pharmacy-nurse", doubt(ONE))
     assert chain.submit("hospital-nurse", doubt(TWO)).code == "suspect.exists"
 
 
-def test_the_makers_quality_unit_ends_all_suspicion_of_an_item(chain: SupplyWorld) -> None:
+def test_the_makers_quality_unit_ends_all_suspicion_of_an_item(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for number, sender in enumerate(("pharmacy-nurse", "hospital-nurse", "regulator-admin")):
         chain.submit(sender, doubt(ONE, str(number)))
@@ -79,7 +79,7 @@ def test_the_makers_quality_unit_ends_all_suspicion_of_an_item(chain: SupplyWorl
     assert chain.dispense("pharmacy", TWO).code == "supply.suspect"
 
 
-def test_who_doubts_again_in_the_same_block_holds_again(chain: SupplyWorld) -> None:
+def test_who_doubts_again_in_the_same_block_holds_again(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-nurse", doubt(ONE), question(ONE))
     chain.commit(
@@ -94,7 +94,7 @@ def test_who_doubts_again_in_the_same_block_holds_again(chain: SupplyWorld) -> N
     assert chain.dispense("pharmacy", ONE).code == "supply.suspect"
 
 
-def test_a_machine_answers_but_clears_nothing(chain: SupplyWorld) -> None:
+def test_a_machine_answers_but_clears_nothing(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("hospital-nurse", question(ONE, "first"))
     assert chain.submit("maker-service", answer("genuine", "first")) == OK
@@ -122,7 +122,7 @@ def test_a_machine_answers_but_clears_nothing(chain: SupplyWorld) -> None:
         ("counterfeit", "supply.suspect"),
     ],
 )
-def test_a_verdict_takes_effect(chain: SupplyWorld, verdict: Verdict, code: str) -> None:
+def test_a_verdict_takes_effect(chain: SupplyHarness, verdict: Verdict, code: str) -> None:
     in_pharmacy(chain)
     chain.submit("hospital-nurse", question(ONE, lot=LotFacts("L1", None)))
     assert chain.submit("maker-admin", answer(verdict)) == OK
@@ -133,7 +133,7 @@ def test_a_verdict_takes_effect(chain: SupplyWorld, verdict: Verdict, code: str)
     assert chain.dispense("pharmacy", ONE).code == code
 
 
-def test_a_false_pack_is_condemned_without_being_there(chain: SupplyWorld) -> None:
+def test_a_false_pack_is_condemned_without_being_there(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-nurse", question(FALSE)) == OK
     assert chain.submit("maker-service", answer("counterfeit")) == OK
     (report,) = queries.suspects(chain.state, 10)
@@ -142,7 +142,7 @@ def test_a_false_pack_is_condemned_without_being_there(chain: SupplyWorld) -> No
 
 
 def test_questions_wait_for_their_manufacturer_until_they_are_answered(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-service", question(ONE, "a"))
@@ -166,7 +166,9 @@ def test_questions_wait_for_their_manufacturer_until_they_are_answered(
         ("maker-service", "ok"),
     ],
 )
-def test_only_the_manufacturer_answers_and_once(chain: SupplyWorld, sender: str, code: str) -> None:
+def test_only_the_manufacturer_answers_and_once(
+    chain: SupplyHarness, sender: str, code: str
+) -> None:
     assert chain.submit("maker-admin", answer("genuine")).code == "verification.unknown"
     chain.submit("pharmacy-nurse", question(ONE))
     assert chain.submit(sender, answer("unknown")).code == code
@@ -174,7 +176,7 @@ def test_only_the_manufacturer_answers_and_once(chain: SupplyWorld, sender: str,
         assert chain.submit("maker-admin", answer("genuine")).code == "verification.answered"
 
 
-def test_a_question_is_about_one_thing_of_one_known_make(chain: SupplyWorld) -> None:
+def test_a_question_is_about_one_thing_of_one_known_make(chain: SupplyHarness) -> None:
     chain.submit("pharmacy-nurse", question(ONE))
     refused = {
         "verification.exists": question(ONE),
@@ -189,7 +191,7 @@ def test_a_question_is_about_one_thing_of_one_known_make(chain: SupplyWorld) -> 
     )
 
 
-def test_packs_with_serial_numbers_are_named_by_them(chain: SupplyWorld) -> None:
+def test_packs_with_serial_numbers_are_named_by_them(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for many in (lot(), PRODUCT):
         for action in (question(many), doubt(many)):
@@ -209,7 +211,7 @@ def test_packs_with_serial_numbers_are_named_by_them(chain: SupplyWorld) -> None
     ],
 )
 def test_goods_without_serial_numbers_are_reported_by_lot(
-    chain: SupplyWorld, subject: str, sender: str, at_hospital: str, at_pharmacy: str
+    chain: SupplyHarness, subject: str, sender: str, at_hospital: str, at_pharmacy: str
 ) -> None:
     one = amounts_at_two_sites(chain, subject)
     assert chain.submit(sender, doubt(subject)) == OK
@@ -227,7 +229,7 @@ def test_goods_without_serial_numbers_are_reported_by_lot(
 
 
 @pytest.mark.parametrize("subject", [lot(), PRODUCT])
-def test_a_verdict_on_a_lot_holds_all_of_it(chain: SupplyWorld, subject: str) -> None:
+def test_a_verdict_on_a_lot_holds_all_of_it(chain: SupplyHarness, subject: str) -> None:
     one = amounts_at_two_sites(chain, subject)
     assert chain.submit("hospital-nurse", question(subject)) == OK
     assert chain.submit("maker-service", answer("counterfeit")) == OK
@@ -235,7 +237,7 @@ def test_a_verdict_on_a_lot_holds_all_of_it(chain: SupplyWorld, subject: str) ->
         assert chain.dispense(site, quantities=one).code == "supply.suspect"
 
 
-def amounts_at_two_sites(chain: SupplyWorld, subject: str) -> ClassQuantities:
+def amounts_at_two_sites(chain: SupplyHarness, subject: str) -> ClassQuantities:
     """Five of a lot are at the hospital, and five at the pharmacy. Returns one of it."""
     ten, five, one = (quantities((subject, count, 0, "")) for count in (10, 5, 1))
     assert chain.commission("maker", quantities=ten) == OK
@@ -246,7 +248,7 @@ def amounts_at_two_sites(chain: SupplyWorld, subject: str) -> ClassQuantities:
 
 
 def test_a_container_is_cleared_only_while_all_in_it_is_still_its_makers(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     chain.commission("maker", ONE)
     chain.pack("maker", CASE, ONE)

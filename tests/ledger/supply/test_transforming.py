@@ -8,7 +8,7 @@ from ledger.supply.queries import items as queries
 from tests.ledger.supply.harness import (
     COLD,
     RIVALS,
-    SupplyWorld,
+    SupplyHarness,
     groups,
     lot,
     pack,
@@ -20,13 +20,13 @@ MADE = pack("made", COLD)
 
 
 @pytest.fixture
-def made(chain: SupplyWorld) -> SupplyWorld:
+def made(chain: SupplyHarness) -> SupplyHarness:
     assert chain.commission("maker", *PACKS, quantities=quantities((lot(), 5, 0, "KGM"))) == OK
     return chain
 
 
 def mix(
-    chain: SupplyWorld, *items: str, who: str = "maker", into: str = MADE, **fields: object
+    chain: SupplyHarness, *items: str, who: str = "maker", into: str = MADE, **fields: object
 ) -> Result:
     event = chain.event(
         "transformation", None, "commissioning", items, outputs=groups([into]), **fields
@@ -34,7 +34,7 @@ def mix(
     return chain.capture(who, event)
 
 
-def test_inputs_are_consumed_and_outputs_come_to_be(made: SupplyWorld) -> None:
+def test_inputs_are_consumed_and_outputs_come_to_be(made: SupplyHarness) -> None:
     out = quantities((lot(gtin=COLD), 3, 0, "LTR"))
     used = quantities((lot(), 25, -1, "KGM"))
     facts = LotFacts("L1", None)
@@ -50,7 +50,7 @@ def test_inputs_are_consumed_and_outputs_come_to_be(made: SupplyWorld) -> None:
     assert mix(made, PACKS[0], into=pack("2", COLD)).code == "supply.final"
 
 
-def test_inputs_must_be_there_in_full(made: SupplyWorld) -> None:
+def test_inputs_must_be_there_in_full(made: SupplyHarness) -> None:
     six = quantities((lot(), 6, 0, "KGM"))
     assert mix(made, quantities=six) == Result(
         "supply.not_enough", "actions[0].quantities[0].amount"
@@ -60,7 +60,7 @@ def test_inputs_must_be_there_in_full(made: SupplyWorld) -> None:
     assert mix(made, PACKS[0], who="rival", into=pack("1", RIVALS)).code == "supply.not_custodian"
 
 
-def test_outputs_are_their_makers(made: SupplyWorld) -> None:
+def test_outputs_are_their_makers(made: SupplyHarness) -> None:
     assert mix(made, PACKS[0], into=pack("1", RIVALS)) == Result(
         "supply.not_manufacturer", "actions[0].outputs[0].names[0]"
     )
@@ -71,7 +71,7 @@ def test_outputs_are_their_makers(made: SupplyWorld) -> None:
     assert mix(made, PACKS[0], into=PACKS[1]).code == "supply.already_commissioned"
 
 
-def test_what_is_recalled_is_not_made_into_something_else(made: SupplyWorld) -> None:
+def test_what_is_recalled_is_not_made_into_something_else(made: SupplyHarness) -> None:
     made.hold(PACKS[0])
     assert mix(made, PACKS[0]).code == "supply.quarantined"
     made.recall(lot())

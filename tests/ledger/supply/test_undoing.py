@@ -13,7 +13,7 @@ from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
     COLD,
     TAG,
-    SupplyWorld,
+    SupplyHarness,
     groups,
     lot,
     pack,
@@ -25,7 +25,7 @@ CASE = "00/095211410000000010"
 FIVE = quantities((lot(), 5, 0, ""))
 
 
-def held(chain: SupplyWorld) -> dict[str, tuple[int, int]]:
+def held(chain: SupplyHarness) -> dict[str, tuple[int, int]]:
     places = items.holders(chain.state, lot(), limit=99)
     return {
         place: (each.pieces, 0 if each.amount is None else each.amount.mantissa)
@@ -34,12 +34,12 @@ def held(chain: SupplyWorld) -> dict[str, tuple[int, int]]:
 
 
 @pytest.fixture
-def made(chain: SupplyWorld) -> SupplyWorld:
+def made(chain: SupplyHarness) -> SupplyHarness:
     assert chain.commission("maker", *PACKS, quantities=quantities((lot(), 10, 0, ""))) == OK
     return chain
 
 
-def test_a_shipment_that_was_an_error_is_void(made: SupplyWorld) -> None:
+def test_a_shipment_that_was_an_error_is_void(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "shipping", PACKS, receiver="rival", quantities=FIVE)
     assert made.capture("maker", event) == OK
     assert made.declare("maker", event) == OK
@@ -61,7 +61,7 @@ def test_a_shipment_that_was_an_error_is_void(made: SupplyWorld) -> None:
     assert made.ship("maker", "wholesaler", *PACKS, quantities=FIVE) == OK
 
 
-def test_what_was_received_is_no_longer_its_senders_to_take_back(made: SupplyWorld) -> None:
+def test_what_was_received_is_no_longer_its_senders_to_take_back(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "shipping", PACKS, receiver="rival", quantities=FIVE)
     made.capture("maker", event)
     made.receive("rival", quantities=FIVE)
@@ -70,7 +70,7 @@ def test_what_was_received_is_no_longer_its_senders_to_take_back(made: SupplyWor
     assert made.declare("maker", event).code == "supply.not_undoable"
 
 
-def test_a_receipt_that_was_an_error_is_under_way_again(made: SupplyWorld) -> None:
+def test_a_receipt_that_was_an_error_is_under_way_again(made: SupplyHarness) -> None:
     made.ship("maker", "rival", *PACKS, quantities=FIVE)
     event = made.event("object", "OBSERVE", "receiving", PACKS[:3], quantities=FIVE)
     made.capture("rival", event)
@@ -83,7 +83,7 @@ def test_a_receipt_that_was_an_error_is_under_way_again(made: SupplyWorld) -> No
 
 
 def test_a_shipment_whose_receipt_was_an_error_is_its_senders_to_take_back(
-    made: SupplyWorld,
+    made: SupplyHarness,
 ) -> None:
     shipped = made.event("object", "OBSERVE", "shipping", PACKS, receiver="rival", quantities=FIVE)
     received = made.event("object", "OBSERVE", "receiving", PACKS, quantities=FIVE)
@@ -98,7 +98,7 @@ def test_a_shipment_whose_receipt_was_an_error_is_its_senders_to_take_back(
 
 
 def test_a_receipt_that_a_shipment_no_longer_names_still_stands_in_the_way(
-    made: SupplyWorld,
+    made: SupplyHarness,
 ) -> None:
     a_tenth = quantities((lot(), 1, -1, ""))
     shipped = made.event("object", "OBSERVE", "shipping", receiver="rival", quantities=FIVE)
@@ -117,7 +117,9 @@ def test_a_receipt_that_a_shipment_no_longer_names_still_stands_in_the_way(
     assert made.declare("maker", shipped) == OK
 
 
-def test_a_label_that_somebody_else_put_on_by_error_does_not_come_back(chain: SupplyWorld) -> None:
+def test_a_label_that_somebody_else_put_on_by_error_does_not_come_back(
+    chain: SupplyHarness,
+) -> None:
     assert chain.commission("maker", "urn:tote", lot=None) == OK
     taken_off = chain.event("object", "OBSERVE", "decommissioning", ["urn:tote"])
     put_on = chain.event("object", "ADD", "commissioning", ["urn:tote"])
@@ -128,7 +130,7 @@ def test_a_label_that_somebody_else_put_on_by_error_does_not_come_back(chain: Su
     assert chain.commission("maker", "urn:tote", lot=None) == OK
 
 
-def test_a_receipt_of_two_shipments_is_not_taken_apart(made: SupplyWorld) -> None:
+def test_a_receipt_of_two_shipments_is_not_taken_apart(made: SupplyHarness) -> None:
     made.ship("maker", "rival", PACKS[0])
     made.ship("maker", "rival", PACKS[1])
     event = made.event("object", "OBSERVE", "receiving", PACKS[:2])
@@ -136,7 +138,7 @@ def test_a_receipt_of_two_shipments_is_not_taken_apart(made: SupplyWorld) -> Non
     assert made.declare("rival", event) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_dispense_is_undone_by_its_site_within_the_policys_days(made: SupplyWorld) -> None:
+def test_a_dispense_is_undone_by_its_site_within_the_policys_days(made: SupplyHarness) -> None:
     made.ship("maker", "hospital", *PACKS, quantities=FIVE)
     made.receive("hospital", *PACKS, quantities=FIVE)
     event = made.event("object", "OBSERVE", "dispensing", PACKS[:2], tag=TAG, quantities=FIVE)
@@ -157,7 +159,7 @@ def test_a_dispense_is_undone_by_its_site_within_the_policys_days(made: SupplyWo
     assert made.stands(PACKS[2]).status == "dispensed"
 
 
-def test_what_was_administered_goes_back_to_what_it_was(made: SupplyWorld) -> None:
+def test_what_was_administered_goes_back_to_what_it_was(made: SupplyHarness) -> None:
     made.ship("maker", "hospital", *PACKS)
     made.receive("hospital", *PACKS)
     made.dispense("hospital", *PACKS[:2])
@@ -170,7 +172,7 @@ def test_what_was_administered_goes_back_to_what_it_was(made: SupplyWorld) -> No
     assert made.declare("hospital", mixed) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_declaration_says_what_its_event_said(made: SupplyWorld) -> None:
+def test_a_declaration_says_what_its_event_said(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "destroying", PACKS[:2])
     made.capture("maker", event)
     other = replace(event, items=groups(PACKS[:1]))
@@ -185,7 +187,7 @@ def test_a_declaration_says_what_its_event_said(made: SupplyWorld) -> None:
     assert made.capture("maker", event).code == "supply.event_exists"
 
 
-def test_what_came_after_stands_in_the_way_until_it_is_taken_back(made: SupplyWorld) -> None:
+def test_what_came_after_stands_in_the_way_until_it_is_taken_back(made: SupplyHarness) -> None:
     packing = made.event("aggregation", "ADD", "packing", PACKS, parent=CASE)
     made.capture("maker", packing)
     shipping = made.event("object", "OBSERVE", "shipping", [CASE], receiver="rival")
@@ -197,7 +199,7 @@ def test_what_came_after_stands_in_the_way_until_it_is_taken_back(made: SupplyWo
     assert made.ship("maker", "rival", *PACKS) == OK
 
 
-def test_unpacking_by_name_is_undone_and_emptying_is_not(made: SupplyWorld) -> None:
+def test_unpacking_by_name_is_undone_and_emptying_is_not(made: SupplyHarness) -> None:
     made.pack("maker", CASE, *PACKS, quantities=FIVE)
     named = made.event("aggregation", "DELETE", "x", PACKS[:2], parent=CASE, quantities=FIVE)
     made.capture("maker", named)
@@ -211,14 +213,14 @@ def test_unpacking_by_name_is_undone_and_emptying_is_not(made: SupplyWorld) -> N
     assert made.declare("maker", emptied) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_voided_shipment_is_shipped_anew(made: SupplyWorld) -> None:
+def test_a_voided_shipment_is_shipped_anew(made: SupplyHarness) -> None:
     made.ship("maker", "rival", *PACKS)
     event = made.event("object", "OBSERVE", "void_shipping", PACKS)
     made.capture("maker", event)
     assert made.declare("maker", event) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyWorld) -> None:
+def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + DAY_MS
     event = chain.event(
         "object",
@@ -243,7 +245,7 @@ def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyWorld) -> N
     assert chain.commission("maker", PACKS[0]).code == "supply.already_commissioned"
 
 
-def test_amounts_that_have_gone_on_are_not_uncommissioned(chain: SupplyWorld) -> None:
+def test_amounts_that_have_gone_on_are_not_uncommissioned(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", quantities=FIVE)
     chain.capture("maker", event)
     chain.ship("maker", "rival", quantities=quantities((lot(), 1, 0, "")))
@@ -252,7 +254,7 @@ def test_amounts_that_have_gone_on_are_not_uncommissioned(chain: SupplyWorld) ->
     )
 
 
-def test_a_transformation_is_undone_on_both_sides(made: SupplyWorld) -> None:
+def test_a_transformation_is_undone_on_both_sides(made: SupplyHarness) -> None:
     event = made.event(
         "transformation",
         None,
@@ -269,7 +271,7 @@ def test_a_transformation_is_undone_on_both_sides(made: SupplyWorld) -> None:
     assert items.holders(made.state, lot(gtin=COLD), limit=9) == ()
 
 
-def test_an_export_is_undone(made: SupplyWorld) -> None:
+def test_an_export_is_undone(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "shipping", PACKS, disposition="exported")
     made.capture("maker", event)
     assert made.declare("maker", event) == OK
@@ -277,7 +279,7 @@ def test_an_export_is_undone(made: SupplyWorld) -> None:
     assert made.ship("maker", "rival", *PACKS) == OK
 
 
-def test_what_was_seen_or_only_said_is_marked(made: SupplyWorld) -> None:
+def test_what_was_seen_or_only_said_is_marked(made: SupplyHarness) -> None:
     seen = made.event("object", "OBSERVE", "storing", PACKS, quantities=FIVE)
     said = made.event("object", "OBSERVE", "shipping", [pack("unknown")], binding=False)
     accepted = made.event("object", "OBSERVE", "accepting", PACKS)
@@ -294,7 +296,7 @@ def test_what_was_seen_or_only_said_is_marked(made: SupplyWorld) -> None:
     assert made.stands(PACKS[0]).shipment == 5
 
 
-def test_devices_come_off_and_on_again(made: SupplyWorld) -> None:
+def test_devices_come_off_and_on_again(made: SupplyHarness) -> None:
     attached = made.event("association", "ADD", "x", [PACKS[0]], parent=CASE)
     attached = replace(attached, devices=(person("maker-logger"),))
     assert made.capture("maker", attached) == OK

@@ -25,7 +25,7 @@ from consensus.evidence import Conviction
 from ledger import queries
 from ledger.ids import organization_owner
 from ledger.schema.identity import VALIDATORS_KEY
-from limits.occupancy import Tables
+from limits.usage import Tables
 from node.assembly import begin_chain
 from node.backend import Busy, Committed, FreshBlock, NotReady
 from node.blocks.admission import Admission, Admitted, Offered, OnChain
@@ -84,8 +84,8 @@ class Consortium:
     """Genesis with three members, of which only `ME` is a validator."""
 
     def __init__(self) -> None:
-        chance = random.Random(1)
-        self.random = chance.randbytes
+        rng = random.Random(1)
+        self.random = rng.randbytes
 
         def wallet(kind: Any, member: str | None) -> Wallet:
             return new_wallet(kind, member, self.random, suite=Suite.X25519)

@@ -30,8 +30,8 @@ async def granted(node: Node, grantee: bytes, provision: Provision) -> bytes:
 
 async def enrolled_at_b(node: Node) -> bytes:
     """Enrols a clinician of hospital B; returns their id."""
-    chance = node.solo.consortium.random
-    clinician = new_wallet("clinician", "hospital-b", chance, suite=Suite.X25519)
+    rng = node.solo.consortium.random
+    clinician = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
     builder = node.transactions.builder(node.cast.other_administrator)
     builder.enrol(card(clinician))
     assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
@@ -109,7 +109,7 @@ async def test_accesses_page_by_page_in_the_order_of_time(node: Node) -> None:
 
 
 async def test_a_patient_learns_who_looked(node: Node) -> None:
-    """Role, organisation and time at least; the name if the reader's organisation has sealed it."""
+    """Role, organization and time at least; the name if the reader's organization has sealed it."""
     owner, record = await with_a_record(node)
     patient, reader = node.cast.patient.principal, node.cast.clinician.principal
     logged = []

@@ -82,8 +82,8 @@ async def test_emergencies_are_listed_for_who_opened_them(node: Node) -> None:
 
 async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -> None:
     await with_a_record(node)
-    chance = node.solo.consortium.random
-    stranger = new_wallet("clinician", "hospital-b", chance, suite=Suite.X25519)
+    rng = node.solo.consortium.random
+    stranger = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
     builder = node.transactions.builder(node.cast.other_administrator)
     builder.enrol(card(stranger))
     await committed(node, builder)
@@ -99,7 +99,7 @@ async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -
     assert due["id"] in reply.document["detail"]
 
 
-async def test_nobody_sees_the_duties_of_another_organisation(node: Node) -> None:
+async def test_nobody_sees_the_duties_of_another_organization(node: Node) -> None:
     for name in (route.path.rpartition("/")[2] for route in DUTY_ROUTES):
         reply = await node.get(f"{OTHER}/{name}", node.cast.auditor)
         assert (reply.status, reply.code) == (403, "auth.organization")

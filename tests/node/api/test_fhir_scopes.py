@@ -46,7 +46,7 @@ def test_what_spells_no_scope_is_none(text: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["clinician", "service"])
-def test_readers_of_this_organisation_get_them_and_nobody_else_does(kind: str) -> None:
+def test_readers_of_this_organization_get_them_and_nobody_else_does(kind: str) -> None:
     assert scopes_of(kind, HERE, HERE) >= FHIR_ALL  # type: ignore[arg-type]
     assert not FHIR_ALL & scopes_of(kind, ELSEWHERE, HERE)  # type: ignore[arg-type]
     for other in ("administrator", "auditor", "device", "patient", "proxy"):

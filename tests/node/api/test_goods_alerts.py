@@ -1,4 +1,4 @@
-"""Alerts to organisations about goods: events, and rejected attempts that are evidence."""
+"""Alerts to organizations about goods: events, and rejected attempts that are evidence."""
 
 from typing import Any
 
@@ -11,7 +11,7 @@ from ledger.supply.queries.evidence import EVIDENCE
 from node.api.routes.alerts import GoodsAlert, alerts_of
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
-    SupplyWorld,
+    SupplyHarness,
     lot,
     pack,
     quantities,
@@ -37,11 +37,11 @@ ONE, TWO = pack("1"), pack("2")
 
 
 @pytest.fixture
-def chain() -> SupplyWorld:
-    return SupplyWorld()
+def chain() -> SupplyHarness:
+    return SupplyHarness()
 
 
-def result_and_alerts(chain: SupplyWorld, who: str, *actions: Action) -> tuple[Result, list[Any]]:
+def result_and_alerts(chain: SupplyHarness, who: str, *actions: Action) -> tuple[Result, list[Any]]:
     """The result of a transaction, and the alerts that it causes."""
     prepared = chain.prepared(who, *actions)
     (result,) = chain.commit(prepared).results
@@ -55,15 +55,15 @@ def goods(
     return GoodsAlert(kind, code, named, things, person(who), who.partition("-")[0])
 
 
-def dispensing(chain: SupplyWorld, *items: str) -> Action:
+def dispensing(chain: SupplyHarness, *items: str) -> Action:
     return chain.event("object", "OBSERVE", "dispensing", items, tag=b"t" * 16)
 
 
-def shipping(chain: SupplyWorld, *items: str, receiver: str = "pharmacy") -> Action:
+def shipping(chain: SupplyHarness, *items: str, receiver: str = "pharmacy") -> Action:
     return chain.event("object", "OBSERVE", "shipping", items, receiver=receiver)
 
 
-def test_alerts_about_goods_name_what_they_concern(chain: SupplyWorld) -> None:
+def test_alerts_about_goods_name_what_they_concern(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     scope = (lot("L1"), lot("L2"))
     expected = {
@@ -82,7 +82,7 @@ def test_alerts_about_goods_name_what_they_concern(chain: SupplyWorld) -> None:
 
 
 def test_each_action_causes_an_alert_and_a_rejected_transaction_none(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     _, alerts = result_and_alerts(chain, "maker-admin", doubt(ONE), question(ONE))
     assert [each.kind for each in alerts] == ["suspect.report", "verification.request"]
@@ -91,7 +91,7 @@ def test_each_action_causes_an_alert_and_a_rejected_transaction_none(
     assert result_and_alerts(chain, "maker-admin", disposal(ONE))[1] == []
 
 
-def test_an_excursion_alert_names_its_event(chain: SupplyWorld) -> None:
+def test_an_excursion_alert_names_its_event(chain: SupplyHarness) -> None:
     cold = pack("1", COLD)
     chain.commission("maker", cold)
     chain.pack("maker", CASE, cold)
@@ -107,7 +107,7 @@ def test_an_excursion_alert_names_its_event(chain: SupplyWorld) -> None:
     assert person("maker-logger") == alerts[0].sender
 
 
-def test_a_second_commissioning_is_a_counterfeit_and_says_which(chain: SupplyWorld) -> None:
+def test_a_second_commissioning_is_a_counterfeit_and_says_which(chain: SupplyHarness) -> None:
     packs = [pack(str(number)) for number in range(5)]
     chain.commission("maker", packs[3])
     event = chain.event("object", "ADD", "commissioning", packs)
@@ -117,7 +117,7 @@ def test_a_second_commissioning_is_a_counterfeit_and_says_which(chain: SupplyWor
     assert alerts == [goods("rejected.counterfeit", "maker-service", packs[3], code=code)]
 
 
-def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyWorld) -> None:
+def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     event = chain.event("object", "ADD", "commissioning", [TWO])
     _, alerts = result_and_alerts(chain, "rival-service", event)
@@ -137,7 +137,7 @@ def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyWorld) -> None:
 
 
 def test_dispensing_held_packed_ended_or_unknown_items_causes_an_alert(
-    chain: SupplyWorld,
+    chain: SupplyHarness,
 ) -> None:
     chain.commission("maker", ONE, TWO)
     sold_to(chain, "pharmacy", ONE, TWO)
@@ -158,7 +158,7 @@ def test_dispensing_held_packed_ended_or_unknown_items_causes_an_alert(
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
 
 
-def test_quantities_without_a_source_cause_an_alert(chain: SupplyWorld) -> None:
+def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> None:
     made = chain.event(
         "object", "ADD", "commissioning", quantities=quantities((lot("L9"), 5, 0, "KGM"))
     )
@@ -176,7 +176,7 @@ def test_quantities_without_a_source_cause_an_alert(chain: SupplyWorld) -> None:
     ]
 
 
-def test_honest_mistakes_alert_nobody(chain: SupplyWorld) -> None:
+def test_honest_mistakes_alert_nobody(chain: SupplyHarness) -> None:
     chain.commission("maker", ONE)
     watching = chain.event("object", "OBSERVE", "inspecting", [ONE])
     result, alerts = result_and_alerts(chain, "pharmacy-service", watching)
@@ -190,7 +190,7 @@ def test_honest_mistakes_alert_nobody(chain: SupplyWorld) -> None:
     "field",
     ["", "actions", "actions[7].items[0].names[0]", "approvals[0]", "actions[0].devices[0]"],
 )
-def test_a_refusal_that_points_at_no_thing_names_none(chain: SupplyWorld, field: str) -> None:
+def test_a_refusal_that_points_at_no_thing_names_none(chain: SupplyHarness, field: str) -> None:
     prepared = chain.prepared("pharmacy-service", dispensing(chain, ONE))
     refused = Result("supply.recalled", field)
     alerts = list(alerts_of(prepared.raw, refused, chain.timestamp_ms, chain.state))
@@ -212,7 +212,7 @@ async def test_the_description_has_both_shapes_of_alerts(node: Node) -> None:
     assert {"code", "things", "organization"} <= set(described["GoodsAlert"]["properties"])
 
 
-async def test_goods_are_for_organisations_and_not_for_patients(node: Node) -> None:
+async def test_goods_are_for_organizations_and_not_for_patients(node: Node) -> None:
     cast = node.cast
     registered, _ = node.transactions.register(cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok

@@ -175,7 +175,7 @@ async def test_the_ledgers_key_needs_no_name_and_no_registered_one_takes_its_pla
         assert reply.status == status
 
 
-async def test_only_staff_of_the_nodes_own_organisation_can_have_one(registry: Registry) -> None:
+async def test_only_staff_of_the_nodes_own_organization_can_have_one(registry: Registry) -> None:
     node, cast = registry.node, registry.node.cast
     built, _ = node.transactions.register(cast.patient)
     assert (await node.solo.committed_now(built)).ok

@@ -55,8 +55,8 @@ def test_every_route_is_known_to_be_about_patients_or_not() -> None:
 
 
 async def enrolled(node: Node, administrator: Wallet, kind: Any = "clinician") -> Wallet:
-    chance = node.solo.consortium.random
-    wallet = new_wallet(kind, administrator.organization, chance, suite=Suite.X25519)
+    rng = node.solo.consortium.random
+    wallet = new_wallet(kind, administrator.organization, rng, suite=Suite.X25519)
     builder = node.transactions.builder(administrator)
     builder.enrol(card(wallet))
     await committed(node, builder)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulator.regressions.scripted_world import Perturbation
+from tests.simulator.regressions.scripted_simulation import Perturbation
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

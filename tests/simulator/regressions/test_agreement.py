@@ -21,7 +21,11 @@ from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from tests.consensus.forms import genesis_tip, signed
 from tests.consensus.seat import Seat, finalized
-from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld, rival_block
+from tests.simulator.regressions.scripted_simulation import (
+    Perturbation,
+    ScriptedSimulation,
+    rival_block,
+)
 
 KEYS = [
     nacl.bindings.crypto_sign_seed_keypair(sha256(b"%d" % number).digest())[0]
@@ -63,15 +67,15 @@ def test_r01_votes_for_two_blocks_never_decide_both(perturbation: Perturbation) 
     or so that one side has just enough. At most one side decides, for any n in 1..100. (Below 4
     nobody may lie; there two quorums must meet.)
     """
-    chance = perturbation.chance()
-    for n in range(1, 101) if perturbation.seed == 0 else chance.sample(range(1, 101), 20):
+    rng = perturbation.rng()
+    for n in range(1, 101) if perturbation.seed == 0 else rng.sample(range(1, 101), 20):
         tip, names = members(n)
         assert 2 * tip.validators.quorum - n > tip.validators.f
         if n < 4:
             continue
         traitors = names[: tip.validators.f]
         honest = names[tip.validators.f :]
-        chance.shuffle(honest)
+        rng.shuffle(honest)
         enough = tip.validators.quorum - tip.validators.f
         for share in {len(honest) // 2, min(enough, len(honest))}:
             sides = honest[:share], honest[share:]
@@ -89,11 +93,11 @@ def test_r01_an_equivocating_primary_is_followed_by_all_or_none(
 ) -> None:
     """The same with whole nodes: one block to half of the backups, another to the rest, votes for
     both. No two blocks, and the honest ones go on."""
-    with ScriptedWorld(perturbation, n) as world:
-        world.corrupt(world.roles[0], Equivocator())
-        world.start()
+    with ScriptedSimulation(perturbation, n) as simulation:
+        simulation.corrupt(simulation.roles[0], Equivocator())
+        simulation.start()
         for _ in range(3):
-            world.commit()
+            simulation.commit()
 
 
 def test_r02_two_locked_one_block_two_prepare_the_next_and_one_is_mute(
@@ -101,36 +105,36 @@ def test_r02_two_locked_one_block_two_prepare_the_next_and_one_is_mute(
 ) -> None:
     """IBFT's locks at n = 5: half lock a block in view 0, half prepare one in view 1, then one goes
     mute, and nobody may vote for what the others hold. Here the remaining four commit."""
-    with ScriptedWorld(perturbation, 5) as world:
-        first, second, third, fourth, fifth = world.roles
-        height = world.begin()
-        world.show_only(Prepare, (second, third), height=height, view=0)
-        world.show_only(Prepare, (fourth, fifth), height=height, view=1)
-        world.show_only(Commit, height=height)
-        submission = world.submit(first)
-        world.until(lambda: all(map(world.prepared, (second, third, fourth, fifth))), 10)
-        world.crash(second)
-        world.heal()
-        world.until_committed(submission)
+    with ScriptedSimulation(perturbation, 5) as simulation:
+        first, second, third, fourth, fifth = simulation.roles
+        height = simulation.begin()
+        simulation.show_only(Prepare, (second, third), height=height, view=0)
+        simulation.show_only(Prepare, (fourth, fifth), height=height, view=1)
+        simulation.show_only(Commit, height=height)
+        submission = simulation.submit(first)
+        simulation.until(lambda: all(map(simulation.prepared, (second, third, fourth, fifth))), 10)
+        simulation.crash(second)
+        simulation.heal()
+        simulation.until_committed(submission)
 
 
 def test_r03_three_hold_three_different_locks(perturbation: Perturbation) -> None:
     """The same at n = 6 with three locks: each view hides the ViewChange of whoever prepared, so
     that it begins afresh. After one crash the other five commit."""
-    with ScriptedWorld(perturbation, 6) as world:
-        first, _, _, fourth, fifth, sixth = world.roles
-        height = world.begin()
+    with ScriptedSimulation(perturbation, 6) as simulation:
+        first, _, _, fourth, fifth, sixth = simulation.roles
+        height = simulation.begin()
         for view, sees in enumerate((sixth, fifth, fourth)):
-            world.show_only(Prepare, sees, height=height, view=view)
-            world.show_only(Commit, height=height, view=view)
-        world.show_only(ViewChange, sixth, height=height, view=1, by=sixth)
-        world.show_only(ViewChange, (fifth, sixth), height=height, view=2, by=(fifth, sixth))
-        submission = world.submit(first)
-        world.until(lambda: all(map(world.prepared, (fourth, fifth, sixth))), 20)
-        assert len({world.prepared(name) for name in (fourth, fifth, sixth)}) == 3
-        world.crash(first)
-        world.heal()
-        world.until_committed(submission, within_s=40)
+            simulation.show_only(Prepare, sees, height=height, view=view)
+            simulation.show_only(Commit, height=height, view=view)
+        simulation.show_only(ViewChange, sixth, height=height, view=1, by=sixth)
+        simulation.show_only(ViewChange, (fifth, sixth), height=height, view=2, by=(fifth, sixth))
+        submission = simulation.submit(first)
+        simulation.until(lambda: all(map(simulation.prepared, (fourth, fifth, sixth))), 20)
+        assert len({simulation.prepared(name) for name in (fourth, fifth, sixth)}) == 3
+        simulation.crash(first)
+        simulation.heal()
+        simulation.until_committed(submission, within_s=40)
 
 
 def test_r04_three_locked_one_of_them_crashes_the_unlocked_one_lives(
@@ -138,69 +142,69 @@ def test_r04_three_locked_one_of_them_crashes_the_unlocked_one_lives(
 ) -> None:
     """Polygon: three lock, one crashes, the one without a lock stays alive, and nothing moves. Here
     the other three commit what was locked."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
-        height = world.begin()
-        world.show_only(Prepare, (first, second, third), height=height, view=0)
-        world.show_only(Commit, height=height)
-        submission = world.submit(first)
-        world.until(lambda: all(map(world.prepared, (first, second, third))), 0.9)
-        locked = world.prepared(second)
-        world.crash(first)
-        world.heal()
-        world.until_committed(submission, within_s=5)
-        assert world.block(fourth, height).header.hash == locked
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
+        height = simulation.begin()
+        simulation.show_only(Prepare, (first, second, third), height=height, view=0)
+        simulation.show_only(Commit, height=height)
+        submission = simulation.submit(first)
+        simulation.until(lambda: all(map(simulation.prepared, (first, second, third))), 0.9)
+        locked = simulation.prepared(second)
+        simulation.crash(first)
+        simulation.heal()
+        simulation.until_committed(submission, within_s=5)
+        assert simulation.block(fourth, height).header.hash == locked
 
 
 def test_r18_one_pair_of_twins_swapped_every_five_seconds(perturbation: Perturbation) -> None:
     """Jepsen's twins, Tendermint: one key on two honest machines. With f pairs nothing breaks,
     whoever sees which twin, and the others go on committing."""
-    with ScriptedWorld(perturbation) as world:
-        twin = world.roles[perturbation.seed % 4]
-        world.twin(twin)
-        others = [name for name in world.roles if name != twin]
-        world.start()
+    with ScriptedSimulation(perturbation) as simulation:
+        twin = simulation.roles[perturbation.seed % 4]
+        simulation.twin(twin)
+        others = [name for name in simulation.roles if name != twin]
+        simulation.start()
         for _ in range(5):
-            world.show(twin, [name for name in others if world.chance.random() < 0.5])
+            simulation.show(twin, [name for name in others if simulation.rng.random() < 0.5])
             for name in others:
-                world.submit(name)
-            world.advance(5)
-        world.show(twin, others)
-        world.commit(among=others)
+                simulation.submit(name)
+            simulation.advance(5)
+        simulation.show(twin, others)
+        simulation.commit(among=others)
 
 
 def test_r18_a_twin_of_two_in_each_half_is_caught(perturbation: Perturbation) -> None:
     """Safe iff f < n/3: two pairs of twins at n = 4 decide two blocks, and the checkers see it."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
-        halves = ({first, second, third}, {world.twin(first), world.twin(second), fourth})
-        world.network.set_apart(
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
+        halves = ({first, second, third}, {simulation.twin(first), simulation.twin(second), fourth})
+        simulation.network.set_apart(
             [frozenset((one, other)) for one in halves[0] for other in halves[1]]
         )
-        world.start()
-        world.submit(third)
-        world.submit(fourth)
+        simulation.start()
+        simulation.submit(third)
+        simulation.submit(fourth)
         with pytest.raises(Violation) as caught:
-            world.advance(20)
+            simulation.advance(20)
         assert caught.value.invariant in {"S1", "S6"}
 
 
 def test_r19_what_one_node_alone_saw_decided_is_decided(perturbation: Perturbation) -> None:
     """The hidden lock: one node alone saw the quorum of Commits, and is cut off. The others decide
     the same block, in a later view."""
-    with ScriptedWorld(perturbation) as world:
-        hidden = world.roles[3]
-        height = world.begin()
-        world.show_only(Commit, hidden, height=height)
-        submission = world.submit(world.roles[0])
-        world.until(lambda: world.height(hidden) == height, 0.9)
-        world.heal()
-        world.isolate(hidden, abrupt=True)
-        others = world.roles[:3]
-        world.until_committed(submission, others)
-        assert world.certificate(others[0], height).view > 0
-        world.heal()
-        world.commit()
+    with ScriptedSimulation(perturbation) as simulation:
+        hidden = simulation.roles[3]
+        height = simulation.begin()
+        simulation.show_only(Commit, hidden, height=height)
+        submission = simulation.submit(simulation.roles[0])
+        simulation.until(lambda: simulation.height(hidden) == height, 0.9)
+        simulation.heal()
+        simulation.isolate(hidden, abrupt=True)
+        others = simulation.roles[:3]
+        simulation.until_committed(submission, others)
+        assert simulation.certificate(others[0], height).view > 0
+        simulation.heal()
+        simulation.commit()
 
 
 class BareProposer(Adversary):
@@ -224,17 +228,20 @@ class BareProposer(Adversary):
 def test_r27_a_bare_proposal_above_view_0_is_dropped(perturbation: Perturbation) -> None:
     """The first primary alone decides a block in view 0; the Byzantine primary of view 1 sends a
     bare PrePrepare of another one, with its votes. It is dropped: no second decision."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
-        world.corrupt(second, BareProposer())
-        height = world.begin()
-        world.show_only(Commit, first, height=height, view=0)
-        submission = world.submit(first)
-        world.until(lambda: world.height(first) == height, 0.9)
-        world.heal()
-        world.isolate(first, abrupt=True)
-        world.submit(third)
-        world.until_committed(submission, (third, fourth))
-        assert world.block(third, height).header.hash == world.block(first, height).header.hash
-        world.heal()
-        world.commit()
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
+        simulation.corrupt(second, BareProposer())
+        height = simulation.begin()
+        simulation.show_only(Commit, first, height=height, view=0)
+        submission = simulation.submit(first)
+        simulation.until(lambda: simulation.height(first) == height, 0.9)
+        simulation.heal()
+        simulation.isolate(first, abrupt=True)
+        simulation.submit(third)
+        simulation.until_committed(submission, (third, fourth))
+        assert (
+            simulation.block(third, height).header.hash
+            == simulation.block(first, height).header.hash
+        )
+        simulation.heal()
+        simulation.commit()

@@ -28,7 +28,7 @@ from simulator.consortium import VALID_MS
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from storage.attachments import AttachmentStore
-from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
+from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 LARGE = 300_000
 Answer = Callable[[AttachmentChunk], AttachmentChunk | None]
@@ -83,74 +83,76 @@ class Miser(Adversary):
         assert process is not None
         for target in self.others():
             frame = Frame(self.machine.name, target, Channel.BULK, *encode(message))
-            self.world.network.inject(process.endpoint, frame)
+            self.simulation.network.inject(process.endpoint, frame)
 
 
 def invented(liar: Miser, count: int) -> list[bytes]:
-    return [liar.chance.randbytes(32) for _ in range(count)]
+    return [liar.rng.randbytes(32) for _ in range(count)]
 
 
-def nothing(world: ScriptedWorld, liar: Miser) -> None:
+def nothing(simulation: ScriptedSimulation, liar: Miser) -> None:
     """Says nothing of its own accord."""
 
 
-def transactions(world: ScriptedWorld, liar: Miser) -> None:
+def transactions(simulation: ScriptedSimulation, liar: Miser) -> None:
     """100 signed ones that name 60 attachments each which do not exist."""
     for _ in range(100):
         digests = invented(liar, 60)
-        nonce = liar.chance.randbytes(16)
+        nonce = liar.rng.randbytes(16)
         owner = organization_owner(liar.me)
-        raw = world.consortium._signed(
+        raw = simulation.consortium._signed(
             liar.me,
             nonce,
-            world.now_ms,
+            simulation.now_ms,
             tuple(CategoryOpen(owner, each[:16], each) for each in digests),
             tuple(AttachmentRef(each, LARGE) for each in digests),
         )
         liar.tell_all(TransactionBatch((TransactionItem(raw, ()),)))
 
 
-def announcements(world: ScriptedWorld, liar: Miser) -> None:
+def announcements(simulation: ScriptedSimulation, liar: Miser) -> None:
     """As many hashes as a peer listens to."""
-    del world
+    del simulation
     for _ in range(HINTS_PER_S // 4_096):
         liar.tell_all(AttachmentHave(tuple(invented(liar, 4_096))))
 
 
-def offers(world: ScriptedWorld, liar: Miser) -> None:
+def offers(simulation: ScriptedSimulation, liar: Miser) -> None:
     """Of attachments that do not exist."""
-    del world
+    del simulation
     for each in invented(liar, HINTS_PER_S // replication.OFFER_HINTS):
         liar.tell_all(AttachmentOffer(each, LARGE))
 
 
-def store(world: ScriptedWorld, name: str) -> AttachmentStore:
-    process = world.machines[name].process
+def store(simulation: ScriptedSimulation, name: str) -> AttachmentStore:
+    process = simulation.machines[name].process
     assert process is not None
     return process.node.parts.attachments
 
 
 def upload_s(
-    perturbation: Perturbation, answer: Answer, speech: Callable[[ScriptedWorld, Miser], None]
+    perturbation: Perturbation, answer: Answer, speech: Callable[[ScriptedSimulation, Miser], None]
 ) -> float:
     """How long a record of 300 KB takes that was uploaded while a member was away, whose vote is
     needed because the liar has stopped voting."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, liar, late = world.roles
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, liar, late = simulation.roles
         miser = Miser(answer)
-        world.corrupt(liar, miser)
-        world.begin()
-        world.crash(late)
-        raw, content = world.consortium.with_attachment(first, world.now_ms, LARGE)
+        simulation.corrupt(liar, miser)
+        simulation.begin()
+        simulation.crash(late)
+        raw, content = simulation.consortium.with_attachment(first, simulation.now_ms, LARGE)
         digest = sha256(content).digest()
-        store(world, first).put(digest, content)
-        world.machines[first].process.backend.uploaded(digest, LARGE)
-        world.until(lambda: store(world, second).has(digest), 20)
-        world.start(late)
-        world.until(lambda: world.is_connected(late), 5)
-        speech(world, miser)
+        store(simulation, first).put(digest, content)
+        simulation.machines[first].process.backend.uploaded(digest, LARGE)
+        simulation.until(lambda: store(simulation, second).has(digest), 20)
+        simulation.start(late)
+        simulation.until(lambda: simulation.is_connected(late), 5)
+        speech(simulation, miser)
         miser.votes = False
-        return world.until_committed(world.submit(first, raw=raw), (first, second, late), 100)
+        return simulation.until_committed(
+            simulation.submit(first, raw=raw), (first, second, late), 100
+        )
 
 
 @pytest.mark.parametrize(
@@ -164,7 +166,7 @@ def upload_s(
     ids=lambda each: each.__name__,
 )
 def test_an_honest_upload_takes_at_most_twice_as_long(
-    answer: Answer, speech: Callable[[ScriptedWorld, Miser], None], perturbation: Perturbation
+    answer: Answer, speech: Callable[[ScriptedSimulation, Miser], None], perturbation: Perturbation
 ) -> None:
     usual_s = upload_s(perturbation, denial, nothing)
     assert upload_s(perturbation, answer, speech) <= 2 * usual_s
@@ -173,18 +175,20 @@ def test_an_honest_upload_takes_at_most_twice_as_long(
 def test_what_does_not_exist_is_wanted_no_longer_than_its_transaction_is_valid(
     perturbation: Perturbation,
 ) -> None:
-    with ScriptedWorld(perturbation) as world:
-        honest = [world.roles[0], world.roles[1], world.roles[3]]
+    with ScriptedSimulation(perturbation) as simulation:
+        honest = [simulation.roles[0], simulation.roles[1], simulation.roles[3]]
         miser = Miser(silence)
-        world.corrupt(world.roles[2], miser)
-        world.begin()
+        simulation.corrupt(simulation.roles[2], miser)
+        simulation.begin()
 
         def wanted() -> list[int]:
-            return [len(world.machines[name].process.node.replication._wanted) for name in honest]
+            return [
+                len(simulation.machines[name].process.node.replication._wanted) for name in honest
+            ]
 
-        transactions(world, miser)
-        world.until(lambda: min(wanted()) > 1_000, 5)
-        for name in world.roles:
-            world.shift_clock(name, VALID_MS)
-        world.until_committed(world.submit(honest[0], by_node_clock=True), honest)
-        world.until(lambda: max(wanted()) == 0, 5)
+        transactions(simulation, miser)
+        simulation.until(lambda: min(wanted()) > 1_000, 5)
+        for name in simulation.roles:
+            simulation.shift_clock(name, VALID_MS)
+        simulation.until_committed(simulation.submit(honest[0], by_node_clock=True), honest)
+        simulation.until(lambda: max(wanted()) == 0, 5)

@@ -11,7 +11,7 @@ from chain.certificate import Certificate, Commit, Seal
 from consensus.messages import Packet, Prepare, PrePrepare, Status
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
-from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
+from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
 class OneHeightAhead(Adversary):
@@ -50,27 +50,27 @@ def test_r20_the_primary_sends_the_next_height_to_one_backup_only(
     """ByzzFuzz: the backup executes the block of height+1 before, or without, that of the height.
     Here it never does, while links are cut one after the other; it learns what the others decide.
     """
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
         liar = OneHeightAhead(fourth)
-        world.corrupt(first, liar)
-        world.begin()
+        simulation.corrupt(first, liar)
+        simulation.begin()
         for cut in ((), (second,), (second, third)):
             for name in cut:
-                world.cut_one_way(name, fourth)
-            world.submit(second)
-            world.advance(4)
-            world.heal()
-        world.commit(by=second)
+                simulation.cut_one_way(name, fourth)
+            simulation.submit(second)
+            simulation.advance(4)
+            simulation.heal()
+        simulation.commit(by=second)
         assert liar.ahead
         decided = {
             committed.block.header.hash
-            for (name, _), times in world.history.commits.items()
+            for (name, _), times in simulation.history.commits.items()
             for committed in times
             if name != first
         }
         assert not decided & liar.ahead
-        voted = {getattr(said, "block_hash", b"") for said in world.history.said[fourth]}
+        voted = {getattr(said, "block_hash", b"") for said in simulation.history.said[fourth]}
         assert not voted & liar.ahead
 
 
@@ -78,31 +78,31 @@ def test_r20_the_primary_sends_the_next_height_to_one_backup_only(
 def test_r21_one_that_sends_and_cannot_receive(role: int, perturbation: Perturbation) -> None:
     """It times out alone and asks for ever higher views. It stops nobody: as a backup it causes no
     view change at all, as the primary one."""
-    with ScriptedWorld(perturbation) as world:
-        deaf = world.roles[role]
-        begun = world.begin()
-        world.drop(lambda frame, packet: frame.target == deaf)
+    with ScriptedSimulation(perturbation) as simulation:
+        deaf = simulation.roles[role]
+        begun = simulation.begin()
+        simulation.drop(lambda frame, packet: frame.target == deaf)
         if role == 0:
-            world.submit(deaf)
-        others = [name for name in world.roles if name != deaf]
-        world.advance(20)
+            simulation.submit(deaf)
+        others = [name for name in simulation.roles if name != deaf]
+        simulation.advance(20)
         for _ in range(4):
-            world.commit(among=others, within_s=4)
+            simulation.commit(among=others, within_s=4)
         above = [
             height
-            for height in range(begun, world.height(others[0]) + 1)
-            if world.certificate(others[0], height).view > 0
+            for height in range(begun, simulation.height(others[0]) + 1)
+            if simulation.certificate(others[0], height).view > 0
         ]
         assert len(above) <= (2 if role == 0 else 0)
-        assert all(world.asked(name) <= 1 for name in world.roles)
+        assert all(simulation.asked(name) <= 1 for name in simulation.roles)
 
 
 def test_r22_catching_up_and_deciding_race(perturbation: Perturbation) -> None:
     """SmartBFT 622: the Commits and the decided block itself reach a node in the same moment, and
     the block is delivered twice. Here it is committed once."""
-    with ScriptedWorld(perturbation) as world:
-        first, late = world.roles[0], world.roles[3]
-        begun = world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        first, late = simulation.roles[0], simulation.roles[3]
+        begun = simulation.begin()
         for _ in range(6):
             held: list[Frame] = []
 
@@ -114,28 +114,28 @@ def test_r22_catching_up_and_deciding_race(perturbation: Perturbation) -> None:
                     held.append(frame)
                 return is_held
 
-            world.drop(hold)
-            others = [name for name in world.roles if name != late]
-            submission = world.submit(first)
-            world.until_committed(submission, others)
-            world.advance(world.chance.choice((0.0, 0.3, 1.2, 3.1)))
-            world.heal()
+            simulation.drop(hold)
+            others = [name for name in simulation.roles if name != late]
+            submission = simulation.submit(first)
+            simulation.until_committed(submission, others)
+            simulation.advance(simulation.rng.choice((0.0, 0.3, 1.2, 3.1)))
+            simulation.heal()
             for frame in held:
-                process = world.machines[frame.source].process
+                process = simulation.machines[frame.source].process
                 assert process is not None
-                world.network.inject(process.endpoint, frame)
-            world.until_committed(submission)
+                simulation.network.inject(process.endpoint, frame)
+            simulation.until_committed(submission)
         for height in range(begun, begun + 6):
-            for name in world.roles:
-                assert len(world.history.commits[name, height]) == 1
+            for name in simulation.roles:
+                assert len(simulation.history.commits[name, height]) == 1
 
 
 def test_r22_a_view_change_and_a_commit_race(perturbation: Perturbation) -> None:
     """SmartBFT 663: the Commits arrive when the node has asked for the next view. It decides all
     the same, once, and the view change is over."""
-    with ScriptedWorld(perturbation) as world:
-        first, _, _, late = world.roles
-        height = world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        first, _, _, late = simulation.roles
+        height = simulation.begin()
         held: list[Frame] = []
         is_over: list[bool] = []
 
@@ -150,19 +150,19 @@ def test_r22_a_view_change_and_a_commit_race(perturbation: Perturbation) -> None
             held.append(frame)
             return True
 
-        world.drop(hold)
-        world.submit(first)
-        world.until(lambda: world.asked(late) == 1, 10)
-        assert world.height(late) == height - 1
+        simulation.drop(hold)
+        simulation.submit(first)
+        simulation.until(lambda: simulation.asked(late) == 1, 10)
+        assert simulation.height(late) == height - 1
         is_over.append(True)
         for frame in held.copy():
-            process = world.machines[frame.source].process
+            process = simulation.machines[frame.source].process
             assert process is not None
-            world.network.inject(process.endpoint, frame)
-        world.until(lambda: world.height(late) == height, 2)
-        world.heal()
-        world.commit()
-        assert len(world.history.commits[late, height]) == 1
+            simulation.network.inject(process.endpoint, frame)
+        simulation.until(lambda: simulation.height(late) == height, 2)
+        simulation.heal()
+        simulation.commit()
+        assert len(simulation.history.commits[late, height]) == 1
 
 
 class LyingStatus(Adversary):
@@ -182,7 +182,7 @@ class LyingStatus(Adversary):
         seals = tip.seals
         match self.lie:
             case "lowered":
-                lie = replace(message, height=1 + self.chance.randrange(2), tip=None)
+                lie = replace(message, height=1 + self.rng.randrange(2), tip=None)
             case "strangers":
                 strangers = (replace(seal, validator=f"x{seal.validator}") for seal in seals)
                 lie = _claim(message, 1, tuple(strangers))
@@ -210,16 +210,18 @@ def test_r23_a_peer_lies_about_its_height_and_its_seals(
 ) -> None:
     """An index out of range halts the node, an oversize set its memory, a lowered height its
     peers. Here the liar is dropped, or not listened to, and the others go on without a pause."""
-    with ScriptedWorld(perturbation) as world:
-        first, _, _, liar = world.roles
-        world.corrupt(liar, LyingStatus(lie))
-        begun = world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        first, _, _, liar = simulation.roles
+        simulation.corrupt(liar, LyingStatus(lie))
+        begun = simulation.begin()
         for _ in range(4):
-            world.commit(by=first, within_s=5)
-            world.advance(3)
-        honest = world.roles[:3]
-        assert {world.certificate(first, height).view for height in range(begun, begun + 4)} == {0}
-        punished = {member for by, member, _ in world.history.punished_ if by in honest}
+            simulation.commit(by=first, within_s=5)
+            simulation.advance(3)
+        honest = simulation.roles[:3]
+        assert {
+            simulation.certificate(first, height).view for height in range(begun, begun + 4)
+        } == {0}
+        punished = {member for by, member, _ in simulation.history.punished_ if by in honest}
         assert punished == (set() if lie == "lowered" else {liar})
 
 
@@ -228,34 +230,36 @@ def test_r23_who_relays_a_lie_that_it_cannot_check_is_not_blamed(
 ) -> None:
     """The lie is about the height of a node that lags, and reaches it by relay only. Those that
     relay it are further on and cannot check it; the blame is its author's."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, late, liar = world.roles
-        world.corrupt(liar, LyingStatus("old"))
-        world.begin()
-        world.network.block([(liar, late), (late, liar)], abrupt=True)
-        world.drop(
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, late, liar = simulation.roles
+        simulation.corrupt(liar, LyingStatus("old"))
+        simulation.begin()
+        simulation.network.block([(liar, late), (late, liar)], abrupt=True)
+        simulation.drop(
             lambda frame, packet: (
                 frame.target == late and (packet is None or packet.signed.sender != liar)
             )
         )
-        world.commit(by=first, among=(first, second))
-        world.until(lambda: any(by == late for by, _, _ in world.history.punished_), 15)
-        assert {member for _, member, _ in world.history.punished_} == {liar}
-        world.heal()
-        world.commit(by=first)
+        simulation.commit(by=first, among=(first, second))
+        simulation.until(lambda: any(by == late for by, _, _ in simulation.history.punished_), 15)
+        assert {member for _, member, _ in simulation.history.punished_} == {liar}
+        simulation.heal()
+        simulation.commit(by=first)
 
 
 def test_r32_a_peer_feeds_certificates_of_far_heights(perturbation: Perturbation) -> None:
     """Their validators are unknown here, so they prove nothing: nobody stops voting to catch up
     with heights that do not exist."""
-    with ScriptedWorld(perturbation) as world:
-        first, _, _, liar = world.roles
-        world.corrupt(liar, LyingStatus("far"))
-        begun = world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        first, _, _, liar = simulation.roles
+        simulation.corrupt(liar, LyingStatus("far"))
+        begun = simulation.begin()
         for _ in range(4):
-            world.commit(by=first, within_s=5)
-            world.advance(3)
-        assert {world.certificate(first, height).view for height in range(begun, begun + 4)} == {0}
+            simulation.commit(by=first, within_s=5)
+            simulation.advance(3)
+        assert {
+            simulation.certificate(first, height).view for height in range(begun, begun + 4)
+        } == {0}
 
 
 def test_r29_one_broken_link_and_half_of_the_relayed_copies_lost(
@@ -263,22 +267,22 @@ def test_r29_one_broken_link_and_half_of_the_relayed_copies_lost(
 ) -> None:
     """One node is dead and two others do not hear each other, so every vote is needed and some come
     by relay only, half of which get lost. Relayed again with each retransmission, they arrive."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, dead = world.roles
-        world.begin()
-        world.crash(dead)
-        world.cut_one_way(first, second)
-        world.cut_one_way(second, first)
-        world.advance(14)
-        world.drop(
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, dead = simulation.roles
+        simulation.begin()
+        simulation.crash(dead)
+        simulation.cut_one_way(first, second)
+        simulation.cut_one_way(second, first)
+        simulation.advance(14)
+        simulation.drop(
             lambda frame, packet: (
                 packet is not None
                 and frame.source != packet.signed.sender
-                and world.chance.random() < 0.5
+                and simulation.rng.random() < 0.5
             )
         )
         for _ in range(4):
-            world.commit(by=third, within_s=40)
+            simulation.commit(by=third, within_s=40)
 
 
 def test_r34_isolated_for_minutes_while_idle_then_two_others_stop(
@@ -287,16 +291,16 @@ def test_r34_isolated_for_minutes_while_idle_then_two_others_stop(
     """n = 7: one node is cut off for ten minutes and must not race ahead through the views. Back
     again, with two others stopped, the next transaction commits after one time-out for each stopped
     primary on the way, and one more."""
-    with ScriptedWorld(perturbation, 7) as world:
-        first, second, *_, lonely = world.roles
-        world.begin()
-        world.isolate(lonely)
-        world.advance(600 if perturbation.seed == 0 else 60)
-        assert world.asked(lonely) <= 1
-        world.crash(first)
-        world.crash(second)
-        world.heal()
-        rest = world.roles[2:]
-        submission = world.submit(rest[0])
-        base_s = world.genesis.parameters.timeout_base_ms / 1_000
-        assert world.until_committed(submission, rest) <= base_s * (1 + 2 + 4) + 0.5
+    with ScriptedSimulation(perturbation, 7) as simulation:
+        first, second, *_, lonely = simulation.roles
+        simulation.begin()
+        simulation.isolate(lonely)
+        simulation.advance(600 if perturbation.seed == 0 else 60)
+        assert simulation.asked(lonely) <= 1
+        simulation.crash(first)
+        simulation.crash(second)
+        simulation.heal()
+        rest = simulation.roles[2:]
+        submission = simulation.submit(rest[0])
+        base_s = simulation.genesis.parameters.timeout_base_ms / 1_000
+        assert simulation.until_committed(submission, rest) <= base_s * (1 + 2 + 4) + 0.5

@@ -14,7 +14,7 @@ from simulator.consortium import PARAMETERS, VALID_MS
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.machine import Machine
 from simulator.runtime.network import Weather
-from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
+from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
 class Reader(Observer):
@@ -33,21 +33,21 @@ class Reader(Observer):
         self._read_at(machine.name)
 
     def read(self) -> None:
-        for name in self.world.running:
+        for name in self.simulation.running:
             self._read_at(name)
 
     def _read_at(self, name: str) -> None:
-        process = self.world.machines[name].process
+        process = self.simulation.machines[name].process
         assert process is not None
         tip = process.store.tip()
         assert tip is not None
         height = tip.header.height
         assert height >= self.heights.get(name, 0), f"{name} went back: a stale read"
         self.heights[name] = height
-        state = self.world.exported(name)
+        state = self.simulation.exported(name)
         assert self.states.setdefault(height, state) == state, f"{name} shows another state"
-        for done in self.world.acknowledged:
-            assert done.node != name or self.world.has_transaction(name, done.id), "forgotten"
+        for done in self.simulation.acknowledged:
+            assert done.node != name or self.simulation.has_transaction(name, done.id), "forgotten"
             assert done.place is not None
             if height >= done.place.height:
                 assert process.store.find_transaction(done.id) == (
@@ -61,24 +61,24 @@ def test_r24_reads_through_view_changes_and_restarts(perturbation: Perturbation)
     """Jepsen on Radix: reads during view changes and restarts show what was aborted, what is half
     done, or what was before. Here each read is the state of one height, never an earlier one."""
     reader = Reader()
-    with ScriptedWorld(perturbation, observers=(reader,)) as world:
-        world.begin()
+    with ScriptedSimulation(perturbation, observers=(reader,)) as simulation:
+        simulation.begin()
         for _ in range(6):
             for _ in range(3):
-                world.submit(world.chance.choice(world.running))
-            trouble = world.primary()
-            if world.chance.random() < 0.5:
-                world.isolate(trouble, abrupt=True)
+                simulation.submit(simulation.rng.choice(simulation.running))
+            trouble = simulation.primary()
+            if simulation.rng.random() < 0.5:
+                simulation.isolate(trouble, abrupt=True)
             else:
-                world.crash(trouble, world.chance.choice(("kept", "lost", "torn")))
+                simulation.crash(trouble, simulation.rng.choice(("kept", "lost", "torn")))
             for _ in range(12):
-                world.advance(world.chance.uniform(0.01, 0.5))
+                simulation.advance(simulation.rng.uniform(0.01, 0.5))
                 reader.read()
-            world.heal()
-            if trouble not in world.running:
-                world.start(trouble)
+            simulation.heal()
+            if trouble not in simulation.running:
+                simulation.start(trouble)
             reader.read()
-        world.commit()
+        simulation.commit()
         assert reader.reads > 200
         assert max(reader.heights.values()) > 5
 
@@ -88,22 +88,24 @@ def test_r25_a_batch_holds_a_transaction_that_may_no_longer_be_in_a_block(
 ) -> None:
     """Fabric: the leader refuses a transaction of its own batch, and the batch with it, for ever.
     Here it is left out and the block goes on."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, *_ = world.roles
-        height = world.begin()
-        world.show_only(PrePrepare, height=height, view=0)
-        now_ms = EPOCH_MS + world.loop.now_us // 1_000
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, *_ = simulation.roles
+        height = simulation.begin()
+        simulation.show_only(PrePrepare, height=height, view=0)
+        now_ms = EPOCH_MS + simulation.loop.now_us // 1_000
         soon = now_ms + 700 - VALID_MS
-        late = world.submit(first, raw=world.consortium.transaction(first, soon))
-        good = [world.submit(first), world.submit(first)]
-        world.until(lambda: len(world.machines[second].process.node.parts.mempool) == 3, 0.5)
+        late = simulation.submit(first, raw=simulation.consortium.transaction(first, soon))
+        good = [simulation.submit(first), simulation.submit(first)]
+        simulation.until(
+            lambda: len(simulation.machines[second].process.node.parts.mempool) == 3, 0.5
+        )
         for submission in good:
-            world.until_committed(submission)
-        world.commit(by=second)
+            simulation.until_committed(submission)
+        simulation.commit(by=second)
         carried = [
             raw
-            for height in range(1, world.height(first) + 1)
-            for raw in world.block(first, height).transactions
+            for height in range(1, simulation.height(first) + 1)
+            for raw in simulation.block(first, height).transactions
         ]
         assert late.raw not in carried
         assert late.state == "pending"
@@ -117,37 +119,39 @@ def test_r26_the_wall_clock_of_one_node_jumps_by_an_hour(
     """And back. All go on: an askew primary is replaced, an askew backup is not needed. The node
     says what is wrong."""
     caplog.set_level(logging.WARNING)
-    with ScriptedWorld(perturbation) as world:
-        askew = world.roles[role]
-        others = [name for name in world.roles if name != askew]
-        world.begin()
-        world.shift_clock(askew, hours * 3_600_000)
-        world.advance(12)  # the time of a block may be that of the one before, 10 s long
+    with ScriptedSimulation(perturbation) as simulation:
+        askew = simulation.roles[role]
+        others = [name for name in simulation.roles if name != askew]
+        simulation.begin()
+        simulation.shift_clock(askew, hours * 3_600_000)
+        simulation.advance(12)  # the time of a block may be that of the one before, 10 s long
         for _ in range(3):
-            world.commit(by=others[0], among=others, within_s=10)
+            simulation.commit(by=others[0], among=others, within_s=10)
         told = {record.getMessage() for record in caplog.records if "refused" in record.message}
         assert any("from this node's clock" in each for each in told)
-        assert world.primary(others[0]) != askew
-        world.shift_clock(askew, 0)
+        assert simulation.primary(others[0]) != askew
+        simulation.shift_clock(askew, 0)
         for _ in range(2):
-            world.commit(by=others[0], within_s=10)
+            simulation.commit(by=others[0], within_s=10)
 
 
 def test_r33_a_long_backlog_under_an_honest_primary(perturbation: Perturbation) -> None:
     """Waiting behind many others is not censorship, in whatever order the members received them,
     and a height that takes its turn is no time-out: no view change."""
     parameters = replace(PARAMETERS, block_transactions_max=1, censorship_ms=1_000)
-    with ScriptedWorld(perturbation, 7, parameters=parameters) as world:
-        first = world.roles[0]
-        begun = world.begin()
-        world.network.weather = Weather(delay_ms_min=20, delay_ms_max=200)
-        submissions = [world.submit(world.chance.choice(world.roles)) for _ in range(60)]
-        begun_s = world.now_s
+    with ScriptedSimulation(perturbation, 7, parameters=parameters) as simulation:
+        first = simulation.roles[0]
+        begun = simulation.begin()
+        simulation.network.weather = Weather(delay_ms_min=20, delay_ms_max=200)
+        submissions = [
+            simulation.submit(simulation.rng.choice(simulation.roles)) for _ in range(60)
+        ]
+        begun_s = simulation.now_s
         while any(submission.state == "pending" for submission in submissions):
-            world.advance(1)
+            simulation.advance(1)
         patience_s = parameters.censorship_ms / 1_000
-        assert world.now_s - begun_s > 2 * patience_s
+        assert simulation.now_s - begun_s > 2 * patience_s
         assert {submission.state for submission in submissions} == {"acknowledged"}
-        heights = range(begun, world.height(first) + 1)
-        assert {world.certificate(first, height).view for height in heights} == {0}
-        assert not any(map(world.asked, world.roles))
+        heights = range(begun, simulation.height(first) + 1)
+        assert {simulation.certificate(first, height).view for height in heights} == {0}
+        assert not any(map(simulation.asked, simulation.roles))

@@ -7,35 +7,35 @@ import pytest
 
 from consensus.messages import Prepare, PrePrepare, Status
 from simulator.runtime.machine import VOTES
-from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld
+from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
 def test_r09_a_proposal_that_was_executed_and_never_decided(perturbation: Perturbation) -> None:
     """Besu 7204: a block is executed, another one is decided, and what the first one wrote stays.
     Here the state of who executed it is that of who never saw it."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
-        height = world.begin()
-        world.drop(lambda frame, packet: frame.source == first and frame.target != third)
-        world.show_only(PrePrepare, third, height=height, view=0)
-        lonely = world.submit(first)
-        world.until(
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
+        height = simulation.begin()
+        simulation.drop(lambda frame, packet: frame.source == first and frame.target != third)
+        simulation.show_only(PrePrepare, third, height=height, view=0)
+        lonely = simulation.submit(first)
+        simulation.until(
             lambda: any(
                 isinstance(said, Prepare) and said.height == height
-                for said in world.history.said[third]
+                for said in simulation.history.said[third]
             ),
             0.9,
         )
-        world.isolate(first, abrupt=True)
+        simulation.isolate(first, abrupt=True)
         others = (second, third, fourth)
-        world.commit(by=second, among=others)
-        block = world.block(third, height)
+        simulation.commit(by=second, among=others)
+        block = simulation.block(third, height)
         assert block.header.proposer == second
-        assert len({world.exported(name) for name in others}) == 1
-        world.heal()
-        world.until_committed(lonely)
-        world.until(lambda: len(set(world.heights().values())) == 1, 10)
-        assert len({world.exported(name) for name in world.roles}) == 1
+        assert len({simulation.exported(name) for name in others}) == 1
+        simulation.heal()
+        simulation.until_committed(lonely)
+        simulation.until(lambda: len(set(simulation.heights().values())) == 1, 10)
+        assert len({simulation.exported(name) for name in simulation.roles}) == 1
 
 
 def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records(
@@ -43,34 +43,36 @@ def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records(
 ) -> None:
     """Besu 8307: two of four data directories are wiped, and the network never goes on. Here they
     learn the chain from the others, and all commit again."""
-    with ScriptedWorld(perturbation) as world:
-        world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        simulation.begin()
         for _ in range(4):
-            world.commit()
-        losers = world.chance.sample(world.roles, 2)
+            simulation.commit()
+        losers = simulation.rng.sample(simulation.roles, 2)
         for name in losers:
-            world.crash(name)
-            world.wipe(name, "data")
-        submission = world.submit(next(name for name in world.roles if name not in losers))
+            simulation.crash(name)
+            simulation.wipe(name, "data")
+        submission = simulation.submit(
+            next(name for name in simulation.roles if name not in losers)
+        )
         for name in losers:
-            world.start(name)
-        world.until_committed(submission)
+            simulation.start(name)
+        simulation.until_committed(submission)
 
 
 def test_r10_a_sole_validator_restarts_and_goes_on(perturbation: Perturbation) -> None:
     """Besu 6457: a network of one waits for others after its restart. Here it dies between any two
     effects, and each time goes on by itself."""
-    with ScriptedWorld(perturbation, 1) as world:
-        world.start()
-        world.commit()
+    with ScriptedSimulation(perturbation, 1) as simulation:
+        simulation.start()
+        simulation.commit()
         for effects in range(perturbation.seed % 2, 30, 2):
-            world.crash_after("a", effects)
-            world.submit("a")
-            world.advance(1)
-            if "a" in world.running:
-                world.crash("a")
-            world.start("a")
-            world.commit(within_s=0.5)
+            simulation.crash_after("a", effects)
+            simulation.submit("a")
+            simulation.advance(1)
+            if "a" in simulation.running:
+                simulation.crash("a")
+            simulation.start("a")
+            simulation.commit(within_s=0.5)
 
 
 @pytest.mark.parametrize("damage", ["cut", "flip"])
@@ -80,70 +82,70 @@ def test_r14_the_vote_record_is_cut_or_a_bit_of_it_flips(
     """Tendermint 573, 3246: a crash cuts the tail of the vote log, or rot flips a bit of it, and
     the node signs a second time. Here it starts clean, abstains, or refuses; it says nothing that
     contradicts what it said."""
-    with ScriptedWorld(perturbation) as world:
-        world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        simulation.begin()
         for _ in range(4):
-            victim = world.primary()
-            world.drop(lambda frame, packet, victim=victim: frame.source == victim)
-            world.submit(victim)
-            world.advance(0.5)
-            newest = world.machines[victim].process.node.engine._votes._sequence % 2
-            world.crash(victim, "torn")
-            file = world.chance.choice(("mark", f"slot-{newest}", f"slot-{newest}"))
-            _damage(world, victim, file, damage)
-            world.heal()
-            world.start(victim)
-            others = [name for name in world.roles if name != victim]
-            if victim in world.running:
-                world.submit(victim)
-            world.commit(among=others)
-            if world.machines[victim].refused:
-                world.wipe(victim, "all")
-                world.start(victim)
-            _commit_until_it_votes(world, victim)
+            victim = simulation.primary()
+            simulation.drop(lambda frame, packet, victim=victim: frame.source == victim)
+            simulation.submit(victim)
+            simulation.advance(0.5)
+            newest = simulation.machines[victim].process.node.engine._votes._sequence % 2
+            simulation.crash(victim, "torn")
+            file = simulation.rng.choice(("mark", f"slot-{newest}", f"slot-{newest}"))
+            _damage(simulation, victim, file, damage)
+            simulation.heal()
+            simulation.start(victim)
+            others = [name for name in simulation.roles if name != victim]
+            if victim in simulation.running:
+                simulation.submit(victim)
+            simulation.commit(among=others)
+            if simulation.machines[victim].refused:
+                simulation.wipe(victim, "all")
+                simulation.start(victim)
+            _commit_until_it_votes(simulation, victim)
 
 
-def _damage(world: ScriptedWorld, victim: str, name: str, damage: str) -> None:
+def _damage(simulation: ScriptedSimulation, victim: str, name: str, damage: str) -> None:
     """A file of the vote record: its tail is cut by any length, or any bit of it flips."""
-    machine = world.machines[victim]
+    machine = simulation.machines[victim]
     file = machine.platter.file(VOTES / name)
     assert file is not None
     machine.votes_lost = True
     if damage == "cut":
         size = len(file.content)
-        file.truncate(size - world.chance.randint(1, size))
+        file.truncate(size - simulation.rng.randint(1, size))
         file.sync()
     else:
-        file.flip(world.chance.randrange(8 * len(file.content)))
+        file.flip(simulation.rng.randrange(8 * len(file.content)))
 
 
-def _commit_until_it_votes(world: ScriptedWorld, name: str) -> None:
+def _commit_until_it_votes(simulation: ScriptedSimulation, name: str) -> None:
     """A lost record lets it vote again two heights further on."""
-    others = [each for each in world.roles if each != name]
-    world.advance(4)
+    others = [each for each in simulation.roles if each != name]
+    simulation.advance(4)
     for _ in range(4):
-        world.commit(by=others[0])
-    assert world.machines[name].process.node.engine.replica.phase != "abstaining"
+        simulation.commit(by=others[0])
+    assert simulation.machines[name].process.node.engine.replica.phase != "abstaining"
 
 
 def test_r15_a_crash_around_persist_sign_and_send(perturbation: Perturbation) -> None:
     """A crash falls between two effects of a primary or a backup. Its next life says the same bytes
     again, or nothing."""
-    with ScriptedWorld(perturbation) as world:
-        world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        simulation.begin()
         for _ in range(8):
-            victim = world.chance.choice(world.roles)
-            kind = world.chance.choice((None, "send", "write", "sync", "work"))
-            loss = world.chance.choice(("torn", "lost", "kept"))
-            world.crash_after(victim, world.chance.randint(0, 25), kind, loss)
-            world.submit(world.primary())
-            world.advance(world.chance.choice((0.3, 3.0)))
-            if victim not in world.running:
-                world.start(victim)
+            victim = simulation.rng.choice(simulation.roles)
+            kind = simulation.rng.choice((None, "send", "write", "sync", "work"))
+            loss = simulation.rng.choice(("torn", "lost", "kept"))
+            simulation.crash_after(victim, simulation.rng.randint(0, 25), kind, loss)
+            simulation.submit(simulation.primary())
+            simulation.advance(simulation.rng.choice((0.3, 3.0)))
+            if victim not in simulation.running:
+                simulation.start(victim)
             else:
-                world.machines[victim].process.power.disarm()
-        world.until(lambda: all(map(world.is_connected, world.roles)), 5)
-        world.commit()
+                simulation.machines[victim].process.power.disarm()
+        simulation.until(lambda: all(map(simulation.is_connected, simulation.roles)), 5)
+        simulation.commit()
 
 
 @pytest.mark.parametrize("loss", ["wiped", "slots"])
@@ -152,39 +154,39 @@ def test_r17_a_vote_record_is_wiped_or_an_old_one_restored(
 ) -> None:
     """It has forgotten what it said, so it says nothing until it is two heights past anything that
     it may have said. Then it votes again."""
-    with ScriptedWorld(perturbation) as world:
-        victim, other, *_ = world.chance.sample(world.roles, 4)
-        world.begin()
-        world.back_up(victim)
+    with ScriptedSimulation(perturbation) as simulation:
+        victim, other, *_ = simulation.rng.sample(simulation.roles, 4)
+        simulation.begin()
+        simulation.back_up(victim)
         for _ in range(3):
-            world.commit()
-        world.crash(victim)
-        tip = world.height(other)
+            simulation.commit()
+        simulation.crash(victim)
+        tip = simulation.height(other)
         if loss == "wiped":
-            world.wipe(victim, "votes")
+            simulation.wipe(victim, "votes")
         else:
-            world.restore_backup(victim, "slots")
-        said = len(_votes_of(world, victim))
-        world.start(victim)
-        others = [name for name in world.roles if name != victim]
-        while world.height(other) < tip + 2:
-            assert _phase(world, victim) == "abstaining"
-            assert len(_votes_of(world, victim)) == said
-            world.advance(4)
-            world.commit(by=other, among=others)
-        world.until(lambda: _phase(world, victim) != "abstaining", 10)
-        world.crash(other)
-        world.commit(among=[name for name in world.roles if name != other])
+            simulation.restore_backup(victim, "slots")
+        said = len(_votes_of(simulation, victim))
+        simulation.start(victim)
+        others = [name for name in simulation.roles if name != victim]
+        while simulation.height(other) < tip + 2:
+            assert _phase(simulation, victim) == "abstaining"
+            assert len(_votes_of(simulation, victim)) == said
+            simulation.advance(4)
+            simulation.commit(by=other, among=others)
+        simulation.until(lambda: _phase(simulation, victim) != "abstaining", 10)
+        simulation.crash(other)
+        simulation.commit(among=[name for name in simulation.roles if name != other])
 
 
-def _phase(world: ScriptedWorld, name: str) -> str:
-    process = world.machines[name].process
+def _phase(simulation: ScriptedSimulation, name: str) -> str:
+    process = simulation.machines[name].process
     assert process is not None
     return process.node.engine.replica.phase
 
 
-def _votes_of(world: ScriptedWorld, name: str) -> list[object]:
-    return [each for each in world.history.said[name] if not isinstance(each, Status)]
+def _votes_of(simulation: ScriptedSimulation, name: str) -> list[object]:
+    return [each for each in simulation.history.said[name] if not isinstance(each, Status)]
 
 
 def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes(
@@ -192,17 +194,17 @@ def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes(
 ) -> None:
     """Its vote record lies ten heights below its tip, and is healthy: with another one mute, the
     network needs its vote, and gets it."""
-    with ScriptedWorld(perturbation) as world:
-        first, _, third, fourth = world.roles
-        world.begin()
-        world.crash(fourth)
+    with ScriptedSimulation(perturbation) as simulation:
+        first, _, third, fourth = simulation.roles
+        simulation.begin()
+        simulation.crash(fourth)
         for _ in range(10):
-            world.commit()
-        world.start(fourth)
-        world.until(lambda: world.height(fourth) == world.height(first), 20)
-        world.crash(fourth, world.chance.choice(("kept", "lost", "torn")))
-        world.start(fourth)
-        world.crash(third)
-        assert _phase(world, fourth) != "abstaining"
-        world.until(lambda: len(world.machines[fourth].process.node.connected()) == 2, 5)
-        world.commit(within_s=3)
+            simulation.commit()
+        simulation.start(fourth)
+        simulation.until(lambda: simulation.height(fourth) == simulation.height(first), 20)
+        simulation.crash(fourth, simulation.rng.choice(("kept", "lost", "torn")))
+        simulation.start(fourth)
+        simulation.crash(third)
+        assert _phase(simulation, fourth) != "abstaining"
+        simulation.until(lambda: len(simulation.machines[fourth].process.node.connected()) == 2, 5)
+        simulation.commit(within_s=3)

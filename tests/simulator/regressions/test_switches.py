@@ -14,7 +14,7 @@ from tests.simulator.regressions import test_outages as outages
 from tests.simulator.regressions import test_readers as readers
 from tests.simulator.regressions import test_restarts as restarts
 from tests.simulator.regressions import test_views as views
-from tests.simulator.regressions.scripted_world import Perturbation, Story
+from tests.simulator.regressions.scripted_simulation import Perturbation, Story
 
 CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
     ("r01 votes", agreement.test_r01_votes_for_two_blocks_never_decide_both, off.two_f_plus_1, 0),

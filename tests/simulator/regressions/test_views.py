@@ -27,7 +27,11 @@ from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from tests.consensus.forms import signed
 from tests.consensus.seat import Seat
-from tests.simulator.regressions.scripted_world import Perturbation, ScriptedWorld, rival_block
+from tests.simulator.regressions.scripted_simulation import (
+    Perturbation,
+    ScriptedSimulation,
+    rival_block,
+)
 
 
 @pytest.mark.parametrize("way", ["cut", "filtered"])
@@ -36,18 +40,18 @@ def test_r05_view_changes_sent_once_into_a_cut_network(
 ) -> None:
     """Fabric 0.6: everyone sends the view change once, into a cut network, and nobody ever again.
     Here they go out again after healing, on new links as on old ones."""
-    with ScriptedWorld(perturbation) as world:
-        world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        simulation.begin()
         if way == "cut":
-            world.partition(*[{name} for name in world.roles])
+            simulation.partition(*[{name} for name in simulation.roles])
         else:
-            world.drop(lambda frame, packet: True)
-        submission = world.submit(world.roles[1])
-        world.submit(world.roles[0])
-        world.advance(60)
-        assert {world.view(name) for name in world.roles} == {1}
-        world.heal()
-        world.until_committed(submission, within_s=4)
+            simulation.drop(lambda frame, packet: True)
+        submission = simulation.submit(simulation.roles[1])
+        simulation.submit(simulation.roles[0])
+        simulation.advance(60)
+        assert {simulation.view(name) for name in simulation.roles} == {1}
+        simulation.heal()
+        simulation.until_committed(submission, within_s=4)
 
 
 class FalseWitness(Adversary):
@@ -71,18 +75,18 @@ def test_r06_one_invalid_prepared_certificate_among_the_view_changes(
 ) -> None:
     """Concord: one invalid certificate makes the new primary give up, or hides a valid one. Here it
     is dropped singly, and what another prepared is proposed again."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
-        world.corrupt(fourth, FalseWitness())
-        height = world.begin()
-        world.show_only(Prepare, third, height=height, view=0)
-        world.show_only(Commit, height=height, view=0)
-        submission = world.submit(first)
-        world.until(lambda: world.prepared(third) is not None, 0.9)
-        locked = world.prepared(third)
-        world.until_committed(submission, within_s=10)
-        assert world.block(second, height).header.hash == locked
-        assert world.certificate(second, height).view == 1
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
+        simulation.corrupt(fourth, FalseWitness())
+        height = simulation.begin()
+        simulation.show_only(Prepare, third, height=height, view=0)
+        simulation.show_only(Commit, height=height, view=0)
+        submission = simulation.submit(first)
+        simulation.until(lambda: simulation.prepared(third) is not None, 0.9)
+        locked = simulation.prepared(third)
+        simulation.until_committed(submission, within_s=10)
+        assert simulation.block(second, height).header.hash == locked
+        assert simulation.certificate(second, height).view == 1
 
 
 class LoneCandidate(Adversary):
@@ -117,14 +121,14 @@ def test_r07_a_lone_new_view_and_one_view_change_five_times(
 ) -> None:
     """A NewView that nobody asked for is ignored; a ViewChange counts once however often it comes.
     The block is decided in view 0."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, *others = world.roles
-        world.corrupt(second, LoneCandidate(copies))
-        world.begin()
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, *others = simulation.roles
+        simulation.corrupt(second, LoneCandidate(copies))
+        simulation.begin()
         for height in (2, 3):
-            world.commit(by=first)
-            assert world.certificate(first, height).view == 0
-        assert [world.asked(name) for name in (first, *others)] == [0, 0, 0]
+            simulation.commit(by=first)
+            assert simulation.certificate(first, height).view == 0
+        assert [simulation.asked(name) for name in (first, *others)] == [0, 0, 0]
 
 
 def test_r08_a_block_proposed_again_keeps_its_hash_and_its_proposer(
@@ -132,43 +136,43 @@ def test_r08_a_block_proposed_again_keeps_its_hash_and_its_proposer(
 ) -> None:
     """Besu 7875: prepared in view 1, Commits lost, proposed again by the primary of view 2, and
     refused, for the proposer in the header is another. Here it is accepted, its hash unchanged."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
-        height = world.begin()
-        world.show_only(PrePrepare, height=height, view=0)
-        world.show_only(Commit, height=height, view=1)
-        submission = world.submit(first)
-        world.until(lambda: all(map(world.prepared, (second, third, fourth))), 10)
-        locked = world.prepared(second)
-        world.until_committed(submission, within_s=10)
-        block = world.block(fourth, height)
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
+        height = simulation.begin()
+        simulation.show_only(PrePrepare, height=height, view=0)
+        simulation.show_only(Commit, height=height, view=1)
+        submission = simulation.submit(first)
+        simulation.until(lambda: all(map(simulation.prepared, (second, third, fourth))), 10)
+        locked = simulation.prepared(second)
+        simulation.until_committed(submission, within_s=10)
+        block = simulation.block(fourth, height)
         assert block.header.hash == locked
         assert block.header.proposer == second
-        assert world.certificate(fourth, height).view == 2
+        assert simulation.certificate(fourth, height).view == 2
 
 
 def test_r11_nodes_come_back_in_different_views(perturbation: Perturbation) -> None:
     """Polygon 187, Besu 7642: the quorum was lost for hours, the nodes come back in views 6, 9, 10
     and 10, and chase each other. Here they join the highest
     at once and commit, well within one capped time-out of meeting."""
-    with ScriptedWorld(perturbation) as world:
+    with ScriptedSimulation(perturbation) as simulation:
         views = [6, 9, 10, 10]
-        world.chance.shuffle(views)
-        for name, view in zip(world.roles, views, strict=True):
+        simulation.rng.shuffle(views)
+        for name, view in zip(simulation.roles, views, strict=True):
             asked = ViewChange(1, view, None)
-            said = SignedBy(world, name)(asked)
-            world.write_record(name, VoteRecord(1, view, view_change=said))
-        world.start()
+            said = SignedBy(simulation, name)(asked)
+            simulation.write_record(name, VoteRecord(1, view, view_change=said))
+        simulation.start()
         # Connections take 0.3 s; a capped time-out would take 8.
-        world.commit(within_s=2)
+        simulation.commit(within_s=2)
 
 
 class SignedBy:
     """The pen of a member."""
 
-    def __init__(self, world: ScriptedWorld, name: str) -> None:
+    def __init__(self, simulation: ScriptedSimulation, name: str) -> None:
         self._tool = Adversary()
-        self._tool.attach(world, world.machines[name], world.chance)
+        self._tool.attach(simulation, simulation.machines[name], simulation.rng)
 
     def __call__(self, message: ViewChange) -> Signed:
         return self._tool.sign(message)
@@ -188,22 +192,22 @@ class Impatient(Adversary):
             if process is not None and process.alive:
                 height = process.node.engine.replica.height
                 self.say(ViewChange(height, self.view, None))
-                self.world.loop.call_later(0.2, ask)
+                self.simulation.loop.call_later(0.2, ask)
 
         ask()
 
 
 def test_r12_f_byzantine_members_ask_for_different_views(perturbation: Perturbation) -> None:
     """f liars want view 50 and view 1,000,000 at n = 7: nobody moves."""
-    with ScriptedWorld(perturbation, 7) as world:
-        liars = world.roles[5:]
+    with ScriptedSimulation(perturbation, 7) as simulation:
+        liars = simulation.roles[5:]
         for liar, view in zip(liars, (50, 10**6), strict=True):
-            world.corrupt(liar, Impatient(view))
-        world.begin()
+            simulation.corrupt(liar, Impatient(view))
+        simulation.begin()
         for height in (2, 3, 4):
-            world.commit(by=world.roles[0], within_s=1)
-            assert world.certificate(world.roles[0], height).view == 0
-        assert {world.asked(name) for name in world.roles[:5]} == {0}
+            simulation.commit(by=simulation.roles[0], within_s=1)
+            assert simulation.certificate(simulation.roles[0], height).view == 0
+        assert {simulation.asked(name) for name in simulation.roles[:5]} == {0}
 
 
 def test_r12_one_honest_member_more_takes_nobody_to_the_view_that_the_liar_wants(
@@ -211,58 +215,62 @@ def test_r12_one_honest_member_more_takes_nobody_to_the_view_that_the_liar_wants
 ) -> None:
     """A liar wants view 50, an honest one, which does not hear the primary, view 1: at most view 1
     is joined."""
-    with ScriptedWorld(perturbation) as world:
-        first, _, third, fourth = world.roles
-        world.corrupt(fourth, Impatient(50))
-        world.begin()
-        world.drop(
+    with ScriptedSimulation(perturbation) as simulation:
+        first, _, third, fourth = simulation.roles
+        simulation.corrupt(fourth, Impatient(50))
+        simulation.begin()
+        simulation.drop(
             lambda frame, packet: (
                 frame.target == third and packet is not None and packet.signed.sender == first
             )
         )
-        world.until(lambda: world.asked(third) == 1, 10)
+        simulation.until(lambda: simulation.asked(third) == 1, 10)
         for _ in range(3):
-            world.submit(first)
-            world.advance(2)
-        assert max(world.asked(name) for name in world.roles[:3]) == 1
-        world.heal()
-        world.commit()
+            simulation.submit(first)
+            simulation.advance(2)
+        assert max(simulation.asked(name) for name in simulation.roles[:3]) == 1
+        simulation.heal()
+        simulation.commit()
 
 
 def test_r13_votes_for_endless_distinct_views_and_heights(perturbation: Perturbation) -> None:
     """A liar asks for ever another view and votes at ever other heights: memory stays O(n)."""
-    chance = perturbation.chance()
-    n = chance.choice((4, 5, 6, 7))
+    rng = perturbation.rng()
+    n = rng.choice((4, 5, 6, 7))
     seat = Seat("a", n)
-    assert all(table.limit <= 100 * n for table in seat.replica.occupancy())
+    assert all(table.limit <= 100 * n for table in seat.replica.usage())
     for _ in range(3_000):
-        sender = chance.choice("bcdefg"[: n - 1])
-        height, view = 1 + chance.choice((0, 0, 1, 5, 11, 10**6)), chance.randrange(1, 2**32)
-        kind = chance.choice((Prepare, Commit, ViewChange))
+        sender = rng.choice("bcdefg"[: n - 1])
+        height, view = 1 + rng.choice((0, 0, 1, 5, 11, 10**6)), rng.randrange(1, 2**32)
+        kind = rng.choice((Prepare, Commit, ViewChange))
         said = ViewChange(height, view, None)
         if kind is not ViewChange:
-            said = kind(height, view, chance.randbytes(32))
+            said = kind(height, view, rng.randbytes(32))
         seat.take(signed(sender, said))
-        for table in seat.replica.occupancy():
+        for table in seat.replica.usage():
             assert table.held <= table.limit, table
 
 
 def test_r16_a_quorum_timed_out_and_all_restart(perturbation: Perturbation) -> None:
     """Radix 243: after a time-out of the quorum everyone restarts, and nobody can vote any more.
     Here they continue in the view that was persisted, and commit."""
-    with ScriptedWorld(perturbation) as world:
-        height = world.begin()
-        world.show_only((PrePrepare, NewView), height=height)
-        submission = world.submit(world.roles[1])
-        world.until(lambda: all(3 <= world.view(name) == world.asked(name) for name in world.roles))
-        views = {name: world.view(name) for name in world.roles}
-        for name in world.roles:
-            world.crash(name, world.chance.choice(("kept", "lost", "torn")))
-        world.heal()
-        world.start()
-        assert {name: world.view(name) for name in world.roles} == views
-        fresh = world.submit(world.roles[1], raw=submission.raw)
-        world.until_committed(fresh)
+    with ScriptedSimulation(perturbation) as simulation:
+        height = simulation.begin()
+        simulation.show_only((PrePrepare, NewView), height=height)
+        submission = simulation.submit(simulation.roles[1])
+        simulation.until(
+            lambda: all(
+                3 <= simulation.view(name) == simulation.asked(name) for name in simulation.roles
+            )
+        )
+        views = {name: simulation.view(name) for name in simulation.roles}
+        for name in simulation.roles:
+            simulation.crash(name, simulation.rng.choice(("kept", "lost", "torn")))
+        simulation.heal()
+        simulation.start()
+        assert {name: simulation.view(name) for name in simulation.roles} == views
+        fresh = simulation.submit(simulation.roles[1], raw=submission.raw)
+        simulation.until_committed(fresh)
 
 
 class OneNewViewThenMute(Adversary):
@@ -286,22 +294,22 @@ def test_r28_a_new_view_reached_one_backup_which_voted_and_restarted(
 ) -> None:
     """The one that voted has no NewView in its second life, the others never had it, the sender is
     mute: who starts the timer? Here it runs for a quorum in the view, and they commit."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, _ = world.roles
-        world.corrupt(second, OneNewViewThenMute(third))
-        height = world.begin()
-        world.show_only(PrePrepare, height=height, view=0)
-        submission = world.submit(first)
-        world.until(lambda: said_prepare(world, third, height, 1), 10)
-        world.crash(third, "torn")
-        world.start(third)
-        world.until_committed(submission, within_s=20)
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, _ = simulation.roles
+        simulation.corrupt(second, OneNewViewThenMute(third))
+        height = simulation.begin()
+        simulation.show_only(PrePrepare, height=height, view=0)
+        submission = simulation.submit(first)
+        simulation.until(lambda: said_prepare(simulation, third, height, 1), 10)
+        simulation.crash(third, "torn")
+        simulation.start(third)
+        simulation.until_committed(submission, within_s=20)
 
 
-def said_prepare(world: ScriptedWorld, name: str, height: int, view: int) -> bool:
+def said_prepare(simulation: ScriptedSimulation, name: str, height: int, view: int) -> bool:
     return any(
         isinstance(each, Prepare) and (each.height, each.view) == (height, view)
-        for each in world.history.said.get(name, ())
+        for each in simulation.history.said.get(name, ())
     )
 
 
@@ -330,21 +338,26 @@ def test_r30_the_sticky_primary_withholds_its_commit_at_every_height(
 ) -> None:
     """It shows its block to two of three: each height is decided in view 1 with its block, so it
     would lead again, and cost a time-out each. Here it is deposed after the first."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
         miser = Miser((second, third))
-        world.corrupt(first, miser)
-        begun = world.begin()
-        world.advance(3)  # no Status of the time when links were missing is on its way any more
-        world.until(lambda: all(map(world.relays_to_nobody, world.roles)), 10)
+        simulation.corrupt(first, miser)
+        begun = simulation.begin()
+        simulation.advance(
+            3
+        )  # no Status of the time when links were missing is on its way any more
+        simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
         miser.greedy = True
         honest = (second, third, fourth)
         for _ in range(5):
-            world.commit(by=second, among=honest)
-        blocks = [world.block(fourth, height) for height in range(begun, world.height(fourth) + 1)]
+            simulation.commit(by=second, among=honest)
+        blocks = [
+            simulation.block(fourth, height)
+            for height in range(begun, simulation.height(fourth) + 1)
+        ]
         kept = [block for block in blocks if block.header.proposer == first]
         assert len(kept) == 1, "it got its block decided once"
-        views = [world.certificate(fourth, block.header.height).view for block in blocks]
+        views = [simulation.certificate(fourth, block.header.height).view for block in blocks]
         assert sum(view > 0 for view in views) <= 2
 
 
@@ -363,30 +376,30 @@ def test_r35_a_certificate_without_its_block(then: str, perturbation: Perturbati
     """Tendermint 861: who knows that a height is decided votes there no more, and waits for a block
     that nobody will give, while the others wait for this very vote. Here the block is fetched by
     its hash from those who hold it undecided."""
-    with ScriptedWorld(perturbation) as world:
-        first, second, third, fourth = world.roles
+    with ScriptedSimulation(perturbation) as simulation:
+        first, second, third, fourth = simulation.roles
         witness = SelectiveWitness((second, third))
-        world.corrupt(first, witness)
-        world.begin()
-        world.advance(3)
-        world.until(lambda: all(map(world.relays_to_nobody, world.roles)), 10)
+        simulation.corrupt(first, witness)
+        simulation.begin()
+        simulation.advance(3)
+        simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
         witness.greedy = True
         # The view changes that bring the block are lost; they are repeated without it.
-        world.drop(
+        simulation.drop(
             lambda frame, packet: (
                 frame.target == fourth and packet is not None and packet.block is not None
             )
         )
-        submission = world.submit(second)
-        world.until(lambda: phase(world, fourth) == "syncing", 10)
-        world.until(lambda: world.view(second) == world.view(third) == 1, 10)
+        submission = simulation.submit(second)
+        simulation.until(lambda: phase(simulation, fourth) == "syncing", 10)
+        simulation.until(lambda: simulation.view(second) == simulation.view(third) == 1, 10)
         if then == "is gone":
-            world.crash(first)
+            simulation.crash(first)
         honest = (second, third, fourth)
-        world.until_committed(submission, honest, within_s=7)
+        simulation.until_committed(submission, honest, within_s=7)
 
 
-def phase(world: ScriptedWorld, name: str) -> str:
-    process = world.machines[name].process
+def phase(simulation: ScriptedSimulation, name: str) -> str:
+    process = simulation.machines[name].process
     assert process is not None, f"{name} is down"
     return process.node.engine.replica.phase

@@ -104,8 +104,8 @@ class Impersonator(Adversary):
         if packet.signed.sender != self.me or not isinstance(message, Prepare | Commit):
             return (frame,)
         forged = [
-            self.frame(frame.target, Signed(member, message, self.chance.randbytes(64)))
-            for member in self.world.genesis.validators.members
+            self.frame(frame.target, Signed(member, message, self.rng.randbytes(64)))
+            for member in self.simulation.genesis.validators.members
             if member not in {self.me, frame.target}
         ]
         return (frame, *forged)
@@ -194,7 +194,9 @@ class Fabricator(Adversary):
         """One along with every own Status."""
         if packet.signed.sender != self.me or not isinstance(packet.signed.message, Status):
             return (frame,)
-        signed = self.world.consortium.transaction(self.others()[0], self.machine.clock.wall_ms())
+        signed = self.simulation.consortium.transaction(
+            self.others()[0], self.machine.clock.wall_ms()
+        )
         fabricated = signed[:-1] + bytes([signed[-1] ^ 1])
         kind, payload = encode(TransactionBatch((TransactionItem(fabricated, ()),)))
         return (frame, Frame(frame.source, frame.target, Channel.BULK, kind, payload))

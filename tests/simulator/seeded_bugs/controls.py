@@ -11,7 +11,7 @@ from typing import Final
 from simulator.checks.invariants import INVARIANTS
 from simulator.faults.adversaries import Equivocator
 from simulator.run import DecisionViews
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from tests.simulator.seeded_bugs.adversaries import Mute
 from tests.simulator.seeded_bugs.bug import Play
 from tests.simulator.seeded_bugs.members import settled
@@ -35,16 +35,16 @@ class Control:
 def split(n: int, twins: str, left: str, right: str, invariants: Invariants = INVARIANTS) -> Play:
     """Two halves, with one of each pair of twins in either; both halves have work to do."""
 
-    def script(world: World, _: DecisionViews) -> None:
+    def script(simulation: Simulation, _: DecisionViews) -> None:
         for name in twins:
-            world.twin(name)
-        world.network.set_apart(())
+            simulation.twin(name)
+        simulation.network.set_apart(())
         halves = {*left, *twins}, {*right, *(f"{name}2" for name in twins)}
-        world.partition(*halves, abrupt=True)
-        begun(world)
+        simulation.partition(*halves, abrupt=True)
+        begun(simulation)
         for half in (left, right):
-            world.submit(half[0])
-        world.advance(SPLIT_S)
+            simulation.submit(half[0])
+        simulation.advance(SPLIT_S)
 
     return scripted(script, n, invariants=invariants)
 
@@ -52,14 +52,14 @@ def split(n: int, twins: str, left: str, right: str, invariants: Invariants = IN
 def _equivocation(*, helped: bool) -> Play:
     """The primary proposes one block to each half; its helper, a pair of twins, votes in both."""
 
-    def script(world: World, _: DecisionViews) -> None:
+    def script(simulation: Simulation, _: DecisionViews) -> None:
         if helped:
-            world.twin("b")
-            world.network.set_apart([frozenset(pair) for pair in (("b", "d"), ("b2", "c"))])
-        begun(world)
-        world.network.block([("c", "d"), ("d", "c")], abrupt=True)
-        world.submit("c")
-        world.advance(SPLIT_S)
+            simulation.twin("b")
+            simulation.network.set_apart([frozenset(pair) for pair in (("b", "d"), ("b2", "c"))])
+        begun(simulation)
+        simulation.network.block([("c", "d"), ("d", "c")], abrupt=True)
+        simulation.submit("c")
+        simulation.advance(SPLIT_S)
 
     return scripted(script, adversaries=lambda: {"a": Equivocator()})
 
@@ -68,33 +68,33 @@ def _rolled_back(images: str) -> Play:
     """All but the last decide a block, which the first alone keeps: the disks of `images` are what
     they were before, and the first is gone when the last comes back."""
 
-    def script(world: World, _: DecisionViews) -> None:
-        begun(world)
+    def script(simulation: Simulation, _: DecisionViews) -> None:
+        begun(simulation)
         for name in images:
-            world.back_up(name)
-        world.isolate("d", abrupt=True)
-        world.submit("a")
-        world.until(lambda: min(map(world.height, "abc")) > 0)
+            simulation.back_up(name)
+        simulation.isolate("d", abrupt=True)
+        simulation.submit("a")
+        simulation.until(lambda: min(map(simulation.height, "abc")) > 0)
         for name in images:
-            world.crash(name)
-        world.crash("a")
+            simulation.crash(name)
+        simulation.crash("a")
         for name in images:
-            world.restore_backup(name, "image")
-        world.heal()
-        world.start(*images)
-        world.advance(1)
-        world.submit("d")
-        world.advance(4 * SPLIT_S)
-        world.start("a")
-        world.advance(SPLIT_S)
+            simulation.restore_backup(name, "image")
+        simulation.heal()
+        simulation.start(*images)
+        simulation.advance(1)
+        simulation.submit("d")
+        simulation.advance(4 * SPLIT_S)
+        simulation.start("a")
+        simulation.advance(SPLIT_S)
 
     return scripted(script)
 
 
 def _silence(mute: Collection[str]) -> Play:
-    def script(world: World, views: DecisionViews) -> None:
-        begun(world)
-        goes_on(world, views)
+    def script(simulation: Simulation, views: DecisionViews) -> None:
+        begun(simulation)
+        goes_on(simulation, views)
 
     return scripted(script, adversaries=lambda: {name: Mute() for name in mute})
 
@@ -103,18 +103,18 @@ def _shrunk(*, removed: bool) -> Play:
     """One of four is on two machines; where an honest one is removed, three are left, and of three
     none may lie."""
 
-    def script(world: World, _: DecisionViews) -> None:
-        world.twin("a")
-        begun(world)
+    def script(simulation: Simulation, _: DecisionViews) -> None:
+        simulation.twin("a")
+        begun(simulation)
         if removed:
-            world.membership.remove("d", forced=True)
-            settled(world)
-        world.show("a", ("b",))
-        world.until(lambda: len(set(world.heights().values())) == 1)
-        world.partition({"a", "b"}, {"a2", "c", "d"}, abrupt=True)
+            simulation.membership.remove("d", forced=True)
+            settled(simulation)
+        simulation.show("a", ("b",))
+        simulation.until(lambda: len(set(simulation.heights().values())) == 1)
+        simulation.partition({"a", "b"}, {"a2", "c", "d"}, abrupt=True)
         for half in "bc":
-            world.submit(half)
-        world.advance(SPLIT_S)
+            simulation.submit(half)
+        simulation.advance(SPLIT_S)
 
     return scripted(script)
 

@@ -24,7 +24,7 @@ from simulator.checks.violation import Violation
 from simulator.faults.adversaries import Lingerer
 from simulator.faults.swarm import Knobs
 from simulator.run import DecisionViews
-from simulator.simulation import NotReached, World
+from simulator.simulation import NotReached, Simulation
 from tests.simulator.seeded_bugs.bug import Bug, under
 from tests.simulator.seeded_bugs.scripts import begun, goes_on, goes_on_without, lose, scripted
 
@@ -34,108 +34,112 @@ FOLLOWED_S: Final = 60.0
 """How long a node that nothing hinders may take to follow."""
 
 
-def settled(world: World) -> None:
+def settled(simulation: Simulation) -> None:
     """What administrators want has come to be."""
-    world.until(lambda: not world.membership.pending)
+    simulation.until(lambda: not simulation.membership.pending)
 
 
-def joins(world: World, name: str) -> None:
+def joins(simulation: Simulation, name: str) -> None:
     """It is announced, catches up, and is admitted."""
-    world.membership.announce(name)
-    settled(world)
-    world.membership.admit(name)
-    settled(world)
+    simulation.membership.announce(name)
+    settled(simulation)
+    simulation.membership.admit(name)
+    settled(simulation)
 
 
-def follows(world: World, name: str) -> None:
+def follows(simulation: Simulation, name: str) -> None:
     """The node of `name` comes to where the others are."""
     try:
-        world.until(lambda: world.height(name) == max(world.heights().values()), FOLLOWED_S)
+        simulation.until(
+            lambda: simulation.height(name) == max(simulation.heights().values()), FOLLOWED_S
+        )
     except NotReached as late:
-        raise Violation("live", name, world.height(name), f"it does not follow: {late}") from late
+        raise Violation(
+            "live", name, simulation.height(name), f"it does not follow: {late}"
+        ) from late
 
 
 # Stages.
 
 
-def one_more(world: World, views: DecisionViews) -> None:
+def one_more(simulation: Simulation, views: DecisionViews) -> None:
     """A fifth member is admitted; then the others go on."""
-    begun(world)
-    joins(world, "e")
-    goes_on(world, views)
+    begun(simulation)
+    joins(simulation, "e")
+    goes_on(simulation, views)
 
 
-def one_less(world: World, views: DecisionViews) -> None:
+def one_less(simulation: Simulation, views: DecisionViews) -> None:
     """One of four is removed, and goes on running."""
-    begun(world)
-    world.membership.remove("d")
-    settled(world)
-    goes_on(world, views)
+    begun(simulation)
+    simulation.membership.remove("d")
+    settled(simulation)
+    goes_on(simulation, views)
 
 
-def liar_removed(world: World, views: DecisionViews) -> None:
+def liar_removed(simulation: Simulation, views: DecisionViews) -> None:
     """A liar is removed and goes on sealing; of those who are left, two are not heard."""
-    begun(world)
-    world.membership.remove("e", forced=True)
-    settled(world)
-    world.advance(1)
-    lose(world, Commit, view=0, of="cd")
-    world.submit("a")
-    world.advance(0.5)
-    world.heal()
-    goes_on(world, views)
+    begun(simulation)
+    simulation.membership.remove("e", forced=True)
+    settled(simulation)
+    simulation.advance(1)
+    lose(simulation, Commit, view=0, of="cd")
+    simulation.submit("a")
+    simulation.advance(0.5)
+    simulation.heal()
+    goes_on(simulation, views)
 
 
-def new_key(world: World, views: DecisionViews) -> None:
+def new_key(simulation: Simulation, views: DecisionViews) -> None:
     """A member gets a new key."""
-    begun(world)
-    world.membership.rotate("b")
-    settled(world)
-    goes_on(world, views)
+    begun(simulation)
+    simulation.membership.rotate("b")
+    settled(simulation)
+    goes_on(simulation, views)
 
 
-def dead_newcomer(world: World, views: DecisionViews) -> None:
+def dead_newcomer(simulation: Simulation, views: DecisionViews) -> None:
     """One decides alone; the other two want the second among the voters, whose machine is dead."""
-    begun(world)
-    world.membership.announce("b")
-    settled(world)
-    world.crash("b")
-    world.membership.admit("b")
-    world.advance(TRIED_S)
-    goes_on_without(world, views, "b", "c")
+    begun(simulation)
+    simulation.membership.announce("b")
+    settled(simulation)
+    simulation.crash("b")
+    simulation.membership.admit("b")
+    simulation.advance(TRIED_S)
+    goes_on_without(simulation, views, "b", "c")
 
 
-def dead_remainder(world: World, views: DecisionViews) -> None:
+def dead_remainder(simulation: Simulation, views: DecisionViews) -> None:
     """Of three one is dead, and all want to be rid of the second: one would be left, and alone."""
-    begun(world)
-    world.crash("c")
-    world.membership.remove("b")
-    world.advance(TRIED_S)
-    goes_on_without(world, views, "c", "d")
+    begun(simulation)
+    simulation.crash("c")
+    simulation.membership.remove("b")
+    simulation.advance(TRIED_S)
+    goes_on_without(simulation, views, "c", "d")
 
 
-def newcomer_follows(world: World, views: DecisionViews) -> None:
+def newcomer_follows(simulation: Simulation, views: DecisionViews) -> None:
     """A node is announced and has to follow, without a seat."""
-    begun(world)
-    world.membership.announce("e")
-    settled(world)
-    follows(world, "e")
-    goes_on(world, views)
+    begun(simulation)
+    simulation.membership.announce("e")
+    settled(simulation)
+    follows(simulation, "e")
+    goes_on(simulation, views)
 
 
-def nobody_familiar(world: World, views: DecisionViews) -> None:
+def nobody_familiar(simulation: Simulation, views: DecisionViews) -> None:
     """The only voter gets a new key while an observer is cut off: it knows no key of anyone when it
     is back."""
-    begun(world)
-    world.membership.announce("b")
-    settled(world)
-    follows(world, "b")
-    world.isolate("b", abrupt=True)
-    world.membership.rotate("a")
-    settled(world)
-    world.heal()
-    follows(world, "b")
-    goes_on_without(world, views, "c")
+    begun(simulation)
+    simulation.membership.announce("b")
+    settled(simulation)
+    follows(simulation, "b")
+    simulation.isolate("b", abrupt=True)
+    simulation.membership.rotate("a")
+    settled(simulation)
+    simulation.heal()
+    follows(simulation, "b")
+    goes_on_without(simulation, views, "c")
 
 
 grown = scripted(one_more, spares=1)

@@ -32,7 +32,7 @@ from simulator.faults.filters import Filter
 from simulator.faults.swarm import Knobs
 from simulator.run import DecisionViews, Outcome
 from simulator.runtime.network import Frame
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from simulator.upgrade.invariants import ParametersOfTheirHeight, upgrade_invariants
 from simulator.upgrade.releases import Samples
 from simulator.upgrade.run import demand_answers
@@ -52,10 +52,10 @@ def small_upgrade(seed: int) -> Outcome:
     return upgrade(seed, replace(SMALL))
 
 
-def committed(world: World) -> None:
+def committed(simulation: Simulation) -> None:
     """One more block is decided."""
-    submission = world.submit("b")
-    world.until(lambda: submission.state == "acknowledged")
+    submission = simulation.submit("b")
+    simulation.until(lambda: submission.state == "acknowledged")
 
 
 # Stages.
@@ -66,66 +66,66 @@ def overtaken(seed: int) -> Outcome:
     the new rules apply. Then that node is heard again, and proposes in its turn."""
     samples = Samples(RELEASES)
 
-    def script(world: World, views: DecisionViews) -> None:
-        begun(world)
-        amended(world, term_blocks=1)
-        world.drop(Filter({"message": "transactions", "source": ["d"]}))
-        world.drop(lambda frame, packet: frame.source == "d" and packet is not None)
-        samples.submit(world, "d", RELEASES.old)
-        world.amendments.activate(RELEASES.activation(1, forced=True))
-        world.until(lambda: not world.amendments.pending)
-        world.heal()
-        for _ in world.names:
-            committed(world)
-        goes_on(world, views)
-        demand_answers(world)
+    def script(simulation: Simulation, views: DecisionViews) -> None:
+        begun(simulation)
+        amended(simulation, term_blocks=1)
+        simulation.drop(Filter({"message": "transactions", "source": ["d"]}))
+        simulation.drop(lambda frame, packet: frame.source == "d" and packet is not None)
+        samples.submit(simulation, "d", RELEASES.old)
+        simulation.amendments.activate(RELEASES.activation(1, forced=True))
+        simulation.until(lambda: not simulation.amendments.pending)
+        simulation.heal()
+        for _ in simulation.names:
+            committed(simulation)
+        goes_on(simulation, views)
+        demand_answers(simulation)
 
     with installed():
         return scripted(script, invariants=(*INVARIANTS, *upgrade_invariants(samples)))(seed)
 
 
-def impatient(world: World, views: DecisionViews) -> None:
+def impatient(simulation: Simulation, views: DecisionViews) -> None:
     """The members vote for the shortest time-out; then the primary's proposal is lost."""
-    begun(world)
-    amended(world, timeout_base_ms=PARAMETER_RANGES["timeout_base_ms"].lowest)
-    lose(world, PrePrepare, view=0)
-    lost_s = world.now_s
-    committed(world)
-    if world.now_s - lost_s >= PARAMETERS.timeout_base_ms / 1_000:
-        raise Violation("live", "b", world.height("b"), "it waited as long as genesis says")
-    world.heal()
-    goes_on(world, views)
+    begun(simulation)
+    amended(simulation, timeout_base_ms=PARAMETER_RANGES["timeout_base_ms"].lowest)
+    lose(simulation, PrePrepare, view=0)
+    lost_s = simulation.now_s
+    committed(simulation)
+    if simulation.now_s - lost_s >= PARAMETERS.timeout_base_ms / 1_000:
+        raise Violation("live", "b", simulation.height("b"), "it waited as long as genesis says")
+    simulation.heal()
+    goes_on(simulation, views)
 
 
-def repeated_late(world: World, views: DecisionViews) -> None:
+def repeated_late(simulation: Simulation, views: DecisionViews) -> None:
     """A transaction is committed that is valid for ten hours. The validity is lowered to one, all
     nodes restart, and the transaction comes again in its last hour."""
-    begun(world)
-    amended(world, validity_ms_max=12 * HOUR_MS)
-    raw = world.consortium.transaction("a", world.now_ms, valid_ms=10 * HOUR_MS)
-    world.submit("a", raw=raw)
-    amended(world, validity_ms_max=HOUR_MS)
-    world.skip(9.5)
-    committed(world)
-    for name in world.names:
-        world.crash(name, "kept")
-    begun(world)
+    begun(simulation)
+    amended(simulation, validity_ms_max=12 * HOUR_MS)
+    raw = simulation.consortium.transaction("a", simulation.now_ms, valid_ms=10 * HOUR_MS)
+    simulation.submit("a", raw=raw)
+    amended(simulation, validity_ms_max=HOUR_MS)
+    simulation.skip(9.5)
+    committed(simulation)
+    for name in simulation.names:
+        simulation.crash(name, "kept")
+    begun(simulation)
     # From a peer: a client would be told that the ledger rejects a second enrolment.
-    peer = world.machines["b"].process
+    peer = simulation.machines["b"].process
     assert peer is not None
     batch = encode(TransactionBatch((TransactionItem(raw, ()),)))
-    world.network.inject(peer.endpoint, Frame("b", "a", Channel.BULK, *batch))
-    world.advance(1)
-    goes_on(world, views)
+    simulation.network.inject(peer.endpoint, Frame("b", "a", Channel.BULK, *batch))
+    simulation.advance(1)
+    goes_on(simulation, views)
 
 
-def crowded(world: World, views: DecisionViews) -> None:
+def crowded(simulation: Simulation, views: DecisionViews) -> None:
     """The members vote for blocks of one transaction; then several come at once."""
-    begun(world)
-    amended(world, block_transactions_max=1)
+    begun(simulation)
+    amended(simulation, block_transactions_max=1)
     for _ in range(20):
-        world.submit("a")
-    goes_on(world, views)
+        simulation.submit("a")
+    goes_on(simulation, views)
 
 
 # Bugs.

@@ -1,4 +1,4 @@
-/** An administrator replaces the organisation's encryption key, and sees how far that is. */
+/** An administrator replaces the organization's encryption key, and sees how far that is. */
 
 import { Choice, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/words.js";

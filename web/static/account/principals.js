@@ -14,7 +14,7 @@ import { t } from "../lib/words.js";
 /** @typedef {{session: Session, principal: Principal}} Props */
 
 /**
- * A document of the organisation's gateway; null at a node that does not run it.
+ * A document of the organization's gateway; null at a node that does not run it.
  * @param {Session} session @param {string} name
  */
 export async function fromGateway(session, name) {

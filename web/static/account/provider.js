@@ -1,4 +1,4 @@
-/** The part of the sign-in page for staff with an account at their organisation. */
+/** The part of the sign-in page for staff with an account at their organization. */
 
 import { begin, finish, hasProvider } from "../lib/oidc.js";
 import { Button, Failure, html, useLoad } from "../lib/ui.js";

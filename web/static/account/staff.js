@@ -1,4 +1,4 @@
-/** An administrator replaces the keys of the people who work for their organisation. */
+/** An administrator replaces the keys of the people who work for their organization. */
 
 import { html } from "../lib/ui.js";
 import { Principals } from "./principals.js";

@@ -126,7 +126,7 @@ async function coverTheRest(session, recall) {
 }
 
 /**
- * The organisation's answer. It begins with the earlier answer, or with the ledger's figures.
+ * The organization's answer. It begins with the earlier answer, or with the ledger's figures.
  * @param {{session: Session, id: string, own: any, identified: number | null, reload: () => unknown}} props
  */
 export function Acknowledge({ session, id, own, identified, reload }) {

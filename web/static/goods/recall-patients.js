@@ -1,6 +1,6 @@
 /**
  * Finds the patients who got recalled goods. The ledger has only a tag for each dispensing; the own
- * organisation's gateway compares these with a list of names.
+ * organization's gateway compares these with a list of names.
  */
 
 import { useState } from "preact/hooks";

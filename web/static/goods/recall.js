@@ -99,7 +99,7 @@ function Answers({ session, progress }) {
   />`;
 }
 
-/** What the own organisation has of `lots`, or is being sent. @param {{session: Session, lots: string[]}} props */
+/** What the own organization has of `lots`, or is being sent. @param {{session: Session, lots: string[]}} props */
 function Stock({ session, lots }) {
   const load = useLoad(async () => {
     const rows = [];

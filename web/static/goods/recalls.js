@@ -41,7 +41,7 @@ function AllRecalls({ session }) {
   <//>`;
 }
 
-/** The newest first, each with what it means for the own organisation. @param {Session} session */
+/** The newest first, each with what it means for the own organization. @param {Session} session */
 async function recallsFor(session) {
   const recalls = await session.list("/v1/recalls?limit=200", "recalls");
   for (const each of recalls) {

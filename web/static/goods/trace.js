@@ -73,7 +73,7 @@ const Legs = ({ session, trace, code }) => html`
   ${trace.after && html`<a class="button secondary" href=${href("goods/trace", { code, after: String(trace.after) })}>${t("goods.trace.later")}</a>`}
 `;
 
-/** Groups the steps that follow each other at one organisation. @param {any[]} steps */
+/** Groups the steps that follow each other at one organization. @param {any[]} steps */
 function staysOf(steps) {
   /** @type {any[][]} */
   const stays = [];

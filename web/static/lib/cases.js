@@ -19,7 +19,7 @@ export const regulators = (session) =>
 
 /**
  * Submits `action` with `words`, if there are any, as its note. The note is sealed to the patient,
- * the author, the author's organisation, and `others`.
+ * the author, the author's organization, and `others`.
  * @param {Session} session @param {Action} action
  * @param {{words: string, patient: string, others?: string[]}} note
  */
@@ -56,7 +56,7 @@ export function StaffNote({ session, patient, hash }) {
 }
 
 /**
- * Staff have no key of their organisation, so its gateway opens the note; the wallet is for those
+ * Staff have no key of their organization, so its gateway opens the note; the wallet is for those
  * without a gateway. Null if it is sealed to others.
  * @param {Session} session @param {string} patient @param {string} hash
  * @returns {Promise<string | null>}

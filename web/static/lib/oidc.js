@@ -1,4 +1,4 @@
-/** Staff sign in with their organisation's OpenID Connect provider, and sign with a leased key. */
+/** Staff sign in with their organization's OpenID Connect provider, and sign with a leased key. */
 
 import { hex } from "./bytes.js";
 import { publicKey } from "./crypto.js";

@@ -28,7 +28,7 @@ export class Session {
   members = [];
   /** Members and former members. @type {Member[]} */
   organizations = [];
-  /** True for staff who signed in with their organisation's identity provider. */
+  /** True for staff who signed in with their organization's identity provider. */
   isLeased = false;
 
   /**
@@ -56,7 +56,7 @@ export class Session {
     location.reload();
   }
 
-  /** An organisation by its id or its owner id. @param {string | null} id */
+  /** An organization by its id or its owner id. @param {string | null} id */
   member(id) {
     return this.organizations.find((each) => each.id === id || each.owner === id);
   }
@@ -73,7 +73,7 @@ export class Session {
     return Promise.all([...readers].map((id) => this.recipient(id)));
   }
 
-  /** @param {string} id Of an organisation, as for `member`. */
+  /** @param {string} id Of an organization, as for `member`. */
   nameOf(id) {
     return this.member(id)?.name ?? id;
   }
@@ -147,7 +147,7 @@ export class Session {
   }
 
   /**
-   * An organisation or a principal with their present key, to seal to.
+   * An organization or a principal with their present key, to seal to.
    * @param {string} id @returns {Promise<Recipient>}
    */
   async recipient(id) {

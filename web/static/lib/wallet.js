@@ -34,7 +34,7 @@ export const newWallet = (kind, organization = null, principal = randomId()) => 
   pendingSeeds: [],
 });
 
-/** The id under which an organisation owns, writes and receives. @param {string} member */
+/** The id under which an organization owns, writes and receives. @param {string} member */
 export const ownerId = async (member) =>
   hex((await sha256(utf8(`organization${member}`))).subarray(0, 16));
 

@@ -1,4 +1,4 @@
-/** What the own organisation has to see to: its node, votes, goods; and what others tried in vain. */
+/** What the own organization has to see to: its node, votes, goods; and what others tried in vain. */
 
 import { goodsName } from "../goods/wording.js";
 import { Page, href, html, useLoad } from "../lib/ui.js";

@@ -5,7 +5,7 @@ import { t } from "../lib/words.js";
 
 /**
  * All proposals, the newest first. Each has a `state`; open ones have their votes, and `isWaiting`
- * if the own organisation can still vote.
+ * if the own organization can still vote.
  * @param {Session} session
  */
 export async function proposalsFor(session) {

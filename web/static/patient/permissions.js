@@ -152,7 +152,7 @@ function Consent({ each, permissions, parts, view: { patient, done } }) {
   </div>`;
 }
 
-/** Blocks an organisation, or a person who has looked lately. @param {{view: View, permissions: any[], close: () => void}} props */
+/** Blocks an organization, or a person who has looked lately. @param {{view: View, permissions: any[], close: () => void}} props */
 function BlockForm({ view: { patient, done }, permissions, close }) {
   const people = useLoad(async () => {
     const found = (await patient.accesses(200)).accesses.filter(

@@ -17,7 +17,7 @@ export function answerDueMs(askedMs) {
   return due.getTime();
 }
 
-/** The organisations whose patients somebody looks after. @param {Session} session */
+/** The organizations whose patients somebody looks after. @param {Session} session */
 export function supervised(session) {
   const own = String(session.wallet.organization);
   if (session.member(own)?.role !== "regulator") return [own];

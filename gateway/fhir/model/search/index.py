@@ -18,7 +18,7 @@ class Listing:
     None for a record that is not a FHIR resource.
 
     `id` is its FHIR id where that is not the record in hex, as for what the ledger itself keeps.
-    `updated_ms` is the time of the block with this version. `public`: the owner is an organisation.
+    `updated_ms` is the time of the block with this version. `public`: the owner is an organization.
     """
 
     record: bytes

@@ -1,4 +1,4 @@
-"""A world to tell a story in: roles instead of names, and the faults that stories are made of.
+"""A simulation to tell a story in: roles instead of names, and the faults that stories are made of.
 
 A perturbation changes who plays which role, how long frames take, whether they overtake and double.
 Telling 0 changes nothing.
@@ -21,7 +21,7 @@ from simulator.runtime.disk import MachineDisk
 from simulator.runtime.machine import VOTES, Committed, Machine
 from simulator.runtime.network import Frame, Weather
 from simulator.runtime.power_loss import Power
-from simulator.simulation import World
+from simulator.simulation import Simulation
 from storage.blocks import BlockReader
 from storage.votes import VoteStore
 
@@ -37,7 +37,7 @@ class Perturbation:
     def __str__(self) -> str:
         return f"telling-{self.seed}"
 
-    def chance(self) -> Random:
+    def rng(self) -> Random:
         return Random(f"perturbation/{self.seed}")
 
     def first(self, n: int) -> str:
@@ -47,12 +47,12 @@ class Perturbation:
     def weather(self) -> Weather:
         if self.seed == 0:
             return Weather()
-        chance = self.chance()
+        rng = self.rng()
         return Weather(
-            delay_ms_min=chance.choice((0.1, 0.5, 5.0)),
-            delay_ms_max=chance.choice((5.0, 15.0, 40.0)),
-            reordering=chance.choice((0.0, 0.1, 0.5)),
-            duplicates=chance.choice((0.0, 0.05, 0.5)),
+            delay_ms_min=rng.choice((0.1, 0.5, 5.0)),
+            delay_ms_max=rng.choice((5.0, 15.0, 40.0)),
+            reordering=rng.choice((0.0, 0.1, 0.5)),
+            duplicates=rng.choice((0.0, 0.05, 0.5)),
         )
 
 
@@ -79,8 +79,8 @@ class History(Observer):
         self.commits.setdefault(key, []).append(committed)
 
 
-class ScriptedWorld(World):
-    """A world whose machines are told by their role: `roles` begins with the first primary."""
+class ScriptedSimulation(Simulation):
+    """A simulation whose machines are told by their role: `roles` begins with the first primary."""
 
     def __init__(
         self,
@@ -102,7 +102,7 @@ class ScriptedWorld(World):
         )
         turn = NAMES.index(first)
         self.roles = NAMES[turn:n] + NAMES[:turn]
-        self.chance = perturbation.chance()
+        self.rng = perturbation.rng()
 
     def begin(self) -> int:
         """All start and commit something; returns the height that the story is about."""
@@ -137,7 +137,7 @@ class ScriptedWorld(World):
     ) -> Submission:
         """A transaction, until all honest running nodes (or `among`) have it in a block."""
         wanted = list(among) or self.honest_running()
-        submission = self.submit(by or self.chance.choice(wanted))
+        submission = self.submit(by or self.rng.choice(wanted))
         self.until_committed(submission, wanted, within_s)
         return submission
 

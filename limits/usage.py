@@ -16,7 +16,7 @@ class Filler(Flag):
     """The callers of the HTTP API."""
 
 
-class Occupancy(NamedTuple):
+class Usage(NamedTuple):
     """Of one table, in whatever unit is scarce: it holds `held`, and no input makes that more than
     `limit`. One of those who can fill it gets no more than `share`."""
 
@@ -37,12 +37,12 @@ class Tables:
     of them adds what reports them."""
 
     def __init__(self) -> None:
-        self._reports: list[Callable[[], Iterable[Occupancy]]] = []
+        self._reports: list[Callable[[], Iterable[Usage]]] = []
 
-    def add(self, report: Callable[[], Iterable[Occupancy]]) -> None:
+    def add(self, report: Callable[[], Iterable[Usage]]) -> None:
         """From now on these are among them."""
         self._reports.append(report)
 
-    def __iter__(self) -> Iterator[Occupancy]:
+    def __iter__(self) -> Iterator[Usage]:
         for report in self._reports:
             yield from report()
