@@ -14,6 +14,7 @@ import pytest
 from gateway.database import Database
 from tests.support.campaign import configure_hypothesis
 from tests.support.databases import ENGINES, new_database
+from tests.support.randomness import reseed
 from tests.support.samples import EPCIS, FHIR
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
@@ -138,6 +139,7 @@ def pytest_collection_finish() -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Tests over nodes wait for most of their time, in which the others run; what they wait for is
     done first, as it is on a machine that does nothing else."""
+    reseed(item.nodeid)
     shared = "PYTEST_XDIST_WORKER" in os.environ
     if shared and not is_over_nodes(item.nodeid) and os.nice(0) < ASIDE:
         os.nice(ASIDE - os.nice(0))
