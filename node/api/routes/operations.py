@@ -117,13 +117,12 @@ async def metrics(call: Call) -> web.Response:
 
 async def openapi(call: Call) -> web.Response:
     """This API, described from its own table of routes."""
-    return web.Response(body=call.api.openapi, content_type=JSON)
+    return web.Response(body=await call.backend.in_thread(call.api.openapi), content_type=JSON)
 
 
 async def docs(call: Call) -> web.Response:
     """The same, to read."""
-    page = call.api.docs
-    assert page is not None, "the app writes its page at start"
+    page = await call.backend.in_thread(call.api.docs)
     return web.Response(
         body=page.body,
         headers={

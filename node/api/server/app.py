@@ -1,6 +1,7 @@
 """The web application of a node, made from the table of routes."""
 
 from collections.abc import Callable, Sequence
+from functools import cache, partial
 from ipaddress import ip_network
 
 import msgspec
@@ -54,9 +55,10 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     )
     backend.tables.add(api.usage)
     api.reindex = extension.reindex if extension is not None else None
-    document = openapi.describe(served, backend.version)
-    api.openapi = msgspec.json.encode(document)
-    api.docs = reference_page.reference(document)
+    # Built on first use, because it would be most of the cost of creating the application.
+    describe = partial(openapi.describe, served, backend.version)
+    api.openapi = cache(lambda: msgspec.json.encode(describe()))
+    api.docs = cache(lambda: reference_page.reference(describe()))
     refusals = extension.refusals if extension is not None else {}
     app = web.Application(
         middlewares=[delay_anonymous, answer_preflight, answer_problems(refusals)]

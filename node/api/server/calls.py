@@ -93,8 +93,8 @@ class Api:
     cors_origins: frozenset[str] = frozenset()
     started_s: float = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
-    openapi: bytes = b""
-    docs: Page | None = None
+    openapi: Callable[[], bytes] = field(init=False)
+    docs: Callable[[], Page] = field(init=False)
     reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
     """Makes the indexes of the node's gateway anew, where it has one."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
