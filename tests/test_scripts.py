@@ -310,8 +310,8 @@ def test_an_interrupt_ends_the_checks_with_the_tests(
 def test_of_three_processes_one_alone_has_the_tests_over_nodes() -> None:
     """With such of them as start none."""
     over_nodes = (
-        "tests/network/test_history.py",
-        "tests/network/test_tutorial.py::test_a_transcript_that_is_not_so_is_found_out",
+        "tests/network/faults/test_history.py",
+        "tests/network/guides/test_tutorial.py::test_a_transcript_that_is_not_so_is_found_out",
     )
     options = ("-v", "-n", "3", "--dist", "loadscope", "-p", "no:cacheprovider")
     unneeded = ("-p", "no:schemathesis", "-p", "no:hypothesispytest")

@@ -13,7 +13,7 @@ from chain.codec import Codec
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from p2p.hello import GREETING
-from tests.fuzz.shapes import all_codecs, damaged, garbage, values
+from tests.fuzz.strategies import all_codecs, damaged, garbage, values
 from tests.support import campaign
 
 CODECS = all_codecs()

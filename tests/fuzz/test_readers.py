@@ -37,7 +37,7 @@ from p2p import frames, wire
 from p2p.hello import GREETING, Refused, check_hello
 from tests.chain.harness import Harness
 from tests.client.epcis.event_harness import EVENTS, document, written
-from tests.fuzz.shapes import GARBAGE, damaged, garbage, values
+from tests.fuzz.strategies import GARBAGE, damaged, garbage, values
 from tests.support import campaign
 
 BUDGET = campaign.budget(40)

@@ -17,7 +17,7 @@ from ledger.prepare import Prepared
 from ledger.rules import Lane
 from ledger.schema.identity import PRINCIPAL, principal_key
 from storage import keyspace
-from tests.fuzz.shapes import values
+from tests.fuzz.strategies import values
 from tests.gateway.harness import Harness
 from tests.node.api.solo import Solo
 

@@ -1,6 +1,6 @@
 """What the ledger accepts, field by field: `edge_cases.txt` has the outcome for every odd value.
 
-`tests/network/test_odd_values.py` commits what is accepted here on real nodes. After a change, look
+`tests/network/validation/test_edge_cases.py` commits what is accepted here on real nodes. After a change, look
 at each difference: would every node, client and person get along with a value that is now accepted?
 Then write the file anew with `--rewrite-transcripts`.
 """

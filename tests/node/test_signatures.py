@@ -48,7 +48,7 @@ from node.blocks.authentication import checks
 from p2p import wire
 from p2p.mesh import Channel
 from simulator.consortium import node_entry
-from tests.fuzz.shapes import all_codecs
+from tests.fuzz.strategies import all_codecs
 from tests.ledger.harness import ENCRYPTION
 from tests.node.lone_validator import OTHERS, LoneValidator
 

@@ -1,6 +1,6 @@
 """Callers without a token who crowd the HTTP port of a node, from a thousand addresses of loopback.
 
-    python -m tests.network.crowd HOST PORT STATE [PROXY [CERTIFICATE]]
+    python -m tests.network.overload.crowd HOST PORT STATE [PROXY [CERTIFICATE]]
 
 Holds `CONNECTIONS` in one state, makes each anew that the node ends, and prints a line when all
 were there once. Goes on until it is killed. With PROXY, all connections come from that address,

@@ -19,10 +19,10 @@ from client.crypto.category import Recipient
 from consensus.votes import VOTE_RECORD, VoteRecord
 from ledger.ids import organization_owner
 from storage.votes import VoteStore
+from tests.network.faults.disks import Disk, command, disk, no_mounts
+from tests.network.faults.register import register
+from tests.network.faults.test_linearizability import progress
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, load, medlock, until
-from tests.network.power import Disk, command, disk, no_mounts
-from tests.network.register import register
-from tests.network.test_linearizability import progress
 from tests.support import campaign
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

@@ -11,7 +11,7 @@ import pytest
 
 from client.api import Api
 from tests.network.harness import Testnet, until
-from tests.network.talker import WORDS
+from tests.network.overload.flooding_peer import WORDS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 TALKER = "wholesaler"
@@ -34,7 +34,7 @@ def own(tmp_path: Path) -> Iterator[Testnet]:
 def talker(own: Testnet) -> Iterator[subprocess.Popen[str]]:
     """In place of its node, connected, and silent until it is given a line."""
     own.kill_and_wait(TALKER)
-    command = [sys.executable, "-m", "tests.network.talker", str(own.path / TALKER)]
+    command = [sys.executable, "-m", "tests.network.overload.flooding_peer", str(own.path / TALKER)]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:

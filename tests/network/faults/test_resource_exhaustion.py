@@ -14,9 +14,9 @@ import pytest
 
 from client.errors import ApiError
 from client.transport import Call
+from tests.network.faults.disks import no_mounts, small_memory_disk
+from tests.network.faults.test_power_loss import keep_putting, running
 from tests.network.harness import NODES, Testnet, has_files, load, medlock, until
-from tests.network.power import no_mounts, small_memory_disk
-from tests.network.test_power_cut import keep_putting, running
 from tests.support import campaign
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

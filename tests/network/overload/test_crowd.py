@@ -15,8 +15,8 @@ import pytest
 
 from client.api import Api, connect
 from client.transport import Call
-from tests.network.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.harness import Testnet
+from tests.network.overload.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.reconfigured import reconfigured
 from tests.node.api.test_listener import certificate_for
 
@@ -31,7 +31,7 @@ PAUSE_S = 0.2
 @contextmanager
 def crowd(base: str, *arguments: str) -> Iterator[None]:
     host, port = base.removeprefix("http://").split(":")
-    command = [sys.executable, "-m", "tests.network.crowd", host, port, *arguments]
+    command = [sys.executable, "-m", "tests.network.overload.crowd", host, port, *arguments]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         try:
             assert process.stdout is not None

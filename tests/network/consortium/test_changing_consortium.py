@@ -18,7 +18,7 @@ from client.genesis_file import load_genesis
 from client.transport import Call
 from ledger.schema.consortium import ProposalVote
 from testnet.plan import free_ports
-from tests.network.consortium import (
+from tests.network.consortium.harness import (
     MAKER,
     NEW,
     NEXT_RELEASE,

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.network.faults.namespaces import Switch, apart, unavailable
+from tests.network.faults.register import register
+from tests.network.faults.test_linearizability import progress
 from tests.network.harness import NODES, Testnet, until
-from tests.network.namespaces import Switch, apart, unavailable
-from tests.network.register import register
-from tests.network.test_linearizability import progress
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 Joined = tuple[Testnet, Switch]

@@ -11,9 +11,9 @@ import aiohttp
 import pytest
 
 from client.api import Api
-from tests.network.fillers import FILLERS, PATIENTS, Callers, Table, asks_for_health
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet, until
+from tests.network.overload.producers import FILLERS, PATIENTS, Callers, Table, asks_for_health
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT, GREEDY, HONEST = "hospital-b", "hospital-b-administrator", "hospital-b"

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.network.harness import NODES, Testnet
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 P2P_PORT = 7_071
 API_PORT = 21_071
 """The first one; below those that systems give to outgoing connections."""
@@ -132,7 +132,7 @@ def hardware(name: str) -> str:
 
 @contextmanager
 def _doorway(namespace: str, port: int) -> Iterator[None]:
-    command = [sys.executable, "-m", "tests.network.doorway", namespace, str(port)]
+    command = [sys.executable, "-m", "tests.network.faults.port_forwarder", namespace, str(port)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"open\n"

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.network.history import History, OnChain, Read, Write
+from tests.network.faults.history import History, OnChain, Read, Write
 
 A, B, C = (bytes([each]) * 32 for each in (1, 2, 3))
 CHAIN = (OnChain((1, 0), A, True), OnChain((2, 0), B, True), OnChain((2, 1), C, False))

@@ -37,7 +37,7 @@ from tests.network.harness import (
 
 A, B, MAKER, SELLER = NODES
 NEW = "clinic"
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 OLD_RELEASE, NEXT_RELEASE = "cli", "tests.support.next_release"
 PAUSE_S = 0.4
 """Between the transactions of a client, so that the commands get a processor too."""

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from tests.network.faults.register import Register, register
 from tests.network.harness import NODES, Testnet, until
-from tests.network.register import Register, register
 from tests.support import campaign
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

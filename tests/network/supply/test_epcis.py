@@ -16,7 +16,7 @@ from testnet.goods import names
 from tests.gateway.http.harness import Reply
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import NODES, Testnet, until
-from tests.network.test_bundles import bytes_below, found_in
+from tests.network.records.test_bundles import bytes_below, found_in
 from tests.support.samples import EPCIS
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

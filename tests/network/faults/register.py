@@ -15,8 +15,8 @@ from client.errors import ApiError
 from client.wallets.wallet import card, new_wallet
 from client.wire import from_base64url
 from ledger.schema.identity import PRINCIPAL, principal_key
+from tests.network.faults.history import History, OnChain, Read, Write
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
-from tests.network.history import History, OnChain, Read, Write
 
 ADMINISTRATOR = "hospital-a-administrator"
 PATIENCE_S = 3.0

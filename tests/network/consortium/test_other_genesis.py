@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from chain.text import fingerprint
 from client.genesis_file import load_genesis, save_genesis
-from tests.network.consortium import A, B, Consortium
+from tests.network.consortium.harness import A, B, Consortium
 from tests.network.harness import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

@@ -13,7 +13,7 @@ import pytest
 from tests.network.harness import NODES, Testnet, medlock
 
 pytestmark = pytest.mark.network
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 SAMPLE = ROOT / "configs" / "samples" / "demo-patient.json"
 
 

@@ -30,11 +30,11 @@ from tests.gateway.http.test_ledger_types import proposed
 from tests.gateway.http.test_transactions import bare
 from tests.network.gateways import A, B, Gateways, Stolen
 from tests.network.harness import NODES, Testnet, medlock, until
-from tests.network.test_bundles import found_in, personal_words
+from tests.network.records.test_bundles import found_in, personal_words
 
 pytestmark = pytest.mark.network
 OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")
-SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "story"
+SAMPLES = Path(__file__).parents[3] / "configs" / "samples" / "story"
 TERMINOLOGY = "http://terminology.hl7.org"
 RUN_BYTES = 16
 HEADER_BYTES_MAX = 256

@@ -1,5 +1,5 @@
 """A member with its node's keys that votes for nothing and, once told to, talks without end:
-`python -m tests.network.talker DIRECTORY`. Its node must not run.
+`python -m tests.network.overload.flooding_peer DIRECTORY`. Its node must not run.
 
 Says "connected" when it is. From then on each line that it reads is the name of a table of its
 peers, which it fills until the next line.

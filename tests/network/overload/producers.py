@@ -25,7 +25,7 @@ from tests.gateway.epcis.epcis_client import document, event
 from tests.gateway.http.harness import patient, transaction
 from tests.network.gateways import B, Gateways
 from tests.network.harness import in_half_an_hour_ms
-from tests.network.test_crowd import health
+from tests.network.overload.test_crowd import health
 
 AT: Final = B
 GREEDY: Final = "doctor-b"

@@ -1,7 +1,7 @@
 """Lets a test into a network namespace: listens on loopback where it is started, and passes every
 connection on to the same port of loopback in the namespace.
 
-    python -m tests.network.doorway NAMESPACE PORT
+    python -m tests.network.faults.port_forwarder NAMESPACE PORT
 
 Prints a line when it is open. A listening socket stays where it was made; whatever is made after
 `setns` belongs to the namespace, so one process stands on both sides. Needs root.

@@ -14,10 +14,10 @@ from ledger.schema.consortium import OrganizationSuspend
 from node.disk_space import disk_room
 from node.operator.directory import Directory
 from testnet.processes import wait_until
+from tests.network.consortium.test_suspension import VOTERS, decide
 from tests.network.gateways import Gateways
 from tests.network.harness import NODES, WAIT_S, Testnet, medlock
 from tests.network.reconfigured import log, restart
-from tests.network.test_suspension import VOTERS, decide
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 QUOTA_BYTES = 1 << 30
