@@ -14,7 +14,7 @@ import click
 
 from cli.arguments import Duration
 from cli.output import say
-from client.api import Api
+from client.api import Client
 from client.errors import WalletError
 from client.transport import RetryPolicy, Transport
 from client.wallets.passphrase import forbid_core_dumps, read_passphrase
@@ -80,7 +80,9 @@ class Address:
         return self if base == self.base else Address(base, None, self.timeout_s)
 
     @asynccontextmanager
-    async def connect(self, wallet: Wallet | None = None) -> AsyncIterator[tuple[Api, Transport]]:
+    async def connect(
+        self, wallet: Wallet | None = None
+    ) -> AsyncIterator[tuple[Client, Transport]]:
         """The node's calls, and the transport below them; without `wallet`, the public ones."""
         identity = None if wallet is None else (wallet.principal, wallet.signing_key)
         patience = RetryPolicy(deadline_s=self.timeout_s)
@@ -90,7 +92,7 @@ class Address:
             transport = Transport(
                 self.base, session, identity, patience, tls=self.tls, public_url=self.public_url
             )
-            yield Api(transport), transport
+            yield Client(transport), transport
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +103,7 @@ class Endpoint:
     unlocked: UnlockedWallet
     testnet: Testnet | None
 
-    def connect(self) -> AbstractAsyncContextManager[tuple[Api, Transport]]:
+    def connect(self) -> AbstractAsyncContextManager[tuple[Client, Transport]]:
         """The node's calls, and the transport below them."""
         return self.address.connect(self.unlocked.wallet)
 

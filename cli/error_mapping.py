@@ -4,7 +4,7 @@ from http import HTTPStatus
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
-from client.errors import ApiError, ClientError, NotForUs, Tampered, WalletError
+from client.errors import ApiError, ClientError, NotARecipient, Tampered, WalletError
 from client.verifier import NotVerified
 from ledger.codes import REJECTIONS
 from node.operator.errors import OperatorError, of_store
@@ -117,7 +117,7 @@ def _client_code(error: ClientError) -> str:
     match error:
         case WalletError():
             return "E031"
-        case NotForUs():
+        case NotARecipient():
             return "E032"
         case Tampered() | NotVerified():
             return "E050"

@@ -16,7 +16,7 @@ from cli.records.bundle_submission import now_ms
 from cli.records.category import category_word, find_category
 from cli.session import Session
 from client.crypto.note import NOTE_BYTES_MAX, open_note
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.privacy_api import PrivacyApi
 from client.wallets.wallet import Wallet
@@ -191,7 +191,7 @@ async def opened_note(session: Session, patient: bytes, note: bytes | None) -> s
             return await PrivacyApi(session.api).opened_note(patient, note)
         raw = await session.api.attachment(note)
         return open_note(raw, session.network.chain_id, patient, session.wallet.keyring())
-    except (NotForUs, Tampered):
+    except (NotARecipient, Tampered):
         return None
     except ApiError as error:
         if error.status in {404, 410}:

@@ -30,7 +30,7 @@ from chain.types import MemberId, Milliseconds
 from client.accesses import ListedAccess, listed_access
 from client.errors import ApiError, Tampered
 from client.responses import listed, parsed, part, shaped
-from client.transport import Answer, Body, Call, RetryPolicy, Transport, unusable
+from client.transport import Body, Request, Response, RetryPolicy, Transport, unusable
 from client.verifier import NotVerified, verify_state
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission, from_base64url, from_hex
 from ledger.access.decision import Decision
@@ -78,7 +78,7 @@ class Submitted:
 
 
 @dataclass(frozen=True, slots=True)
-class StateAnswer:
+class ProvenValue:
     """A value of the state (None: no such key) after the block of `header`, which a quorum has
     certified."""
 
@@ -133,7 +133,7 @@ class ExplainedDecision:
     explanation: str
 
 
-class Api:
+class Client:
     """One node. Calls raise `ApiError`; `Tampered` if an attachment does not match its hash."""
 
     def __init__(self, transport: Transport, *, inline_bytes_max: int = INLINE_BYTES_MAX) -> None:
@@ -153,7 +153,7 @@ class Api:
                 await self.put_attachment(each)
             attachments = ()
         body = SUBMISSION.encode(Submission(raw, tuple(attachments)))
-        call = Call(
+        call = Request(
             "POST", "/v1/transactions", {"wait": wait}, body, {"Content-Type": CONTENT_TYPE}
         )
         try:
@@ -175,7 +175,7 @@ class Api:
         """The status of a transaction: committed, pending or unknown."""
         return _submitted(await self._get(f"/v1/transactions/{transaction_id.hex()}"))
 
-    async def state(self, key: bytes, genesis: Genesis) -> StateAnswer:
+    async def state(self, key: bytes, genesis: Genesis) -> ProvenValue:
         """The value under `key`, proven against `genesis`: a node cannot forge it.
 
         Raises `NotVerified` if the node's proof is not valid, or if there is none yet because no
@@ -203,7 +203,7 @@ class Api:
             lineage=shaped(Lineage, part(document, "lineage"), "lineage"),
             genesis=genesis,
         )
-        return StateAnswer(key, value, header, certificate)
+        return ProvenValue(key, value, header, certificate)
 
     async def value(self, key: bytes, codec: Codec[E]) -> E | None:
         """The value under `key` according to this node, without a proof; None if there is none."""
@@ -398,7 +398,7 @@ class Api:
         entry: PrincipalEntry = shaped(PrincipalEntry, part(document, "principal"), "principal")
         return entry
 
-    async def get_document(self, path: str, query: dict[str, str] | None = None) -> dict[str, Any]:
+    async def get_json(self, path: str, query: dict[str, str] | None = None) -> dict[str, Any]:
         """Any other JSON object of the API (for example "/v1/status")."""
         document = (await self._get(path, query)).document()
         if not isinstance(document, dict):
@@ -407,7 +407,7 @@ class Api:
 
     async def time_ms(self) -> int:
         """The time of the node's chain: that of its newest block (UTC milliseconds)."""
-        said = part(await self.get_document("/v1/time"), "timestamp_ms")
+        said = part(await self.get_json("/v1/time"), "timestamp_ms")
         chain_ms: int = shaped(Milliseconds, said, "timestamp_ms")
         return chain_ms
 
@@ -422,22 +422,22 @@ class Api:
         """
         return max(now_ms, min(await self.time_ms(), now_ms + AHEAD_MS_MAX))
 
-    async def recognise_patient(self, patient: bytes, claimed: bytes | None) -> bytes | None:
+    async def recognize_patient(self, patient: bytes, claimed: bytes | None) -> bytes | None:
         """The pseudonym of the person whom a Patient resource is about; None for somebody new. Only
         the gateway of the caller's own hospital knows; it refuses a `claimed` pseudonym that is
         somebody else's."""
         query = {} if claimed is None else {"patient": claimed.hex()}
         headers = {"Content-Type": "application/fhir+json"}
-        call = Call("POST", "/v1/gateway/patients/recognise", query, patient, headers)
+        call = Request("POST", "/v1/gateway/patients/recognise", query, patient, headers)
         found = part((await self._transport.call(call)).document(), "patient")
         return None if found is None else parsed(lambda: from_hex(found, 16, "patient"))
 
-    async def ask(self, path: str, question: Any = None) -> dict[str, Any]:
+    async def post_json(self, path: str, question: Any = None) -> dict[str, Any]:
         """Sends a POST, with `question` as JSON if there is one; returns the JSON object of the
         response."""
         body = None if question is None else msgspec.json.encode(question)
         headers = {} if body is None else {"Content-Type": "application/json"}
-        call = Call("POST", path, body=body, headers=headers)
+        call = Request("POST", path, body=body, headers=headers)
         document = (await self._transport.call(call)).document()
         if not isinstance(document, dict):
             raise unusable("the answer is no object")
@@ -456,8 +456,8 @@ class Api:
         receipt = await self.receipt(transaction_id)
         return Submitted(found.id, found.status, found.height, found.index, found.result, receipt)
 
-    async def _get(self, path: str, query: dict[str, str] | None = None) -> Answer:
-        return await self._transport.call(Call("GET", path, query or {}))
+    async def _get(self, path: str, query: dict[str, str] | None = None) -> Response:
+        return await self._transport.call(Request("GET", path, query or {}))
 
     async def _decision(self, path: str, actor: bytes, purpose: Purpose) -> ExplainedDecision:
         query = {"actor": actor.hex(), "purpose": purpose}
@@ -492,7 +492,7 @@ class Api:
     async def _put(self, digest: bytes, body: Body, size: int) -> None:
         """Declares the size, because the node reserves space before it reads the body."""
         await self._transport.call(
-            Call(
+            Request(
                 "PUT",
                 f"/v1/attachments/{digest.hex()}",
                 body=body,
@@ -512,20 +512,20 @@ async def connect(
     *,
     tls: ssl.SSLContext | None = None,
     inline_bytes_max: int = INLINE_BYTES_MAX,
-) -> AsyncIterator[Api]:
+) -> AsyncIterator[Client]:
     """Connects to the node at `base`; closes its connections at the end of the context."""
     async with aiohttp.ClientSession(
         timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
     ) as session:
         transport = Transport(base, session, identity, retry_policy, tls=tls)
-        yield Api(transport, inline_bytes_max=inline_bytes_max)
+        yield Client(transport, inline_bytes_max=inline_bytes_max)
 
 
 def _is_refusal(status: int) -> bool:
     return HTTPStatus.BAD_REQUEST <= status < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
-def _submitted(answer: Answer) -> Submitted:
+def _submitted(answer: Response) -> Submitted:
     document = answer.document()
     transaction_id = parsed(lambda: from_hex(part(document, "id"), 32, "id"))
     status = document.get("status", "committed")

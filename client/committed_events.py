@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from hmac import compare_digest
 from typing import Final
 
-from client.api import Api
+from client.api import Client
 from client.crypto.category import CategoryKey
 from client.epcis.events import Event
 from client.epcis.sameness import EventIdentity, event_identity
 from client.epcis_reading import document_name, open_document
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import event_key as named_under
 from client.event_capture import event_names, standalone
 from client.reading import RecordReader
@@ -34,7 +34,7 @@ class Recapture:
 
 
 async def find_event(
-    api: Api, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
+    api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> EventEntry | None:
     """The entry on the chain that has the id of `event`, captured by the organization with the
     owner id `author`, and visible to all members or under one of `keys`."""
@@ -47,7 +47,7 @@ async def find_event(
 
 
 async def find_corrected(
-    api: Api, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
+    api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> bytes | None:
     """If `event` is an error declaration, the ledger's key of the wrong event among those that
     were captured under one of `keys`."""
@@ -67,7 +67,7 @@ def comparable(*, binding: bool) -> tuple[bool, ...]:
 
 
 async def difference(
-    reader: RecordReader, api: Api, chain_id: str, recapture: Recapture, entry: EventEntry
+    reader: RecordReader, api: Client, chain_id: str, recapture: Recapture, entry: EventEntry
 ) -> str:
     """How `entry`, found by the id of the event, differs from the new capture; "" if it does
     not."""
@@ -75,7 +75,7 @@ async def difference(
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
         document = open_document(attachment, entry, key, chain_id)
-    except (NotForUs, Tampered) as error:
+    except (NotARecipient, Tampered) as error:
         return f"this wallet cannot open the document on the chain to compare it ({error.code})"
     except ApiError as error:
         if error.status not in _GONE:

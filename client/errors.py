@@ -21,7 +21,7 @@ class WalletError(ClientError):
     """A wallet file or a passphrase that cannot be used."""
 
 
-class NotForUs(ClientError):  # noqa: N818 - says what is the matter
+class NotARecipient(ClientError):  # noqa: N818 - says what is the matter
     """Sealed to others: this wallet has no key that opens it."""
 
 

@@ -11,7 +11,7 @@ from typing import Final
 PRIVATE_MODE: Final = 0o600
 
 
-def write_whole(path: Path, content: bytes, mode: int = PRIVATE_MODE) -> None:
+def write_atomically(path: Path, content: bytes, mode: int = PRIVATE_MODE) -> None:
     """Writes `content` to `path`: after a crash there is either the old file or the new one,
     synced."""
     try:

@@ -12,7 +12,7 @@ from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, check_genesis
 from chain.types import Height
-from client.files import read_bounded, write_whole
+from client.files import read_bounded, write_atomically
 from ledger.schema.identity import OrganizationEntry
 
 _PUBLIC_MODE: Final = 0o644
@@ -67,7 +67,7 @@ def load_principal(path: Path) -> GenesisPrincipal:
 def write_document(path: Path, document: Any) -> None:
     """Writes a public JSON document, indented for people."""
     text = json.dumps(document, indent=2, ensure_ascii=False)
-    write_whole(path, f"{text}\n".encode(), _PUBLIC_MODE)
+    write_atomically(path, f"{text}\n".encode(), _PUBLIC_MODE)
 
 
 def _load(path: Path, shape: type[T], bytes_max: int) -> T:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from chain.genesis import Parameters
 from chain.readiness import SignedReadiness
 from chain.types import MemberId
-from client.api import Api, Listed, listed_as
+from client.api import Client, Listed, listed_as
 from client.responses import part, shaped
 from client.transport import unusable
 from ledger.schema.consortium import (
@@ -70,12 +70,12 @@ class Counted:
 class GovernanceApi:
     """One node's API about members, their proposals, and itself as a validator."""
 
-    def __init__(self, api: Api) -> None:
+    def __init__(self, api: Client) -> None:
         self._api = api
 
     async def consortium(self) -> Consortium:
         """The members and their status."""
-        document = await self._api.get_document("/v1/members")
+        document = await self._api.get_json("/v1/members")
         suspended, validators = (
             shaped(tuple[MemberId, ...], part(document, name), name)
             for name in ("suspended", "validators")
@@ -98,7 +98,7 @@ class GovernanceApi:
 
     async def proposal(self, proposal: bytes) -> Counted:
         """A proposal with its votes."""
-        document = await self._api.get_document(f"/v1/proposals/{proposal.hex()}")
+        document = await self._api.get_json(f"/v1/proposals/{proposal.hex()}")
         found = listed_as(document, "proposal", ProposalEntry, _ID_BYTES)
         votes = shaped(tuple[VoteEntry, ...], part(document, "votes"), "votes")
         voters, needed = (part(document, name) for name in ("voters", "needed"))
@@ -108,7 +108,7 @@ class GovernanceApi:
 
     async def readiness(self) -> tuple[SignedReadiness, ...]:
         """The node's signed readiness, for each consensus key that it has."""
-        return readiness_in(await self._api.get_document("/v1/readiness"))
+        return readiness_in(await self._api.get_json("/v1/readiness"))
 
 
 def readiness_in(document: object) -> tuple[SignedReadiness, ...]:

@@ -22,7 +22,7 @@ from client.crypto.category import CategoryKey
 from client.crypto.sealing import Random
 from client.errors import WalletError
 from client.event_capture import CapturedEvent, CaptureSubmission
-from client.files import locked, read_bounded, write_whole
+from client.files import locked, read_bounded, write_atomically
 from client.redacted import Redacted
 from client.submission import BundleSubmission, PutRecord
 from client.wallets.encrypted_file import FILE_BYTES_MAX, PLAIN_BYTES_MAX, limits_of, lock, unlock
@@ -118,7 +118,7 @@ class IntentFile:
         self._passphrase = passphrase
 
     @staticmethod
-    def beside(wallet: Path, passphrase: bytes, first: bytes) -> "IntentFile":
+    def for_transaction(wallet: Path, passphrase: bytes, first: bytes) -> "IntentFile":
         """The file for the intent whose first attempt has the id `first`."""
         path = wallet.with_name(f".{wallet.name}.intent-{first.hex()}")
         return IntentFile(path, wallet, passphrase)
@@ -132,14 +132,14 @@ class IntentFile:
                 yield IntentFile(path, wallet, passphrase)
 
     @property
-    def is_open(self) -> bool:
+    def exists(self) -> bool:
         """True until `forget` is called."""
         return self.path.exists()
 
     def save(self, intent: Intent, random: Random) -> None:
         """Durable at return; uses the same key derivation limits as the wallet."""
         limits = limits_of(read_bounded(self._wallet, FILE_BYTES_MAX))
-        write_whole(
+        write_atomically(
             self.path, lock(_KIND, _INTENT.encode(intent), self._passphrase, limits, random)
         )
 
@@ -178,6 +178,6 @@ class IntentFile:
                 "wallet.malformed", error.cause, "use the release that wrote it", str(self.path)
             ) from None
 
-    def forget(self) -> None:
+    def delete(self) -> None:
         """Deletes the file, once the outcome is known and the wallets are saved."""
         self.path.unlink(missing_ok=True)

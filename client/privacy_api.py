@@ -4,15 +4,15 @@ read."""
 from collections.abc import AsyncIterator
 
 from client.accesses import ListedAccess, listed_access
-from client.api import Api, Listed, listed_as
+from client.api import Client, Listed, listed_as
 from client.responses import part
 from ledger.schema.care import EmergencyEntry
 
 
 class PrivacyApi:
-    """One node, as `client.api.Api`."""
+    """One node, as `client.api.Client`."""
 
-    def __init__(self, api: Api) -> None:
+    def __init__(self, api: Client) -> None:
         self._api = api
 
     async def reviews_due(self, member: str) -> AsyncIterator[Listed[EmergencyEntry]]:
@@ -47,4 +47,4 @@ class PrivacyApi:
         """The text of a note, which the gateway of the caller's organization opens for them. For
         privacy officers, whose wallets have no key of their organization."""
         path = f"/v1/patients/{patient.hex()}/notes/{digest.hex()}"
-        return str(part(await self._api.get_document(path), "text"))
+        return str(part(await self._api.get_json(path), "text"))

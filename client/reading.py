@@ -7,10 +7,10 @@ hash, be sealed as this record version, and match the author's key commitment.
 from dataclasses import dataclass
 from hashlib import sha256
 
-from client.api import Api, ListedRecord
+from client.api import Client, ListedRecord
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
-from client.errors import ClientError, NotForUs, Tampered
+from client.errors import ClientError, NotARecipient, Tampered
 from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordContent, RecordEntry
@@ -33,7 +33,7 @@ class OpenedRecord:
 class RecordReader:
     """Opens records with one wallet, and keeps the category keys that it had to unseal."""
 
-    def __init__(self, api: Api, wallet: Wallet, chain_id: str) -> None:
+    def __init__(self, api: Client, wallet: Wallet, chain_id: str) -> None:
         self._api = api
         self.wallet = wallet
         """Includes the category keys that were found; save it to avoid unsealing them again."""
@@ -42,7 +42,7 @@ class RecordReader:
     async def open(self, record: bytes, version: int | None = None) -> OpenedRecord:
         """Version `version` of `record`, the current one for None.
 
-        Raises `Retracted`, `NotForUs` if the wallet has no key, `Tampered` if the content does not
+        Raises `Retracted`, `NotARecipient` if the wallet has no key, `Tampered` if the content does not
         match the chain, `ApiError` (404 `record.unknown`).
         """
         return await self.open_listed(await self.listed(record, version))
@@ -54,7 +54,7 @@ class RecordReader:
         for listed in await self._api.record_versions(record):
             if listed.entry.version == version:
                 return listed
-        raise NotForUs(
+        raise NotARecipient(
             "record.unknown_version", "the record has no such version", "see its history"
         )
 
@@ -73,7 +73,7 @@ class RecordReader:
         """K of that name: from the wallet, else from the seals of its epoch, else released to this
         reader.
 
-        Raises `NotForUs` if it was sealed to others only.
+        Raises `NotARecipient` if it was sealed to others only.
         """
         kept = self.wallet.category_key(name)
         if kept is not None:
@@ -81,7 +81,7 @@ class RecordReader:
         epoch = await self._api.epoch(name.owner, name.category, name.author, name.epoch)
         try:
             key = await self._unsealed(epoch.entry.seals, name)
-        except (NotForUs, Tampered):
+        except (NotARecipient, Tampered):
             # A seal to a key that its owner has lost looks like one that was changed.
             released = await self._released(name)
             if released is None:

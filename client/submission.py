@@ -38,7 +38,7 @@ class WriteTarget(Protocol):
     @property
     def owner(self) -> bytes: ...
 
-    def key_in(self, builder: TransactionBuilder) -> CategoryKey: ...
+    def write_key(self, builder: TransactionBuilder) -> CategoryKey: ...
 
 
 class PutRecord(Record, frozen=True):
@@ -102,7 +102,7 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
             "about a patient who is not known; put the Patient resource first",
         )
     else:
-        key = own.key_in(builder) if own else _organization_key(builder, wallet, members)
+        key = own.write_key(builder) if own else _organization_key(builder, wallet, members)
     patient = None if bundle.patient is None else key.name.owner
     records = tuple(
         PutRecord(builder.put(each.content, key), patient, each.type) for each in bundle.resources
@@ -112,7 +112,7 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
     )
 
 
-def prepare_at(
+def prepare_for_target(
     target: WriteTarget,
     bundle: Bundle,
     wallet: Wallet,
@@ -122,7 +122,7 @@ def prepare_at(
 ) -> BundleSubmission:
     """The transaction that puts every resource of `bundle` in `target`, signed by `wallet`."""
     builder = TransactionBuilder(network, wallet, random)
-    key = target.key_in(builder)
+    key = target.write_key(builder)
     records = tuple(
         PutRecord(builder.put(each.content_about(target.owner), key), target.owner, each.type)
         for each in bundle.resources

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Any, Final
 from urllib.parse import quote
 
-from client.api import Api
+from client.api import Client
 from client.transport import unusable
 
 BLOCKS_BACK: Final = 1_000
@@ -14,31 +14,31 @@ BLOCKS_BACK: Final = 1_000
 class SupplyApi:
     """One node's API about goods. Items may be named as scanners and people do (`epc`)."""
 
-    def __init__(self, api: Api) -> None:
+    def __init__(self, api: Client) -> None:
         self._api = api
 
     async def item(self, epc: str) -> dict[str, Any]:
         """Where an item is, who has it, and whether it may be moved; if not, why."""
-        return await self._api.get_document(f"/v1/items/{_named(epc)}")
+        return await self._api.get_json(f"/v1/items/{_named(epc)}")
 
     async def verdict(self, epc: str, lot: str | None, expires_ms: int | None) -> dict[str, Any]:
         """Whether a pack with this lot and expiry on its label may be dispensed, why not, and what
         to do next."""
         given = {"code": epc, "lot": lot, "expires_ms": expires_ms}
         query = {name: str(value) for name, value in given.items() if value is not None}
-        return await self._api.get_document("/v1/supply/verdict", query)
+        return await self._api.get_json("/v1/supply/verdict", query)
 
     async def trace(self, epc: str, after: int = 0) -> dict[str, Any]:
         """The history of an item or a lot, after the event number `after`."""
         query = {"after": str(after)} if after else None
-        return await self._api.get_document(f"/v1/items/{_named(epc)}/trace", query)
+        return await self._api.get_json(f"/v1/items/{_named(epc)}/trace", query)
 
     async def lot(self, epc: str) -> dict[str, Any]:
         """A lot, or a product without lots, with everyone who has some of it."""
         path = f"/v1/lots/{_named(epc)}/holders"
-        found = page = await self._api.get_document(path)
+        found = page = await self._api.get_json(path)
         while page["next"] is not None:
-            page = await self._api.get_document(path, {"after": page["next"]})
+            page = await self._api.get_json(path, {"after": page["next"]})
             if not page["holders"]:
                 raise unusable("the cursor of the next page does not advance")
             found["holders"] += page["holders"]
@@ -46,11 +46,11 @@ class SupplyApi:
 
     async def product(self, gtin: str) -> dict[str, Any]:
         """Who registered a GTIN, and its limits."""
-        return await self._api.get_document(f"/v1/products/{_named(gtin)}")
+        return await self._api.get_json(f"/v1/products/{_named(gtin)}")
 
     async def party(self, gln: str) -> str:
         """The member with a Global Location Number."""
-        return str((await self._api.get_document(f"/v1/parties/{_named(gln)}"))["organization"])
+        return str((await self._api.get_json(f"/v1/parties/{_named(gln)}"))["organization"])
 
     def shipments(self, which: str) -> AsyncIterator[Any]:
         """The shipments that are `open`, or `overdue`."""
@@ -62,11 +62,11 @@ class SupplyApi:
 
     async def recall(self, recall: bytes) -> dict[str, Any]:
         """A recall and its progress."""
-        return await self._api.get_document(f"/v1/recalls/{recall.hex()}")
+        return await self._api.get_json(f"/v1/recalls/{recall.hex()}")
 
     async def outcomes(self, item_class: str) -> dict[str, Any]:
         """What was made from a lot or a product, directly or in several steps."""
-        return await self._api.get_document(f"/v1/lots/{_named(item_class)}/outcomes")
+        return await self._api.get_json(f"/v1/lots/{_named(item_class)}/outcomes")
 
     def dispensings(self, recall: bytes, organization: str) -> AsyncIterator[Any]:
         """The events by which an organization gave goods of a recall to patients."""
@@ -83,7 +83,7 @@ class SupplyApi:
         """Attempts since block `from_height`, and what an organization (None: the caller's) has to
         deal with."""
         if from_height is None:
-            status = await self._api.get_document("/v1/status")
+            status = await self._api.get_json("/v1/status")
             from_height = max(1, int(status["height"]) - BLOCKS_BACK + 1)
         query = {} if organization is None else {"organization": organization}
         attempts: list[Any] = []
@@ -91,7 +91,7 @@ class SupplyApi:
         found: dict[str, Any] = {}
         while following is not None:
             asked = {**query, "from": str(following)}
-            found = await self._api.get_document("/v1/supply/alerts", asked)
+            found = await self._api.get_json("/v1/supply/alerts", asked)
             attempts += found["attempts"]
             if found["next"] is not None and found["next"] <= following:
                 raise unusable("the cursor of the next page does not advance")

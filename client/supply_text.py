@@ -19,7 +19,7 @@ _LAST_S: Final = 253_402_300_799
 """The end of the year 9999. A manufacturer can put a later expiry on the ledger."""
 
 
-def expiry_words(expires_ms: int | None) -> str:
+def format_expiry(expires_ms: int | None) -> str:
     """The expiry as on a label: a date, if it is the end of a day."""
     if expires_ms is None:
         return "no expiry date"
@@ -28,7 +28,7 @@ def expiry_words(expires_ms: int | None) -> str:
     return f"good until {_time(expires_ms).isoformat()}"
 
 
-def ago_words(then_ms: int, now_ms: int) -> str:
+def format_time_ago(then_ms: int, now_ms: int) -> str:
     """How long ago something was, or on which day if that is two days or more."""
     if now_ms - then_ms >= 2 * DAY_MS:
         return f"on {_time(then_ms).date()}"

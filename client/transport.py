@@ -31,7 +31,7 @@ from client.errors import ApiError
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH
 
 T = TypeVar("T")
-ANSWER_BYTES_MAX: Final = 16 << 20
+RESPONSE_BYTES_MAX: Final = 16 << 20
 PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
@@ -64,7 +64,7 @@ class RetryPolicy:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """A node's response. `attempts` counts the requests that it took."""
 
     status: int
@@ -85,7 +85,7 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class Request:
     """A request. `path` is below the node's base URL, percent-encoded. `expected` are statuses
     beside 2xx that answer the question, and so are neither retried nor raised."""
 
@@ -148,7 +148,7 @@ class Transport:
         self._audience = ""
         self._signing_in = asyncio.Lock()
 
-    async def call(self, call: Call) -> Answer:
+    async def call(self, call: Request) -> Response:
         """The node's response if it is 2xx; otherwise raises `ApiError` with the node's message.
 
         Retries within the deadline if the connection is lost or the node is busy.
@@ -209,7 +209,7 @@ class Transport:
         except _LOST as error:
             raise _lost(error) from None
 
-    async def _attempt(self, call: Call, deadline_s: float) -> Answer:
+    async def _attempt(self, call: Request, deadline_s: float) -> Response:
         """One request; a second one at once if the token had expired."""
         answer = await self._authorized(call, deadline_s)
         if answer.status == HTTPStatus.UNAUTHORIZED and self._token is not None:
@@ -222,11 +222,11 @@ class Transport:
             raise _Retry(_problem(answer), answer.retry_after_s)
         raise _problem(answer)
 
-    async def _authorized(self, call: Call, deadline_s: float) -> Answer:
+    async def _authorized(self, call: Request, deadline_s: float) -> Response:
         headers = await self._authorization(deadline_s)
         return await self._once(replace(call, headers={**call.headers, **headers}), deadline_s)
 
-    async def _once(self, call: Call, deadline_s: float) -> Answer:
+    async def _once(self, call: Request, deadline_s: float) -> Response:
         left_s = min(self.retry_policy.attempt_s, deadline_s - time.monotonic())
         body = call.body() if callable(call.body) else call.body
         try:
@@ -241,7 +241,7 @@ class Transport:
                     ssl=self._tls,
                 ) as response,
             ):
-                return await _answer(response, ANSWER_BYTES_MAX)
+                return await _answer(response, RESPONSE_BYTES_MAX)
         except aiohttp.ClientSSLError:
             raise ApiError(
                 "api.tls",
@@ -274,7 +274,7 @@ class Transport:
             "client_assertion": assertion,
         } | ({} if scope is None else {"scope": scope})
         answer = await self._once(
-            Call(
+            Request(
                 "POST",
                 TOKEN_PATH,
                 body=urlencode(form).encode(),
@@ -302,7 +302,7 @@ class Transport:
         Only an address below the one that the user has given: a node that named another one could
         sign in there with the assertion.
         """
-        answer = await self._once(Call("GET", DISCOVERY_PATH), deadline_s)
+        answer = await self._once(Request("GET", DISCOVERY_PATH), deadline_s)
         if answer.status in _TRY_AGAIN:
             raise _Retry(_problem(answer), answer.retry_after_s)
         if answer.status != HTTPStatus.OK:
@@ -337,7 +337,7 @@ def unusable(cause: str) -> ApiError:
     return ApiError("api.unusable", cause, "check that the address is that of a Medlock node")
 
 
-async def _answer(response: aiohttp.ClientResponse, bytes_max: int) -> Answer:
+async def _answer(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
     body = bytearray()
     async for piece in response.content.iter_any():
         body += piece
@@ -345,10 +345,12 @@ async def _answer(response: aiohttp.ClientResponse, bytes_max: int) -> Answer:
             raise unusable(f"an answer of more than {bytes_max} bytes")
     retry_after = response.headers.get("Retry-After", "")
     retry_after_s = float(retry_after) if _SECONDS.match(retry_after) else 0.0
-    return Answer(response.status, bytes(body), retry_after_s=min(retry_after_s, RETRY_AFTER_S_MAX))
+    return Response(
+        response.status, bytes(body), retry_after_s=min(retry_after_s, RETRY_AFTER_S_MAX)
+    )
 
 
-def _problem(answer: Answer) -> ApiError:
+def _problem(answer: Response) -> ApiError:
     """The node's error message (RFC 9457), shortened and printable."""
     try:
         document = msgspec.json.decode(answer.body[:PROBLEM_BYTES_MAX])

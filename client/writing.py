@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from client.api import Api
+from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, Recipient
-from client.errors import ApiError, NotForUs
+from client.errors import ApiError, NotARecipient
 from client.reading import RecordReader
 from client.submission import Organization, organization_recipient
 from client.wallets.wallet import recipient
@@ -34,7 +34,7 @@ class CategoryTarget:
     key: CategoryKey | None
     recipients: tuple[Recipient, ...]
 
-    def key_in(self, builder: TransactionBuilder) -> CategoryKey:
+    def write_key(self, builder: TransactionBuilder) -> CategoryKey:
         """The key to write under; opens the category or its next epoch if necessary."""
         if self.current is None:
             return builder.open_category(self.owner, self.recipients, self.category)
@@ -44,7 +44,7 @@ class CategoryTarget:
 
 
 async def category_target(
-    api: Api, reader: RecordReader, owner: bytes, category: bytes | None
+    api: Client, reader: RecordReader, owner: bytes, category: bytes | None
 ) -> CategoryTarget:
     """The target for records about the patient `owner`, in `category`, written with the reader's
     wallet.
@@ -72,7 +72,7 @@ async def category_target(
 
 
 async def event_target(
-    api: Api, reader: RecordReader, category: bytes, readers: Sequence[Organization]
+    api: Client, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
     """The target for events, or the organization's own records, that `readers` can open.
 
@@ -96,13 +96,13 @@ async def event_target(
     return CategoryTarget(owner, category, current, key, recipients)
 
 
-async def _is_sealed_to(api: Api, name: CategoryName, recipients: Sequence[Recipient]) -> bool:
+async def _is_sealed_to(api: Client, name: CategoryName, recipients: Sequence[Recipient]) -> bool:
     epoch = await api.epoch(name.owner, name.category, name.author, name.epoch)
     seals = SEALS.decode(await api.attachment(epoch.entry.seals))
     return {each.id for each in recipients} <= {each.recipient for each in seals.seals}
 
 
-async def _current(api: Api, name: CategoryName) -> CategoryName | None:
+async def _current(api: Client, name: CategoryName) -> CategoryName | None:
     try:
         found = await api.category(name.owner, name.category, name.author)
     except ApiError as error:
@@ -112,7 +112,7 @@ async def _current(api: Api, name: CategoryName) -> CategoryName | None:
     return CategoryName(name.owner, name.category, name.author, found.entry.epoch)
 
 
-async def _is_past(api: Api, name: CategoryName) -> bool:
+async def _is_past(api: Client, name: CategoryName) -> bool:
     """True if something was revoked, or a member replaced its key, after the epoch was opened
     (`ledger.records.scopes`)."""
     scope = await api.value(scope_key(name.owner), SCOPE)
@@ -130,11 +130,11 @@ async def _is_past(api: Api, name: CategoryName) -> bool:
 async def _held(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
     try:
         return await reader.category_key(name)
-    except NotForUs:
+    except NotARecipient:
         return None
 
 
-async def _standing_readers(api: Api, name: CategoryName) -> list[bytes]:
+async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
     """The organizations that have this key because of a consent that is still in force."""
     at_ms = await api.time_ms()
     in_force = {

@@ -135,7 +135,7 @@ class DiskSpace:
             await asyncio.sleep(LOOK_S)
             await asyncio.to_thread(self.check)
 
-    def refuse_writes(self) -> None:
+    def check_writable(self) -> None:
         """`Busy` while there is too little room for what clients write."""
         if self.room in {"low", "full"}:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
@@ -182,7 +182,7 @@ class SparingBackend(NodeBackend):
     ) -> list[bytes | Exception]:
         """See `Backend.submit_many`."""
         try:
-            self._space.refuse_writes()
+            self._space.check_writable()
         except Busy as busy:
             taken = [each for each in submissions if is_always_taken(each[0])]
             outcomes = iter(await super().submit_many(taken) if taken else ())

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from client.files import write_whole
+from client.files import write_atomically
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.listener import Certificate, Runner, TlsFiles, load_certificate
 from node.operator import logs
@@ -87,7 +87,7 @@ class Reloader:
             outcome = await self._reload()
             encoded = msgspec.json.encode(outcome)
             try:
-                await asyncio.to_thread(write_whole, self._directory.reload_path, encoded)
+                await asyncio.to_thread(write_atomically, self._directory.reload_path, encoded)
             except OSError as error:
                 _LOG.warning("cannot write %s: %s", self._directory.reload_path, error.strerror)
 

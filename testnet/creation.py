@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from client.crypto.sealing import Random
-from client.files import write_whole
+from client.files import write_atomically
 from client.genesis_file import save_card, save_genesis
 from client.wallets.wallet import save_wallet
 from node.operator.config import load_file
@@ -128,12 +128,12 @@ def _lay_out(
     directory.create()
     save_organization(directory.keys_path, organization, None, random)
     if organization.node is None:
-        write_whole(directory.config_path, node_toml({}).encode())
+        write_atomically(directory.config_path, node_toml({}).encode())
     else:
         node = testnet.node(organization.id)
-        write_whole(directory.config_path, node_toml(_node_settings(node, settings)).encode())
+        write_atomically(directory.config_path, node_toml(_node_settings(node, settings)).encode())
         load_file(directory.config_path, {}, {})
-        write_whole(directory.genesis_path, testnet.genesis.read_bytes(), 0o644)
+        write_atomically(directory.genesis_path, testnet.genesis.read_bytes(), 0o644)
         VoteStore(directory.votes_path).create()
     return directory
 
@@ -162,7 +162,7 @@ def _save_wallets(path: Path, organizations: list[Organization], random: Random)
     path.mkdir(mode=0o700)
     assert path.name == WALLETS
     passphrase = new_passphrase(random)
-    write_whole(path / PASSPHRASE, passphrase + b"\n")
+    write_atomically(path / PASSPHRASE, passphrase + b"\n")
     for each in organizations:
         wallets = {each.id: each.service, each.id + ADMINISTRATOR: each.administrator}
         for name, wallet in wallets.items():

@@ -15,7 +15,7 @@ from typing import Any, Final
 import aiohttp
 
 from client.errors import ApiError
-from client.transport import Call, RetryPolicy, Transport
+from client.transport import Request, RetryPolicy, Transport
 from node.condition import CUT_OFF
 from node.operator.config import NodeConfig
 from node.operator.errors import OperatorError
@@ -217,7 +217,7 @@ async def _node_status(testnet: Testnet, node: TestnetNode) -> NodeStatus:
         return NodeStatus(node, running.pid if running else None, state, None, None)
     try:
         async with operating(testnet, node.name) as transport:
-            document = (await transport.call(Call("GET", "/v1/status"))).document()
+            document = (await transport.call(Request("GET", "/v1/status"))).document()
     except ApiError:
         return NodeStatus(node, running.pid, "unreachable", None, None)
     return NodeStatus(node, running.pid, state, document["height"], document["block_hash"])
@@ -228,16 +228,16 @@ async def _cut(testnet: Testnet, name: str, others: Sequence[str]) -> None:
         return
     body = json.dumps({"cut": sorted(others)}).encode()
     headers = {"Content-Type": "application/json"}
-    await _call_development_api(testnet, name, Call("POST", "/v1/dev/links", {}, body, headers))
+    await _call_development_api(testnet, name, Request("POST", "/v1/dev/links", {}, body, headers))
 
 
 async def _heal(testnet: Testnet, name: str) -> None:
     if process_state(testnet.directory(name))[0] != "running":
         return
-    await _call_development_api(testnet, name, Call("DELETE", "/v1/dev/links"))
+    await _call_development_api(testnet, name, Request("DELETE", "/v1/dev/links"))
 
 
-async def _call_development_api(testnet: Testnet, name: str, call: Call) -> None:
+async def _call_development_api(testnet: Testnet, name: str, call: Request) -> None:
     """A command that exists on development nodes only: elsewhere its path is unknown."""
     try:
         async with operating(testnet, name) as transport:

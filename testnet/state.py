@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from client.files import write_whole
+from client.files import write_atomically
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
 
@@ -106,4 +106,4 @@ def save_testnet(testnet: Testnet) -> None:
     document = asdict(testnet)
     del document["path"]
     text = json.dumps(document, indent=2)
-    write_whole(testnet.path / STATE_FILE, f"{text}\n".encode(), 0o644)
+    write_atomically(testnet.path / STATE_FILE, f"{text}\n".encode(), 0o644)

@@ -22,7 +22,7 @@ def rules() -> None:
 @member_command
 def show(invocation: Invocation) -> None:
     """Show the active version, and the highest one that each member's node has."""
-    status = invocation.run(lambda session: session.api.get_document("/v1/status"))
+    status = invocation.run(lambda session: session.api.get_json("/v1/status"))
     found = status["rules"]
     rows = [
         (

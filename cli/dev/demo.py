@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from cli.dev.demo_runner import DemoRunner, StepFailed, StepResult
 from cli.session import Session
-from client.errors import NotForUs
+from client.errors import NotARecipient
 from node.operator.errors import Exit
 from testnet.state import Testnet
 
@@ -167,7 +167,7 @@ def read_at_other(runner: DemoRunner, patient: Patient) -> None:
     path = f"/fhir/R4/Patient/{patient.pseudonym}/$everything"
 
     async def everything(session: Session) -> dict[str, Any]:
-        return await session.api.get_document(path)
+        return await session.api.get_json(path)
 
     description = (
         f"Hospital B asks its own node's FHIR gateway, GET {path}: the access is logged, "
@@ -205,7 +205,7 @@ def _revoke(runner: DemoRunner, patient: Patient, consent: str, sample: dict[str
     async def opens(session: Session) -> bool:
         try:
             await session.reader().open(record)
-        except NotForUs:
+        except NotARecipient:
             return False
         return True
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cli.keys.wallet import passphrase_option
 from cli.options import moment
 from cli.output import json_option, print_document, say
-from client.api import Api
+from client.api import Client
 from client.transport import Transport
 from client.wallets.cosigning import (
     LINK_PATH,
@@ -51,7 +51,7 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
 
     async def connected() -> dict[str, Any]:
         async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
-            remote = CosigningApi(Api(Transport(base, session)), bytes.fromhex(code))
+            remote = CosigningApi(Client(Transport(base, session)), bytes.fromhex(code))
             opened = await remote.read()
             wallet = _wallet(opened, file, passphrase_fd)
             effective_ms = await take_part(remote, opened, wallet, ask=not yes)

@@ -102,9 +102,11 @@ def check_another(session: Session, principal: bytes) -> None:
 async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, Any]:
     """Has the gateway make new keys for its service, and gives them to it on the ledger."""
     await required_gateway_service(session)
-    card = from_document(GenesisPrincipal, await session.api.ask(f"{GATEWAY_KEYS}/service"), "card")
+    card = from_document(
+        GenesisPrincipal, await session.api.post_json(f"{GATEWAY_KEYS}/service"), "card"
+    )
     made = await replace_by_card(session, card, overlap_ms)
-    await session.api.get_document(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
+    await session.api.get_json(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
     return made
 
 
@@ -129,9 +131,9 @@ async def replace_organization_key(
         return await session.enact(builder, {"organization": member, "overlap_ms": overlap_ms})
 
     if service_wallet is None:
-        prepared = await session.api.ask(f"{GATEWAY_KEYS}/organization")
+        prepared = await session.api.post_json(f"{GATEWAY_KEYS}/organization")
         made = await enact(from_document(EncryptionKey, prepared, "key"))
-        await session.api.get_document(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
+        await session.api.get_json(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
         return made
     options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
     service = unlock_wallet(options)
@@ -153,11 +155,11 @@ async def gateway_service(session: Session) -> bytes | None:
     gateway. Only its own node can tell."""
     member = session.wallet.organization
     try:
-        return bytes.fromhex((await session.api.get_document(GATEWAY_KEYS))["service"])
+        return bytes.fromhex((await session.api.get_json(GATEWAY_KEYS))["service"])
     except ApiError as error:
         if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
             raise
-        if (await session.api.get_document("/v1/status"))["node"] == member:
+        if (await session.api.get_json("/v1/status"))["node"] == member:
             if error.status == HTTPStatus.FORBIDDEN:
                 raise
             return None

@@ -89,7 +89,7 @@ def list_command(invocation: Invocation) -> None:
         if session.wallet.organization is None:
             raise OperatorError("E030", "patients and proxies belong to no organization")
         try:
-            known = (await session.api.get_document("/v1/gateway/staff-names"))["names"]
+            known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
         except ApiError as error:
             # Only the organization's own gateway knows names.
             if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:

@@ -162,7 +162,7 @@ def _decide(
 
 
 async def _latest(session: Session, patient: bytes) -> RecoveryEntry | None:
-    document = await session.api.get_document(f"/v1/patients/{patient.hex()}/recovery")
+    document = await session.api.get_json(f"/v1/patients/{patient.hex()}/recovery")
     found = part(document, "recovery")
     entry: RecoveryEntry | None = found and shaped(RecoveryEntry, found, "recovery")
     return entry

@@ -16,7 +16,7 @@ from cli.arguments import identifier
 from cli.connection import ConnectionOptions, unlock_wallet
 from cli.output import json_option, print_document, say
 from cli.supply.formatting import as_item
-from client.files import write_whole
+from client.files import write_atomically
 from client.wallets.encrypted_file import MODERATE
 from client.wallets.passphrase import read_passphrase
 from client.wallets.wallet import (
@@ -196,7 +196,7 @@ def export_command(
         "Passphrase of the copy", {}, descriptor=new_passphrase_fd, confirm=True
     )
     try:
-        write_whole(output, encrypt_wallet(unlocked, passphrase, MODERATE, os.urandom))
+        write_atomically(output, encrypt_wallet(unlocked, passphrase, MODERATE, os.urandom))
     except OSError as error:
         raise unusable(output, error) from None
     say("The copy opens with the new passphrase.")

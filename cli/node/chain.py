@@ -13,7 +13,7 @@ from chain.transaction import SIGNED
 from cli.arguments import proof_file, trusted_block
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import Bar, json_option, print_document
-from client.transport import Call, Transport
+from client.transport import Request, Transport
 from node.api.routes.documents import BlockDocument
 from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
 from node.operator.directory import read_genesis
@@ -45,7 +45,7 @@ def export(options: ConnectionOptions, output: Path) -> None:
 
     async def fetch(file: BinaryIO) -> int:
         async with endpoint.connect() as (api, transport):
-            status = await api.get_document("/v1/status")
+            status = await api.get_json("/v1/status")
             height = int(status["height"])
             writer = ChainWriter(file, status["chain_id"], bytes.fromhex(status["genesis_hash"]))
             with Bar("Exporting blocks", height) as bar:
@@ -98,7 +98,7 @@ async def _export(
 
 
 async def _fetch(transport: Transport, height: int) -> ChainEntry:
-    answer = await transport.call(Call("GET", f"/v1/blocks/{height}"))
+    answer = await transport.call(Request("GET", f"/v1/blocks/{height}"))
     found = from_document(BlockDocument, answer.document())
     if found.certificate is None:
         raise OperatorError("E022", f"the node has no certificate for block {height}")

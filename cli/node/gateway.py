@@ -14,7 +14,7 @@ from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.keys.key_replacement import required_gateway_service
 from cli.output import json_option, lines, print_document
 from cli.session import Invocation, Session, administrator_command
-from client.files import read_bounded, write_whole
+from client.files import read_bounded, write_atomically
 from gateway.backup import BACKUP_BYTES_MAX, back_up, restore_from
 from gateway.database import Database, DatabaseProblem
 from gateway.database.engines import open_database
@@ -41,7 +41,7 @@ def reindex(options: ConnectionOptions) -> None:
 
     async def ask() -> dict[str, Any]:
         async with resolve(options).connect() as (api, _):
-            return await api.ask("/v1/gateway/reindex")
+            return await api.post_json("/v1/gateway/reindex")
 
     document = asyncio.run(ask())
     print_document(document, lines(document))
@@ -81,7 +81,7 @@ def backup(file: Path, path: Path) -> None:
         raise OperatorError("E070", f"{file} exists", fix="name a new file")
     with _database(directory, config) as database:
         content, counts = back_up(database)
-    write_whole(file, content)
+    write_atomically(file, content)
     print_document(counts, lines(counts))
 
 

@@ -21,7 +21,7 @@ from cli.arguments import (
     node_directory,
 )
 from cli.output import json_option, print_document, say
-from client.files import write_whole
+from client.files import write_atomically
 from client.genesis_file import save_card, save_genesis
 from client.wallets.passphrase import forbid_core_dumps
 from node.operator.directory import Directory, read_genesis
@@ -226,7 +226,7 @@ class _Setup:
         directory, settings = self.directory, dict(self.settings)
         if passphrase_file is not None:
             settings["keys.passphrase_file"] = str(passphrase_file.resolve())
-        write_whole(directory.config_path, node_toml(settings).encode(), 0o644)
+        write_atomically(directory.config_path, node_toml(settings).encode(), 0o644)
         if self.genesis is not None:
             save_genesis(directory.genesis_path, self.genesis)
         if directory.has_node():

@@ -64,7 +64,7 @@ def find_peers(options: ConnectionOptions) -> None:
 
     async def ask() -> MemberList:
         async with endpoint.connect() as (api, _):
-            status = await api.get_document("/v1/status")
+            status = await api.get_json("/v1/status")
             if status["genesis_hash"] != genesis.hash.hex():
                 raise OperatorError("E006", f"the node at {options.api} has another genesis")
             return MemberList(status["height"], (await GovernanceApi(api).consortium()).members)

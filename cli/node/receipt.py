@@ -10,7 +10,7 @@ from chain.receipt import RECEIPT_BYTES_MAX
 from cli.arguments import identifier, proof_file, trusted_block
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import json_option, print_document
-from client.files import read_bounded, write_whole
+from client.files import read_bounded, write_atomically
 from client.verifier import statement
 from client.verifier import verify as verify_receipt
 from node.operator.directory import read_genesis
@@ -41,7 +41,7 @@ def get(options: ConnectionOptions, transaction: str, output: Path) -> None:
             return await api.receipt(wanted)
 
     raw = asyncio.run(fetch())
-    write_whole(output, raw, 0o644)
+    write_atomically(output, raw, 0o644)
     print_document(
         {"transaction": transaction, "file": str(output), "bytes": len(raw)},
         f"{output}: {len(raw)} bytes",

@@ -13,7 +13,7 @@ from cli.consortium.rules import summary
 from cli.options import moment
 from cli.output import json_option, lines, print_document, table
 from client.errors import ApiError
-from client.transport import Call, unusable
+from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
 from node.operator.errors import Exit, OperatorError
 
@@ -69,7 +69,7 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
 async def _await_ready(address: Address) -> None:
     async with address.connect() as (api, _):
         try:
-            await api.get_document(_READY)  # which is repeated while the node is not
+            await api.get_json(_READY)  # which is repeated while the node is not
         except ApiError as error:
             if error.code != "node.not_ready":
                 raise
@@ -79,9 +79,9 @@ async def _await_ready(address: Address) -> None:
 
 async def _public_status(address: Address) -> dict[str, Any]:
     async with address.connect() as (_, transport):
-        about = await transport.call(Call("GET", "/v1/network"))
+        about = await transport.call(Request("GET", "/v1/network"))
         answer = await transport.call(
-            Call("GET", _READY, expected=(HTTPStatus.SERVICE_UNAVAILABLE,))
+            Request("GET", _READY, expected=(HTTPStatus.SERVICE_UNAVAILABLE,))
         )
     is_ready = answer.status == HTTPStatus.OK
     try:
@@ -185,7 +185,7 @@ def _get(options: ConnectionOptions, path: str) -> dict[str, Any]:
 
 async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]:
     async with address.connect(wallet) as (api, _):
-        return await api.get_document(path)
+        return await api.get_json(path)
 
 
 def _short(value: object) -> object:

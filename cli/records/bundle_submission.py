@@ -17,14 +17,14 @@ from cli.connection import Endpoint
 from cli.error_mapping import explain, refused
 from cli.output import say
 from cli.records.category import GENERAL, find_category
-from client.api import Api, Submitted
+from client.api import Client, Submitted
 from client.builder import Network
 from client.bundle import Bundle, read_bundle
 from client.errors import ApiError
 from client.fhir_json import canonical
 from client.intent import Intent, IntentFile, intent_of
 from client.reading import RecordReader
-from client.submission import BundleSubmission, prepare_at, prepare_bundle
+from client.submission import BundleSubmission, prepare_bundle, prepare_for_target
 from client.wallets.encrypted_file import MODERATE
 from client.wallets.wallet import Wallet, load_wallet, save_wallet, update_wallet
 from client.writing import CategoryTarget, category_target, event_target
@@ -59,12 +59,12 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-async def ledger_ms(api: Api) -> int:
+async def ledger_ms(api: Client) -> int:
     """The ledger's present time: the clock's, or the chain's if that is ahead."""
     return await api.signing_ms(now_ms())
 
 
-async def validity_end_ms(api: Api) -> int:
+async def validity_end_ms(api: Client) -> int:
     """The expiry for a transaction that is signed now for this node."""
     return await ledger_ms(api) + VALIDITY_MS
 
@@ -121,13 +121,13 @@ class BundleSubmitter:
     """Submits bundles of one wallet through one node. Supply captures are finished here, too."""
 
     endpoint: Endpoint
-    api: Api
+    api: Client
     path: Path
     network: Network
 
     @staticmethod
-    async def open(endpoint: Endpoint, api: Api) -> "BundleSubmitter":
-        status = await api.get_document("/v1/status")
+    async def open(endpoint: Endpoint, api: Client) -> "BundleSubmitter":
+        status = await api.get_json("/v1/status")
         network = Network(status["chain_id"], bytes.fromhex(status["genesis_hash"]))
         return BundleSubmitter(endpoint, api, endpoint.unlocked.path, network)
 
@@ -138,7 +138,9 @@ class BundleSubmitter:
         owner = await self._recognised(bundle, destination.patient)
         if owner is not None:
             place = await self._place(wallet, owner, destination.category)
-            submission = prepare_at(place, bundle, wallet, self.network, valid_until_ms, os.urandom)
+            submission = prepare_for_target(
+                place, bundle, wallet, self.network, valid_until_ms, os.urandom
+            )
         elif destination.category != GENERAL:
             raise OperatorError(
                 "E070",
@@ -157,7 +159,7 @@ class BundleSubmitter:
                 demo_wallet=destination.demo_wallet and self._is_testnet,
             )
         new_wallet_path = _demo_wallet_path(self.endpoint, submission)
-        file = IntentFile.beside(
+        file = IntentFile.for_transaction(
             self.path, self.endpoint.unlocked.passphrase, submission.transaction.id
         )
         intent = intent_of(submission, bundle.digest, wallet, new_wallet_path)
@@ -181,7 +183,7 @@ class BundleSubmitter:
         if who is None or (claimed is not None and bundle.patient is None):
             return claimed
         try:
-            return await self.api.recognise_patient(canonical(who), claimed)
+            return await self.api.recognize_patient(canonical(who), claimed)
         except ApiError as error:
             if error.status == HTTPStatus.FORBIDDEN:
                 raise OperatorError(
@@ -220,7 +222,7 @@ class BundleSubmitter:
             try:
                 finished = await self.finish(file, intent, sent_before=True)
             except OperatorError as error:
-                if file.is_open:
+                if file.exists:
                     raise
                 say(f"the earlier command failed ({error.cause})")
             else:
@@ -241,7 +243,7 @@ class BundleSubmitter:
             taken = await self._submit(file, intent, sent_before=sent_before)
         _save_patient(self.endpoint, intent)
         update_wallet(self.path, self.endpoint.unlocked.passphrase, os.urandom, intent.applied_to)
-        file.forget()
+        file.delete()
         return _printed(intent, taken)
 
     async def _in_time(self, file: IntentFile, intent: Intent) -> Intent:
@@ -346,7 +348,7 @@ def _give_up(file: IntentFile, intent: Intent) -> None:
     for it."""
     if intent.place is not None:
         Path(intent.place).unlink(missing_ok=True)
-    file.forget()
+    file.delete()
 
 
 def _save_patient(endpoint: Endpoint, intent: Intent) -> None:

@@ -31,7 +31,7 @@ from client.api import Listed, ListedRecord
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
 from client.crypto.content import content_id_of, reference_of
-from client.errors import ApiError, NotForUs
+from client.errors import ApiError, NotARecipient
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from client.reading import RecordReader, category_name
@@ -296,7 +296,7 @@ async def _put_in(
     unlocked, reader = session.endpoint.unlocked, session.reader()
     place = await category_target(session.api, reader, patient, category)
     builder: TransactionBuilder = session.builder()
-    key = place.key_in(builder)
+    key = place.write_key(builder)
     record = builder.put(content, key)
     await session.commit(builder)
     await asyncio.to_thread(
@@ -358,7 +358,7 @@ async def _is_referred_to(
     try:
         key = await reader.category_key(category_name(listed.id, listed.entry, content))
         attachment = await session.api.attachment(content.ciphertext)
-    except NotForUs:
+    except NotARecipient:
         return False
     except ApiError as error:
         if error.status in {404, 410}:

@@ -5,7 +5,7 @@ general category."""
 from typing import Final
 
 from cli.arguments import identifier
-from client.api import Api
+from client.api import Client
 from client.wallets.wallet import Wallet
 from ledger.ids import emergency_summary, organization_owner
 from node.operator.errors import OperatorError
@@ -15,7 +15,7 @@ GENERAL: Final = "general"
 SUMMARY: Final = "emergency-summary"
 
 
-async def find_category(api: Api, wallet: Wallet, patient: bytes, word: str) -> bytes:
+async def find_category(api: Client, wallet: Wallet, patient: bytes, word: str) -> bytes:
     """The id of the category `word`: general, emergency-summary, or an id.
 
     The general one is the only one that the patient's hospital has opened beside the summary, or,

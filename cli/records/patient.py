@@ -51,7 +51,7 @@ def duplicates(invocation: Invocation, pseudonym: str | None) -> None:
     asked = {} if pseudonym is None else {"patient": identifier(pseudonym, 16, "--patient").hex()}
 
     async def read(session: Session) -> dict[str, Any]:
-        found: dict[str, Any] = await session.api.get_document(f"{_ROUTES}/duplicates", asked)
+        found: dict[str, Any] = await session.api.get_json(f"{_ROUTES}/duplicates", asked)
         return found
 
     found = invocation.run(read)
@@ -76,7 +76,7 @@ def merge(invocation: Invocation, pseudonym: str, into: str) -> None:
         "patient": identifier(pseudonym, 16, "PATIENT").hex(),
         "into": identifier(into, 16, "--into").hex(),
     }
-    made = invocation.run(lambda session: session.api.ask(f"{_ROUTES}/merge", pair))
+    made = invocation.run(lambda session: session.api.post_json(f"{_ROUTES}/merge", pair))
     print_document(made, f"{pseudonym} is {into} from now on")
 
 
@@ -100,7 +100,7 @@ def separate(
         "other": None if other is None else identifier(other, 16, "--other").hex(),
         "records": [identifier(each, 32, "--record").hex() for each in records],
     }
-    made = invocation.run(lambda session: session.api.ask(f"{_ROUTES}/separate", asked))
+    made = invocation.run(lambda session: session.api.post_json(f"{_ROUTES}/separate", asked))
     text = f"other patient  {made['other']}\nrecords moved  {len(made['moved'])}"
     if made["unclear"]:
         listed = "\n".join(made["unclear"])

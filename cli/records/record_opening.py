@@ -15,7 +15,7 @@ from cli.output import say
 from cli.session import Session
 from client.api import ExplainedDecision, ListedRecord
 from client.builder import AccessClaim
-from client.errors import ApiError, NotForUs
+from client.errors import ApiError, NotARecipient
 from client.reading import RecordReader, category_name
 from ledger.access.decision import Considered
 from ledger.ids import owner_of
@@ -131,7 +131,7 @@ async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) 
     while True:
         try:
             await reader.category_key(name)
-        except NotForUs:
+        except NotARecipient:
             if time.monotonic() + pause_s > deadline_s:
                 raise OperatorError(
                     "E044",

@@ -22,7 +22,7 @@ from chain.errors import InvalidMessage
 from cli.connection import ConnectionOptions, Endpoint, connection_options, resolve_member
 from cli.output import json_option, print_document, table
 from cli.records.bundle_submission import EPOCH_CODES, BundleSubmitter, validity_end_ms
-from client.api import Api
+from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.committed_events import Recapture, difference, find_corrected, find_event
 from client.crypto.category import CategoryKey
@@ -33,7 +33,7 @@ from client.epcis.events import Event
 from client.epcis.facts import NO_KEYS, capture_of, parties_named, products_named
 from client.epcis.faults import InvalidDocument
 from client.epcis.sameness import event_identity, is_same
-from client.errors import ApiError, NotForUs
+from client.errors import ApiError, NotARecipient
 from client.event_capture import (
     EVENTS_MAX,
     CapturedEvent,
@@ -298,7 +298,9 @@ async def _write(
             raise OperatorError("E018", cause, why=_UNSAID, fix=_MEND_EVENT) from None
     built = builder.sign(await validity_end_ms(submitter.api))
     submission = CaptureSubmission(built, tuple(captured), keys.wallet)
-    file = IntentFile.beside(submitter.path, submitter.endpoint.unlocked.passphrase, built.id)
+    file = IntentFile.for_transaction(
+        submitter.path, submitter.endpoint.unlocked.passphrase, built.id
+    )
     intent = capture_intent(submission, digest, keys.before)
     file.save(intent, os.urandom)
     try:
@@ -359,7 +361,7 @@ class EventKeys:
 
     def __init__(
         self,
-        api: Api,
+        api: Client,
         wallet: Wallet,
         network: Network,
         visibility: Visibility,
@@ -389,7 +391,7 @@ class EventKeys:
         category = readers_category(self._visibility, [each.id for each in readers])
         if category not in self._keys:
             place = await event_target(self._api, self.reader, category, readers)
-            self._keys[category] = place.key_in(builder)
+            self._keys[category] = place.write_key(builder)
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
@@ -401,7 +403,7 @@ class EventKeys:
             if current is not None:
                 for epoch in range(current.epoch):
                     earlier = msgspec.structs.replace(current, epoch=epoch)
-                    with contextlib.suppress(NotForUs):
+                    with contextlib.suppress(NotARecipient):
                         await self.reader.category_key(earlier)
             self._looked.add(category)
         wallet = self.reader.wallet
@@ -415,7 +417,7 @@ class EventKeys:
         """The key of the consortium's category; True where `builder` has to open it."""
         category = readers_category("consortium", ())
         place = await event_target(self._api, self.reader, category, self.context.members)
-        return place.key_in(builder), place.key is None
+        return place.write_key(builder), place.key is None
 
     def _readers(self, event: Event, visibility: Visibility) -> tuple[OrganizationEntry, ...]:
         if visibility == "consortium":
@@ -425,7 +427,7 @@ class EventKeys:
         return tuple(each for each in self.context.members if each.id in wanted)
 
 
-async def load_context(api: Api, events: Sequence[Event]) -> LedgerContext:
+async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
     """The parties and products that `events` refer to, as far as the ledger knows them; without
     keys."""
     supply = SupplyApi(api)

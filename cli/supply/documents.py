@@ -11,7 +11,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event, SensorReport
 from client.epcis.facts import parties_named
 from client.epcis_reading import OpenedEvent, compare, document_name, open_document
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.reading import RecordReader
 from ledger.schema.goods import EventEntry
 
@@ -62,7 +62,7 @@ async def _opened(
         (event,) = parse_document(raw).events
         hidden = await products.readable(event)
         opened = compare(raw, entry, key, await parties.of(event), hidden)
-    except NotForUs:
+    except NotARecipient:
         return None
     except (Tampered, InvalidMessage) as error:
         return {"differs": [error.code], "lines": [f"DOCUMENT IS INVALID: {error.code}"]}

@@ -12,7 +12,7 @@ from cli.session import Session
 from client.builder import TransactionBuilder
 from client.crypto.note import open_note
 from client.epcis.facts import day_after_ms
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.scanned import Scanned, scan
 from client.submission import organization_recipient
 from client.wallets.wallet import recipient
@@ -84,7 +84,7 @@ def as_item(text: str) -> Scanned:
 
 async def ledger_name(session: Session, thing: Scanned) -> str:
     """The identifier on the ledger: a tag, if the product's serial numbers are hidden. Raises
-    `NotForUs` if the wallet cannot compute the tag."""
+    `NotARecipient` if the wallet cannot compute the tag."""
     return await session.products().ledger_name(thing)
 
 
@@ -188,7 +188,7 @@ async def opened_words(session: Session, entry: dict[str, Any]) -> str | None:
     try:
         raw = await session.api.attachment(bytes.fromhex(entry["note"]))
         return open_note(raw, session.network.chain_id, owner, session.wallet.keyring())
-    except (NotForUs, Tampered):
+    except (NotARecipient, Tampered):
         return None
     except ApiError as error:
         if error.status in {404, 410}:

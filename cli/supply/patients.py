@@ -28,7 +28,7 @@ from client.dispensing import patient_of, tag_keys
 from client.epcis.document import parse_document
 from client.epcis.facts import hidden_name
 from client.epcis_reading import document_name, open_document
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.reading import RecordReader
 from ledger.schema.goods import EventEntry
@@ -151,7 +151,7 @@ class _Search:
             attachment = await self.session.api.attachment(entry.content.ciphertext)
             raw = open_document(attachment, entry, key, self.session.network.chain_id)
             (event,) = parse_document(raw).events
-        except (NotForUs, Tampered, InvalidMessage) as error:
+        except (NotARecipient, Tampered, InvalidMessage) as error:
             return None, error.code
         except ApiError as error:
             if error.status in _GONE:

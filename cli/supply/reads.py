@@ -11,7 +11,7 @@ from cli.session import Invocation, Session, member_command
 from cli.supply.documents import opened_steps
 from cli.supply.formatting import amount_words, ledger_name, revealed, scanned
 from client.errors import ApiError
-from client.supply_text import HOLDS, expiry_words
+from client.supply_text import HOLDS, format_expiry
 from node.operator.errors import OperatorError
 
 ALERTS: Final = {
@@ -121,7 +121,7 @@ async def known(query: Awaitable[dict[str, Any]], name: str) -> dict[str, Any]:
 def _item_text(found: dict[str, Any]) -> str:
     rows = [("item", found["id"])]
     if found["lot"]:
-        rows.append(("lot", f"{found['lot']}, {expiry_words(found['expires_ms'])}"))
+        rows.append(("lot", f"{found['lot']}, {format_expiry(found['expires_ms'])}"))
     if found["shipment"] is None:
         rows.append(("custodian", found["custodian"]))
     else:
@@ -173,7 +173,7 @@ def _lot_text(found: dict[str, Any]) -> str:
     lot = found["lot"]
     head = found["id"]
     if lot is not None:
-        head += f": GTIN {lot['gtin']}, {expiry_words(lot['expires_ms'])}"
+        head += f": GTIN {lot['gtin']}, {format_expiry(lot['expires_ms'])}"
     if found["holds"]:
         head += "\nmay not go on: " + ", ".join(HOLDS[each] for each in found["holds"])
     if not found["holders"]:
@@ -182,7 +182,7 @@ def _lot_text(found: dict[str, Any]) -> str:
         rows = [_holder_cells(each) for each in found["holders"]]
         return f"{head}\n{table(('who', 'state', 'pieces', 'amount'), rows)}"
     rows = [
-        (*_holder_cells(each), expiry_words(each["expires_ms"]), _held_words(each))
+        (*_holder_cells(each), format_expiry(each["expires_ms"]), _held_words(each))
         for each in found["holders"]
     ]
     columns = ("who", "state", "pieces", "amount", "expiry", "held")

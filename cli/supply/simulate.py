@@ -18,7 +18,7 @@ from cli.error_mapping import refused
 from cli.output import Bar, json_option, print_document
 from cli.records.bundle_submission import now_ms, validity_end_ms
 from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, load_context
-from client.api import Api
+from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
@@ -63,7 +63,7 @@ class Member:
     """An organization that captures: its wallet, at its node."""
 
     endpoint: Endpoint
-    api: Api
+    api: Client
     network: Network
     key: CategoryKey
 
@@ -209,7 +209,7 @@ async def _perform(member: Member, capture: Capture, context: LedgerContext) -> 
     await _commit(member.api, builder)
 
 
-async def _commit(api: Api, builder: TransactionBuilder) -> None:
+async def _commit(api: Client, builder: TransactionBuilder) -> None:
     built = builder.sign(await validity_end_ms(api))
     submitted = await api.submit(built.raw, built.attachments)
     if submitted.result is None:

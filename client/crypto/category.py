@@ -15,7 +15,7 @@ from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey
 from chain.types import CategoryId, ChainId, PrincipalId, Unsigned
 from client.crypto.sealing import SEALED_BYTES_MAX, PrivateKey, Random, open_sealed, seal
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.redacted import Redacted
 
 KEY_BYTES: Final = 32
@@ -139,12 +139,12 @@ def open_category_key(
     """K from the attachment `seals`, opened with the first matching key of `keyring` (recipient id,
     key).
 
-    Raises `NotForUs` if it is sealed to others, `Tampered` if our seal does not open,
+    Raises `NotARecipient` if it is sealed to others, `Tampered` if our seal does not open,
     `InvalidMessage` if it is not such an attachment.
     """
     ours = _find(check_seals(SEALS.decode(seals)), keyring)
     if not ours:
-        raise NotForUs(
+        raise NotARecipient(
             "key.not_sealed_to_us",
             "the category key is sealed to others",
             "ask the author organization for access",

@@ -2,11 +2,11 @@
 on the chain. The node is asked by tag; it never sees a hidden serial number."""
 
 from chain.errors import InvalidMessage
-from client.api import Api
+from client.api import Client
 from client.crypto.product_key import open_product_key, sealed_to
 from client.epcis.events import Event
 from client.epcis.facts import hidden_name, serials_named
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.scanned import Scanned
 from client.supply_api import SupplyApi
 from client.wallets.wallet import Wallet
@@ -16,7 +16,7 @@ class ProductKeys:
     """Asks a node once for each product, and opens keys that are sealed to the wallet or to its
     organization. Raises `Tampered` for an attachment with a wrong hash or seal."""
 
-    def __init__(self, api: Api, wallet: Wallet, chain_id: str) -> None:
+    def __init__(self, api: Client, wallet: Wallet, chain_id: str) -> None:
         self._api = api
         self._supply = SupplyApi(api)
         self._wallet = wallet
@@ -26,7 +26,7 @@ class ProductKeys:
     async def key(self, gtin: str) -> bytes | None:
         """The key for the serial numbers of a product; None if they are not hidden.
 
-        Raises `NotForUs` if they are, and the key is sealed to others only.
+        Raises `NotARecipient` if they are, and the key is sealed to others only.
         """
         if gtin not in self._found:
             self._found[gtin] = await self._look(gtin)
@@ -46,7 +46,7 @@ class ProductKeys:
         return open_product_key(attachment, gtin, self._chain_id, self._wallet.keyring())
 
     async def of(self, event: Event) -> dict[str, bytes]:
-        """The keys that are needed to capture `event`. Raises `NotForUs`."""
+        """The keys that are needed to capture `event`. Raises `NotARecipient`."""
         found = {gtin: await self.key(gtin) for gtin in serials_named(event)}
         return {gtin: secret for gtin, secret in found.items() if secret is not None}
 
@@ -57,7 +57,7 @@ class ProductKeys:
         for gtin in serials_named(event):
             try:
                 secret = await self.key(gtin)
-            except (NotForUs, Tampered, InvalidMessage):
+            except (NotARecipient, Tampered, InvalidMessage):
                 found[gtin] = None
             else:
                 if secret is not None:
@@ -65,7 +65,7 @@ class ProductKeys:
         return found
 
     async def ledger_name(self, thing: Scanned) -> str:
-        """The ledger's name for what a person or a scanner entered. Raises `NotForUs`."""
+        """The ledger's name for what a person or a scanner entered. Raises `NotARecipient`."""
         if not thing.shows_serial:
             return thing.name
         secret = await self.key(thing.identifier.gtin)

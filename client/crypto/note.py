@@ -24,7 +24,7 @@ from client.crypto.category import (
 )
 from client.crypto.content import padded_size
 from client.crypto.sealing import PrivateKey, Random, open_sealed
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 
 NOTE_BYTES_MAX: Final = 16_384
 RECIPIENTS_MAX: Final = 32
@@ -90,7 +90,7 @@ def open_note(
 ) -> str:
     """The words, for a reader whose keyring (recipient id, key) opens one of the seals.
 
-    Raises `NotForUs`, `Tampered`, or `InvalidMessage` if it is not a note.
+    Raises `NotARecipient`, `Tampered`, or `InvalidMessage` if it is not a note.
     """
     note = NOTE.decode(attachment)
     context = _NoteContext("medlock note", chain_id, patient)
@@ -101,7 +101,9 @@ def open_note(
         if (sealed.recipient, sealed.suite) == (recipient, key.suite)
     ]
     if not ours:
-        raise NotForUs("note.not_sealed_to_us", "the note is sealed to others", "ask who wrote it")
+        raise NotARecipient(
+            "note.not_sealed_to_us", "the note is sealed to others", "ask who wrote it"
+        )
     for sealed, key in ours:
         try:
             secret = open_sealed(sealed.sealed, key, _info(context, sealed.recipient))

@@ -22,7 +22,7 @@ from client.crypto.category import (
     seal_to_each,
 )
 from client.crypto.sealing import PrivateKey, open_sealed
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from ledger.schema.supply_fields import Gtin
 
 KEY_BYTES: Final = 32
@@ -63,7 +63,7 @@ def open_product_key(
     """The key of the product `gtin`, opened with the first matching key of `keyring` (recipient id,
     key).
 
-    Raises `NotForUs` if it is sealed to others, `Tampered` if our seal does not open,
+    Raises `NotARecipient` if it is sealed to others, `Tampered` if our seal does not open,
     `InvalidMessage` if it is not such an attachment.
     """
     seals = check_seals(SEALS.decode(attachment)).seals
@@ -93,7 +93,7 @@ def sealed_to(product: Mapping[str, Any], organization: str | None) -> str | Non
     """The hash (hex) of the attachment with the key for `organization`, from a node's
     `ProductDocument`.
 
-    None if the product's serial numbers are not hidden. Raises `NotForUs` if the key is shared with
+    None if the product's serial numbers are not hidden. Raises `NotARecipient` if the key is shared with
     others only.
     """
     entry = product["product"]
@@ -107,9 +107,9 @@ def sealed_to(product: Mapping[str, Any], organization: str | None) -> str | Non
     raise not_shared(product["id"], entry["manufacturer"])
 
 
-def not_shared(gtin: str, manufacturer: str = "the manufacturer") -> NotForUs:
+def not_shared(gtin: str, manufacturer: str = "the manufacturer") -> NotARecipient:
     """The error for an organization that does not have the key of the product `gtin`."""
-    return NotForUs(
+    return NotARecipient(
         "product.key_not_shared",
         f"the serial numbers of product {gtin} are hidden, and its key is not sealed to us",
         f"ask {manufacturer} for it: medlock supply product share {gtin} MEMBER; where your"

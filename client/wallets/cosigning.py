@@ -17,7 +17,7 @@ from chain.document import to_document
 from chain.genesis import GenesisPrincipal
 from chain.transaction import approval_payload
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
-from client.api import Api
+from client.api import Client
 from client.responses import shaped
 from ledger.actions import ACTION
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
@@ -106,13 +106,13 @@ def signed_bytes(cosigning: Cosigning, draft: Draft) -> bytes:
 class CosigningApi:
     """One co-signing at one node. Raises `ApiError`: 404 once it is cancelled or has expired."""
 
-    def __init__(self, api: Api, code: bytes) -> None:
+    def __init__(self, api: Client, code: bytes) -> None:
         self._api = api
         self._path = f"{PATH}/{code.hex()}"
 
     async def read(self) -> Cosigning:
         """Where it stands."""
-        found: Cosigning = shaped(Cosigning, await self._api.get_document(self._path), "cosigning")
+        found: Cosigning = shaped(Cosigning, await self._api.get_json(self._path), "cosigning")
         return found
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
@@ -124,14 +124,16 @@ class CosigningApi:
 
     async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
         """Takes the next step."""
-        await self._api.ask(f"{self._path}/{step}", to_document(document))
+        await self._api.post_json(f"{self._path}/{step}", to_document(document))
 
     async def cancel(self) -> None:
         """Ends it for both sides."""
-        await self._api.ask(f"{self._path}/cancel")
+        await self._api.post_json(f"{self._path}/cancel")
 
 
-async def invite(api: Api, invitation: Invitation) -> Cosigning:
+async def invite(api: Client, invitation: Invitation) -> Cosigning:
     """Opens a co-signing, as its sender."""
-    opened: Cosigning = shaped(Cosigning, await api.ask(PATH, to_document(invitation)), "cosigning")
+    opened: Cosigning = shaped(
+        Cosigning, await api.post_json(PATH, to_document(invitation)), "cosigning"
+    )
     return opened

@@ -23,7 +23,7 @@ from chain.types import MemberId, PrincipalId, PrincipalKind
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import PrivateKey, Random, check_private_key, new_private_key
 from client.errors import WalletError
-from client.files import locked, read_bounded, write_whole
+from client.files import locked, read_bounded, write_atomically
 from client.redacted import Redacted
 from client.wallets.encrypted_file import (
     FILE_BYTES_MAX,
@@ -205,7 +205,7 @@ def save_wallet(
             raise WalletError(
                 "wallet.exists", "the file exists already", "choose another name", str(path)
             )
-        write_whole(path, encrypt_wallet(wallet, passphrase, limits, random))
+        write_atomically(path, encrypt_wallet(wallet, passphrase, limits, random))
 
 
 def load_wallet(path: Path, passphrase: bytes) -> Wallet:
@@ -226,7 +226,7 @@ def update_wallet(
         wallet = decrypt_wallet(raw, passphrase)
         changed = change(wallet)
         if changed != wallet:
-            write_whole(path, encrypt_wallet(changed, passphrase, limits_of(raw), random))
+            write_atomically(path, encrypt_wallet(changed, passphrase, limits_of(raw), random))
         return changed
 
 

@@ -18,9 +18,9 @@ from node.api.routes.documents import AccessDocument
 from node.api.routes.duty_reads import access_page
 from node.api.routes.duty_routes import GIVEN_KEYS_PARAMETERS, STAFF_ACCESS_PARAMETERS
 from node.api.server.calls import Call
-from node.api.server.paging import ask, page
+from node.api.server.paging import page, read_state
 from node.api.server.problems import Problem
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 
 
 class FlaggedAccess(Record, frozen=True):
@@ -74,7 +74,7 @@ async def accesses(call: Call) -> web.Response:
         found = access_page(view, member, call.arguments)
         return FlaggedAccessPage(tuple(map(flagged, found.accesses)), found.next)
 
-    return call.reply(await ask(call, read))
+    return call.reply(await read_state(call, read))
 
 
 async def given_keys(call: Call) -> web.Response:
@@ -113,7 +113,7 @@ ACCESS_ROUTES: Final = (
         "What the own staff has read, with their names and with what is unusual, oldest first",
         accesses,
         scoped(Scope.LEDGER_AUDIT),
-        answers(FlaggedAccessPage),
+        responds_with(FlaggedAccessPage),
         STAFF_ACCESS_PARAMETERS,
         problems=(503,),
     ),
@@ -124,7 +124,7 @@ ACCESS_ROUTES: Final = (
         "Who of the own staff has activated a patient or opened a recovery, oldest first",
         given_keys,
         scoped(Scope.LEDGER_AUDIT),
-        answers(GivenKeysPage),
+        responds_with(GivenKeysPage),
         GIVEN_KEYS_PARAMETERS,
     ),
 )

@@ -15,7 +15,7 @@ from gateway.keys.service_keys import KeysDocument, ServiceKeys
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
 from node.api.server.problems import Problem
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
 
@@ -83,7 +83,7 @@ KEY_ROUTES: Final = (
         "Whether the gateway has the keys that the ledger names, and how far a replacement is",
         keys,
         _OPERATE,
-        answers(KeysDocument),
+        responds_with(KeysDocument),
         problems=(503,),
     ),
     Route(
@@ -93,7 +93,7 @@ KEY_ROUTES: Final = (
         "Make new keys for the gateway's service, to be named in a key.rotate; for administrators",
         prepare_service_keys,
         _OPERATE,
-        answers(GenesisPrincipal),
+        responds_with(GenesisPrincipal),
         problems=(409, 503),
     ),
     Route(
@@ -103,7 +103,7 @@ KEY_ROUTES: Final = (
         "Make a new key, to be named in an organization.rekey; for administrators",
         prepare_organization_key,
         _OPERATE,
-        answers(EncryptionKey),
+        responds_with(EncryptionKey),
         problems=(409, 422, 503),
     ),
     Route(
@@ -113,6 +113,6 @@ KEY_ROUTES: Final = (
         "The names of the organization's staff",
         names,
         _OPERATE,
-        answers(StaffNameList),
+        responds_with(StaffNameList),
     ),
 )

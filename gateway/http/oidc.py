@@ -25,7 +25,7 @@ from node.api.auth.access import PUBLIC
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
 from node.api.server.problems import Problem
-from node.api.server.routing import Answer, Media, Route, answers
+from node.api.server.routing import Media, ResponseSpec, Route, responds_with
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -158,7 +158,7 @@ OIDC_ROUTES: Final = (
         "The OpenID Connect provider of the organization's staff",
         provider,
         PUBLIC,
-        answers(ProviderDocument),
+        responds_with(ProviderDocument),
     ),
     Route(
         "POST",
@@ -167,7 +167,7 @@ OIDC_ROUTES: Final = (
         "Begin a sign-in at the provider, which sends the browser back to /app/",
         begin,
         PUBLIC,
-        answers(BegunSignIn),
+        responds_with(BegunSignIn),
         problems=(404, 502),
     ),
     Route(
@@ -177,7 +177,7 @@ OIDC_ROUTES: Final = (
         "Exchange the provider's code for a session that belongs to a signing key",
         finish,
         PUBLIC,
-        answers(StaffSession),
+        responds_with(StaffSession),
         body=(Media(JSON, FinishSignIn),),
         problems=(400, 401, 403, 404, 413, 415, 502),
     ),
@@ -188,7 +188,7 @@ OIDC_ROUTES: Final = (
         "Have the ledger accept a session's key for some minutes, if the provider still agrees",
         renew,
         PUBLIC,
-        answers(LeaseDocument),
+        responds_with(LeaseDocument),
         body=(Media(JSON, RenewLease),),
         problems=(400, 401, 403, 404, 413, 415, 422, 502, 503),
     ),
@@ -199,7 +199,7 @@ OIDC_ROUTES: Final = (
         "End a session, and the lease of its key",
         end,
         PUBLIC,
-        (Answer(204, "there is no such session any more"),),
+        (ResponseSpec(204, "there is no such session any more"),),
         body=(Media(JSON, SignOut),),
         problems=(400, 404, 413, 415, 422, 503),
     ),

@@ -24,7 +24,7 @@ from node.api.server.calls import JSON, Call
 from node.api.server.limits import DOCUMENT_BODY_BYTES_MAX
 from node.api.server.parameters import cursor
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, Route, answers
+from node.api.server.routing import Media, Route, responds_with
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -192,7 +192,7 @@ PATIENT_ROUTES: Final = (
         "The pseudonym of the person whom a Patient resource is about, if the hospital knows them",
         recognise,
         fhir("rs", "Patient"),
-        answers(RecognisedPatient),
+        responds_with(RecognisedPatient),
         (cursor("patient", 16, "the pseudonym of whom they are said to be"),),
         body=tuple(Media(each, _PATIENT) for each in JSON_TYPES),
         problems=(400, 409, 413, 415, 503),
@@ -204,7 +204,7 @@ PATIENT_ROUTES: Final = (
         "Patients who may be one person: by a record number, or by name, birth date and sex",
         duplicates,
         fhir("rs", "Patient"),
-        answers(Duplicates),
+        responds_with(Duplicates),
         (cursor("patient", 16, "only who may be the same person as this one"),),
     ),
     Route(
@@ -214,7 +214,7 @@ PATIENT_ROUTES: Final = (
         "Merge two records of one person",
         merge,
         fhir("u", "Patient"),
-        answers(Merge),
+        responds_with(Merge),
         body=(Media(JSON, Merge),),
         problems=(400, 404, 409, 413, 415, 422, 503),
     ),
@@ -225,7 +225,7 @@ PATIENT_ROUTES: Final = (
         "Separate two people who share a record, and move what is about the other",
         separate,
         fhir("u", "Patient"),
-        answers(Separated),
+        responds_with(Separated),
         body=(Media(JSON, Separate),),
         problems=(400, 404, 409, 413, 415, 422, 503),
     ),

@@ -11,7 +11,7 @@ from chain.document import from_document
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.dispensing import patient_of, tag_keys
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.redacted import Redacted
 from gateway.http.app_key import gateway_of
 from gateway.http.records import NoteDocument
@@ -24,9 +24,9 @@ from node.api.routes.supply_reads import dispensings_of
 from node.api.routes.supply_routes import AFTER_DISPENSING, RECALL_ID
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
-from node.api.server.paging import ask, known
+from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import number
-from node.api.server.routing import Media, Route, answers
+from node.api.server.routing import Media, Route, responds_with
 from storage.errors import AttachmentErased, AttachmentMissing
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -103,10 +103,10 @@ async def note(call: Call) -> web.Response:
         try:
             raw = call.backend.attachments.read(recall.note)
             return open_note(raw, submitter.network.chain_id, author, submitter.wallet.keyring())
-        except (AttachmentMissing, AttachmentErased, NotForUs, Tampered, InvalidMessage):
+        except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
-    return call.reply(NoteDocument(known(await ask(call, opened), "note", "path.id")))
+    return call.reply(NoteDocument(or_404(await read_state(call, opened), "note", "path.id")))
 
 
 RECALL_ROUTES: Final = (
@@ -118,7 +118,7 @@ RECALL_ROUTES: Final = (
         patients,
         # The answer is about patients, so the right to query goods is not enough.
         fhir("rs", "Patient"),
-        answers(MatchPage),
+        responds_with(MatchPage),
         (
             RECALL_ID,
             AFTER_DISPENSING,
@@ -134,7 +134,7 @@ RECALL_ROUTES: Final = (
         "Open the note of a recall, for the organization's staff",
         note,
         scoped(Scope.EPCIS_QUERY),
-        answers(NoteDocument),
+        responds_with(NoteDocument),
         (RECALL_ID,),
         problems=(404,),
     ),

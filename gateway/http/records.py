@@ -14,7 +14,7 @@ from aiohttp import web
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from gateway.errors import ReadRefused
 from gateway.fhir.http import errors
 from gateway.fhir.http.resources import CARE_PLANS_MAX, reference_in
@@ -30,10 +30,10 @@ from node.api.auth.access import Access, Scope, fhir
 from node.api.auth.fhir_scopes import ANY_TYPE, FhirNeed
 from node.api.auth.visibility import may_see
 from node.api.server.calls import Call
-from node.api.server.paging import ask, known
+from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
-from node.api.server.routing import Answer, Media, Route, answers
+from node.api.server.routing import Media, ResponseSpec, Route, responds_with
 from storage.errors import AttachmentErased, AttachmentMissing
 
 
@@ -62,7 +62,7 @@ async def reference(call: Call) -> web.Response:
     """The keyed hash by which the chain names a record. Only its readers may know it."""
     opened = await _opened(call)
     found = await call.backend.in_thread(lambda: reference_in(gateway_of(call), opened))
-    return call.reply(ReferenceDocument(known(found, "record", "path.id")))
+    return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
 
 
 async def _opened(call: Call) -> Opened:
@@ -87,7 +87,7 @@ async def note(call: Call) -> web.Response:
     if not call.may(Scope.LEDGER_AUDIT) and not await _answers_own_plan(call, patient, digest):
         raise not_found("note", "path.hash")
     reader = Actor(call.authenticated.principal, call.authenticated.member)
-    if await ask(call, lambda state: is_suspended(decoded(state), reader)):
+    if await read_state(call, lambda state: is_suspended(decoded(state), reader)):
         raise not_found("note", "path.hash")
 
     chain_id = submitter.network.chain_id
@@ -101,20 +101,20 @@ async def note(call: Call) -> web.Response:
             raw = submitter.backend.attachments.read(digest)
             try:
                 return open_note(raw, chain_id, patient, submitter.wallet.keyring())
-            except NotForUs:
+            except NotARecipient:
                 # A successor judges the open cases of its predecessors, and needs their reasons.
                 return open_note(raw, chain_id, patient, inheritance.keyring())
-        except (AttachmentMissing, AttachmentErased, NotForUs, Tampered, InvalidMessage):
+        except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
     text = await call.backend.in_thread(opened)
-    return call.reply(NoteDocument(known(text, "note", "path.hash")))
+    return call.reply(NoteDocument(or_404(text, "note", "path.hash")))
 
 
 async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
     """True if the note came with the answer to a care plan of the caller's organization, and the
     caller may know of the patient."""
-    plans = await ask(call, lambda state: care_plans_of(state, patient, CARE_PLANS_MAX))
+    plans = await read_state(call, lambda state: care_plans_of(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
     is_answer = any((plan.organization, plan.note) == wanted for _, plan in plans)
     return is_answer and await may_see(call, patient)
@@ -146,7 +146,7 @@ RECORD_ROUTES: Final = (
         content,
         # Which type of resource it is turns out when it is open.
         fhir("r", ANY_TYPE),
-        (Answer(200, "as its author sealed it", (Media(OCTETS, {"type": "string"}),)),),
+        (ResponseSpec(200, "as its author sealed it", (Media(OCTETS, {"type": "string"}),)),),
         _READING,
         problems=(404, 410, 413, 422, 424, 503),
     ),
@@ -157,7 +157,7 @@ RECORD_ROUTES: Final = (
         "The reference by which a care plan names a record; decided and logged as a read",
         reference,
         fhir("r", ANY_TYPE),
-        answers(ReferenceDocument),
+        responds_with(ReferenceDocument),
         _READING,
         problems=(404, 410, 413, 422, 424, 503),
     ),
@@ -168,7 +168,7 @@ RECORD_ROUTES: Final = (
         "Open a note to the organization: any for privacy officers, else answers to its care plans",
         note,
         Access(frozenset({Scope.LEDGER_AUDIT}), fhir=FhirNeed("r", "CarePlan")),
-        answers(NoteDocument),
+        responds_with(NoteDocument),
         (identifier("owner", 16, "the patient"), identifier("hash", 32, "the note's hash")),
         problems=(404,),
     ),

@@ -12,7 +12,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.handover import open_handover
 from client.crypto.sealing import PrivateKey
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
 from ledger import queries
@@ -64,7 +64,7 @@ class Inheritance:
         try:
             keyring = [(name.author, key) for key in self._keys_of(member)]
             return open_category_key(self._read(epoch.seals), name, self._chain_id, keyring)
-        except (AttachmentErased, InvalidMessage, NotForUs):
+        except (AttachmentErased, InvalidMessage, NotARecipient):
             return None
 
     def wants(self, block: FollowedBlock) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from gateway.submitter import Submitter
@@ -125,7 +125,7 @@ class Keyring:
             return open_category_key(
                 seals, name, self._submitter.network.chain_id, self._submitter.wallet.keyring()
             )
-        except NotForUs:
+        except NotARecipient:
             self._remember_closed(digest)
             return None
         except InvalidMessage as refusal:

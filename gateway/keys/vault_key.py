@@ -9,7 +9,7 @@ from typing import Final
 
 from client.crypto.sealing import Random
 from client.errors import WalletError
-from client.files import read_bounded, write_whole
+from client.files import read_bounded, write_atomically
 from client.wallets.encrypted_file import limits_of, lock, unlock
 from node.operator.errors import OperatorError
 from node.operator.keys import SERVICE_WALLET
@@ -53,7 +53,7 @@ def _make(path: Path, passphrase: bytes, random: Random) -> bytes:
     try:
         limits = limits_of(read_bounded(wallet, _WALLET_BYTES_MAX))
         key = random(KEY_BYTES)
-        write_whole(path, lock("medlock-gateway", key, passphrase, limits, random))
+        write_atomically(path, lock("medlock-gateway", key, passphrase, limits, random))
     except OSError as error:
         raise OperatorError("E009", f"{path}: {error.strerror}") from None
     except WalletError as error:

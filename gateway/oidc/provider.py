@@ -31,7 +31,7 @@ ALGORITHMS: Final = (
     "ES512",
     "EdDSA",
 )
-ANSWER_BYTES_MAX: Final = 256 << 10
+RESPONSE_BYTES_MAX: Final = 256 << 10
 TIMEOUT_S: Final = 10.0
 CACHE_S: Final = 300.0
 """How long the provider's addresses and keys are used without asking again."""
@@ -267,7 +267,7 @@ async def _ask(
             body = b""
             async for piece in response.content.iter_any():
                 body += piece
-                if len(body) > ANSWER_BYTES_MAX:
+                if len(body) > RESPONSE_BYTES_MAX:
                     raise ProviderError(f"it sends too much when asked for {what}")
         return msgspec.json.decode(body, type=shape)
     except (aiohttp.ClientError, OSError) as error:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from client.crypto.sealing import Random
-from client.files import write_whole
+from client.files import write_atomically
 from client.wallets.wallet import Wallet, encrypt_wallet
 from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 
@@ -34,7 +34,7 @@ class DemoWallets:
             passphrase = find_passphrase(self._folder)
         for patient in patients:
             raw = encrypt_wallet(patient, passphrase, RANDOM_PASSPHRASE, self._random)
-            write_whole(self.path(patient.principal), raw)
+            write_atomically(self.path(patient.principal), raw)
 
     def discard(self, patients: Sequence[Wallet]) -> None:
         """Deletes the wallets of patients who were not registered."""

@@ -317,7 +317,7 @@ class RecordWriter:
     async def _open(self, closed: "dict[Destination, _ToOpen]") -> dict[Destination, CategoryName]:
         in_thread, builder = self._submitter.backend.in_thread, self._submitter.builder()
         keys = await in_thread(
-            lambda: {each: how.key_in(builder, each.owner) for each, how in closed.items()}
+            lambda: {each: how.write_key(builder, each.owner) for each, how in closed.items()}
         )
         await self._submitter.commit(builder)
 
@@ -370,7 +370,7 @@ class _ToOpen(NamedTuple):
     recipients: tuple[Recipient, ...]
     ended: CategoryName | None = None
 
-    def key_in(self, builder: TransactionBuilder, owner: bytes) -> CategoryKey:
+    def write_key(self, builder: TransactionBuilder, owner: bytes) -> CategoryKey:
         """Opens the category, or its next epoch, in the transaction of `builder`."""
         if self.ended is None:
             return builder.open_category(owner, self.recipients, self.category)

@@ -17,7 +17,7 @@ from typing import Final
 from chain.card import Card, check_card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from client.files import write_whole
+from client.files import write_atomically
 from client.genesis_file import MemberList, load_card, load_genesis, load_members
 from client.wallets.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
@@ -132,7 +132,7 @@ class Directory:
 
     def save_address(self, address: str) -> None:
         """See `address`."""
-        write_whole(self.address_path, f"{address}\n".encode(), 0o644)
+        write_atomically(self.address_path, f"{address}\n".encode(), 0o644)
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:

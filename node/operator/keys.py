@@ -24,7 +24,7 @@ from chain.keys import SigningKey, Suite
 from chain.types import MemberId, Role
 from client.crypto.sealing import Random, new_private_key
 from client.errors import WalletError
-from client.files import read_bounded, write_whole
+from client.files import read_bounded, write_atomically
 from client.redacted import Redacted
 from client.wallets.encrypted_file import MODERATE, KdfLimits
 from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
@@ -131,7 +131,7 @@ def save_organization(
     if passphrase is None:
         limits = RANDOM_PASSPHRASE
         passphrase = new_passphrase(random)
-        write_whole(keys_path / PASSPHRASE, passphrase + b"\n")
+        write_atomically(keys_path / PASSPHRASE, passphrase + b"\n")
     save_wallet(keys_path / SERVICE_WALLET, organization.service, passphrase, random, limits)
     save_wallet(
         keys_path / ADMINISTRATOR_WALLET, organization.administrator, passphrase, random, limits
@@ -146,7 +146,7 @@ def save_node_keys(
     """Replaces the stored keys atomically."""
     seeds = tuple(key.seed for key in keys.consensus)
     secrets = _Secrets(keys.member, seeds, keys.transport.key.seed)
-    write_whole(keys_path / NODE_KEYS, _encrypt(secrets, passphrase, limits, random))
+    write_atomically(keys_path / NODE_KEYS, _encrypt(secrets, passphrase, limits, random))
 
 
 def add_node(keys_path: Path, keys: NodeKeys, passphrase: bytes | None, random: Random) -> None:
@@ -155,7 +155,7 @@ def add_node(keys_path: Path, keys: NodeKeys, passphrase: bytes | None, random: 
     beside = keys_path / PASSPHRASE
     if passphrase is None:
         passphrase = new_passphrase(random)
-        write_whole(beside, passphrase + b"\n")
+        write_atomically(beside, passphrase + b"\n")
     limits = RANDOM_PASSPHRASE if beside.exists() else MODERATE
     save_node_keys(keys_path, keys, passphrase, random, limits)
 

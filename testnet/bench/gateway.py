@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from chain.keys import Suite
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import Recipient
 from client.genesis_file import load_genesis
-from client.transport import Call, Transport
+from client.transport import Request, Transport
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
@@ -62,10 +62,10 @@ async def consented_read_ms(testnet: Testnet, home: str, away: str, count: int) 
 
 
 async def _post(transport: Transport, body: bytes) -> None:
-    await transport.call(Call("POST", BASE, {}, body, _HEADERS))
+    await transport.call(Request("POST", BASE, {}, body, _HEADERS))
 
 
-async def _permitted(testnet: Testnet, home: str, away: str) -> Call:
+async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
     """Registers a patient at `home` with one record, and permits `away` to read it."""
     member = _Member.of(testnet, home)
     patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
@@ -75,11 +75,11 @@ async def _permitted(testnet: Testnet, home: str, away: str) -> Call:
     record = builder.put(CONTENT, key)
     granting = member.builder(patient)
     async with operating(testnet, home, WAIT_S) as transport:
-        api = Api(transport)
+        api = Client(transport)
         await _submit(api, _signed(builder))
         granting.grant_consent(patient.principal, organization_owner(away), Provision())
         await _submit(api, _signed(granting))
-    return Call("GET", f"{BASE}/Observation/{record.hex()}")
+    return Request("GET", f"{BASE}/Observation/{record.hex()}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,7 @@ def _signed(builder: TransactionBuilder) -> BuiltTransaction:
     return builder.sign(time.time_ns() // 1_000_000 + VALID_MS)
 
 
-async def _submit(api: Api, built: BuiltTransaction) -> None:
+async def _submit(api: Client, built: BuiltTransaction) -> None:
     await api.submit(built.raw, built.attachments)
 
 

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryKey, Recipient
 from client.genesis_file import load_genesis
-from client.transport import Call, Transport
+from client.transport import Request, Transport
 from client.wallets.wallet import Wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.ids import organization_owner
@@ -59,7 +59,7 @@ async def open_author(testnet: Testnet, member: str) -> Author:
     key = builder.open_category(owner, (Recipient(owner, wallet.organization_keys[0].public),))
     built = builder.sign(time.time_ns() // 1_000_000 + VALID_MS)
     async with operating(testnet, member) as transport:
-        await Api(transport).submit(built.raw, built.attachments)
+        await Client(transport).submit(built.raw, built.attachments)
     return Author(network, wallet, key)
 
 
@@ -83,7 +83,7 @@ def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
 async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
     """Posts one body after the other; a line that is not "accepted" fails the measurement."""
     for body in made:
-        call = Call("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
+        call = Request("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
         answer = await transport.call(call)
         for line in answer.body.splitlines():
             if b'"accepted"' not in line:

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction
-from client.transport import Call
+from client.transport import Request
 from node.operator.errors import OperatorError
 from testnet import processes
 from testnet.bench.load import Author, bodies, post_batches
@@ -147,7 +147,7 @@ async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float
     signed = author.transactions(count, 1)
     taken: list[float] = []
     async with operating(testnet, name, WAIT_S) as transport:
-        api = Api(transport)
+        api = Client(transport)
         for each in signed:
             started = time.perf_counter()
             await api.submit(each.raw, each.attachments)
@@ -164,7 +164,7 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
 
     async def keep_busy() -> None:
         async with operating(testnet, name, WAIT_S) as transport:
-            api = Api(transport)
+            api = Client(transport)
             for each in signed:
                 await api.submit(each.raw, each.attachments, wait="accepted")
                 if stop.is_set():
@@ -217,7 +217,7 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
 async def committed(testnet: Testnet, name: str) -> int:
     """Transactions that a node has committed since it started."""
     async with operating(testnet, name) as transport:
-        answer = await transport.call(Call("GET", "/metrics"))
+        answer = await transport.call(Request("GET", "/metrics"))
     for line in answer.body.splitlines():
         if line.startswith(_COMMITTED):
             return int(float(line[len(_COMMITTED) :]))
@@ -231,7 +231,7 @@ async def height_of(testnet: Testnet, name: str) -> int:
 
 async def _status(testnet: Testnet, name: str) -> dict[str, Any]:
     async with operating(testnet, name) as transport:
-        return await Api(transport).get_document("/v1/status")
+        return await Client(transport).get_json("/v1/status")
 
 
 async def _primary(testnet: Testnet) -> str:
@@ -246,7 +246,7 @@ async def _backup(testnet: Testnet) -> str:
 async def _until_committed(testnet: Testnet, name: str, count: int) -> None:
     async with asyncio.timeout(WAIT_S), operating(testnet, name) as transport:
         while True:
-            answer = await transport.call(Call("GET", "/metrics"))
+            answer = await transport.call(Request("GET", "/metrics"))
             for line in answer.body.splitlines():
                 if line.startswith(_COMMITTED) and float(line[len(_COMMITTED) :]) >= count:
                     return
@@ -255,9 +255,9 @@ async def _until_committed(testnet: Testnet, name: str, count: int) -> None:
 
 async def _until_height(testnet: Testnet, name: str, height: int) -> None:
     async with asyncio.timeout(WAIT_S), operating(testnet, name) as transport:
-        api = Api(transport)
+        api = Client(transport)
         while True:
-            if int((await api.get_document("/v1/status"))["height"]) >= height:
+            if int((await api.get_json("/v1/status"))["height"]) >= height:
                 return
             await asyncio.sleep(POLL_S)
 

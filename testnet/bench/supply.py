@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
@@ -107,7 +107,7 @@ class Goods:
     async def commit(self, member: str, built: BuiltTransaction) -> None:
         """Has `built` committed at `member`'s node, as ok."""
         async with operating(self.testnet, member, WAIT_S) as transport:
-            submitted = await Api(transport).submit(built.raw, built.attachments)
+            submitted = await Client(transport).submit(built.raw, built.attachments)
         if submitted.result is None or not submitted.result.ok:
             code = "no result in time" if submitted.result is None else submitted.result.code
             raise OperatorError("E035", f"an event of the measurement was refused: {code}")
@@ -155,7 +155,7 @@ async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
     """How long a node takes to tell the whole way of `pack`, asked `count` times; sorted."""
     taken: list[float] = []
     async with operating(goods.testnet, MAKER, WAIT_S) as transport:
-        supply = SupplyApi(Api(transport))
+        supply = SupplyApi(Client(transport))
         steps = len((await supply.trace(pack))["trace"]["legs"][0]["steps"])
         if steps != 1 + LEVELS + 2 * len(ROUTE):
             raise OperatorError("E035", f"the trace of the measurement has {steps} steps")
@@ -188,7 +188,7 @@ async def recall_s(goods: Goods) -> float:
     started = time.perf_counter()
     await goods.commit(MAKER, built)
     async with operating(goods.testnet, MAKER, WAIT_S) as transport:
-        found = await SupplyApi(Api(transport)).lot(lot)
+        found = await SupplyApi(Client(transport)).lot(lot)
     elapsed_s = time.perf_counter() - started
     if not found["holders"]:
         raise OperatorError("E035", "the recall of the measurement names nobody")

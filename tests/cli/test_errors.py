@@ -10,7 +10,7 @@ import pytest
 from chain.errors import InvalidMessage, Rejected
 from cli.error_mapping import explain
 from cli.output import print_error
-from client.errors import ApiError, ClientError, NotForUs, Tampered, WalletError
+from client.errors import ApiError, ClientError, NotARecipient, Tampered, WalletError
 from client.verifier import NotVerified
 from node.operator.errors import ERRORS, Exit, OperatorError
 from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
@@ -68,7 +68,7 @@ def test_a_passphrase_that_was_not_read_is_not_called_wrong() -> None:
         (ApiError("transaction.slow", "x", status=504), "E040", 6),
         (ApiError("api.strange", "x", status=500), "E022", 4),
         (WalletError("wallet.does_not_open", "x"), "E031", 5),
-        (NotForUs("key.not_sealed_to_us", "x"), "E032", 5),
+        (NotARecipient("key.not_sealed_to_us", "x"), "E032", 5),
         (Tampered("attachment.other_bytes", "x"), "E050", 7),
         (NotVerified("receipt.wrong_path", "x"), "E050", 7),
         (ClientError("client.other", "x"), "E035", 1),

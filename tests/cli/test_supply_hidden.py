@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from client.api import Api
+from client.api import Client
 from client.wallets.wallet import load_wallet
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
@@ -85,13 +85,15 @@ def test_who_has_no_key_is_told_so_and_asks_the_node_nothing(
 ) -> None:
     (pack,) = hidden_packs(cli, 1)
     asked: list[str] = []
-    before = Api.get_document
+    before = Client.get_json
 
-    async def watched(self: Api, path: str, query: dict[str, str] | None = None) -> dict[str, Any]:
+    async def watched(
+        self: Client, path: str, query: dict[str, str] | None = None
+    ) -> dict[str, Any]:
         asked.append(path)
         return await before(self, path, query)
 
-    monkeypatch.setattr(Api, "get_document", watched)
+    monkeypatch.setattr(Client, "get_json", watched)
     error = cli.refused("supply", *what, pack, "--as", "hospital-b")
     assert (error["code"], error["exit_code"]) == ("E032", 5)
     assert "product.key_not_shared" in error["cause"]

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from client.api import Api, connect
+from client.api import Client, connect
 from client.errors import ApiError
 from client.supply_api import SupplyApi
 from client.wallets.wallet import load_wallet
@@ -29,7 +29,9 @@ def cli(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[tuple[Su
         yield made, address
 
 
-def ask(cli: tuple[SupplyCommands, str], name: str, look: Callable[[Api], Awaitable[None]]) -> None:
+def ask(
+    cli: tuple[SupplyCommands, str], name: str, look: Callable[[Client], Awaitable[None]]
+) -> None:
     """Has `look` ask the node as the wallet `name`."""
     supply_node, address = cli
     wallet = load_wallet(supply_node.path / "wallets" / f"{name}.wallet", b"secret")
@@ -46,7 +48,7 @@ def test_one_pack_is_found_by_every_name_that_it_has(cli: tuple[SupplyCommands, 
     (pack,) = supply_node.commission()
     serial = pack.rpartition("/")[2]
 
-    async def look(api: Api) -> None:
+    async def look(api: Client) -> None:
         for name in (
             pack,
             names.link(pack),
@@ -54,9 +56,9 @@ def test_one_pack_is_found_by_every_name_that_it_has(cli: tuple[SupplyCommands, 
             f"01{PRODUCT}21{serial}",
             f"urn:epc:id:sgtin:{PRODUCT[1:8]}.{PRODUCT[0]}{PRODUCT[8:13]}.{serial}",
         ):
-            found = await api.get_document(f"/v1/items/{quote(name, safe='')}")
+            found = await api.get_json(f"/v1/items/{quote(name, safe='')}")
             assert found["id"] == pack
-            traced = await api.get_document(f"/v1/items/{quote(name, safe='')}/trace")
+            traced = await api.get_json(f"/v1/items/{quote(name, safe='')}/trace")
             assert traced["trace"]["legs"][0]["thing"] == pack
 
     ask(cli, "regulator", look)
@@ -77,7 +79,7 @@ def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyComman
         )
         assert opened["scope"] == [lot]
 
-    async def look(api: Api) -> None:
+    async def look(api: Client) -> None:
         places = [
             (each["organization"], each["receiver"], each["pieces"])
             async for each in pages(api, f"/v1/lots/{quote(lot, safe='')}/holders", "holders")
@@ -97,13 +99,13 @@ def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyComman
         recalls = [each["id"] async for each in pages(api, "/v1/recalls", "recalls")]
         assert len(recalls) == 3
         assert recalls == sorted(recalls)
-        page = await api.get_document("/v1/shipments", {"state": "overdue"})
+        page = await api.get_json("/v1/shipments", {"state": "overdue"})
         assert page == {"shipments": [], "next": None}
 
     ask(cli, "regulator", look)
 
 
-async def pages(api: Api, path: str, name: str) -> Any:
+async def pages(api: Client, path: str, name: str) -> Any:
     async for each in api.pages(path, name, {"limit": "1"}):
         yield each
 
@@ -118,7 +120,7 @@ def test_what_a_device_asks_is_denied(cli: tuple[SupplyCommands, str]) -> None:
     file = supply_node.file("card.json", json.dumps(card))
     supply_node.ok("principal", "enrol", file, "--as", "hospital-a-administrator")
 
-    async def look(api: Api) -> None:
+    async def look(api: Client) -> None:
         with pytest.raises(ApiError) as refusal:
             await anext(SupplyApi(api).recalls())
         assert refusal.value.code == "auth.scope"

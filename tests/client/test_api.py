@@ -13,7 +13,7 @@ import pytest
 from aiohttp import web
 
 from chain.keys import SigningKey
-from client.api import AHEAD_MS_MAX, Api, connect
+from client.api import AHEAD_MS_MAX, Client, connect
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
@@ -50,7 +50,7 @@ def identity(consortium: Consortium) -> tuple[bytes, SigningKey]:
 
 
 @pytest.fixture
-async def api(node: Node, identity: tuple[bytes, SigningKey]) -> AsyncIterator[Api]:
+async def api(node: Node, identity: tuple[bytes, SigningKey]) -> AsyncIterator[Client]:
     async with connect(node.base, identity, QUICK) as api:
         yield api
 
@@ -99,7 +99,7 @@ def posts(node: Node) -> int:
 
 
 async def test_a_transaction_is_submitted_with_its_attachments(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     submitted = await api.submit(built.raw, built.attachments)
     assert (submitted.id, submitted.status, submitted.height) == (built.id, "committed", 1)
@@ -120,7 +120,7 @@ async def test_large_attachments_go_ahead(
 
 
 async def test_attachments_go_ahead_if_the_consortium_has_lowered_the_limit(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions.append(answering(400, "transaction.attachments_too_large"))
     assert (await api.submit(built.raw, built.attachments)).status == "committed"
@@ -131,7 +131,7 @@ async def test_attachments_go_ahead_if_the_consortium_has_lowered_the_limit(
 
 @pytest.mark.parametrize("status", [429, 502, 503, 504])
 async def test_a_busy_node_is_asked_again(
-    api: Api, node: Node, built: BuiltTransaction, status: int
+    api: Client, node: Node, built: BuiltTransaction, status: int
 ) -> None:
     node.interruptions += [answering(status), answering(status)]
     assert (await api.submit(built.raw, built.attachments)).status == "committed"
@@ -141,7 +141,7 @@ async def test_a_busy_node_is_asked_again(
 
 
 async def test_a_lost_answer_does_not_submit_twice(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions.append(commit_and_hang_up(node))
     submitted = await api.submit(built.raw, built.attachments)
@@ -151,7 +151,7 @@ async def test_a_lost_answer_does_not_submit_twice(
 
 
 async def test_a_refusal_after_a_lost_answer_is_looked_into(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     """The node may call the transaction expired or repeated although the first attempt committed
     it."""
@@ -161,21 +161,21 @@ async def test_a_refusal_after_a_lost_answer_is_looked_into(
 
 
 async def test_a_refusal_stays_one_where_nothing_was_committed(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions += [answering(503), answering(400, "transaction.expired")]
     error = await refused(api.submit(built.raw, built.attachments))
     assert error.code == "transaction.expired"
 
 
-async def test_a_known_commit_is_no_error(api: Api, node: Node, built: BuiltTransaction) -> None:
+async def test_a_known_commit_is_no_error(api: Client, node: Node, built: BuiltTransaction) -> None:
     await api.submit(built.raw, built.attachments)
     node.interruptions.append(answering(409, "transaction.committed"))
     assert (await api.submit(built.raw, built.attachments)).status == "committed"
 
 
 async def test_a_refusal_has_the_nodes_message_and_is_not_retried(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions.append(answering(422, "record.exists"))
     error = await refused(api.submit(built.raw, built.attachments))
@@ -254,7 +254,7 @@ async def unused_port() -> int:
     return port
 
 
-async def test_one_token_serves_many_requests(api: Api, node: Node) -> None:
+async def test_one_token_serves_many_requests(api: Client, node: Node) -> None:
     await asyncio.gather(*(api.members() for _ in range(5)))
     assert node.requests.count("POST /auth/token") == 1
 
@@ -269,7 +269,7 @@ async def test_a_token_is_renewed_before_it_expires(
             assert node.now_s is not None
             return node.now_s
 
-        api = Api(Transport(node.base, session, identity, QUICK, now_s=now_s))
+        api = Client(Transport(node.base, session, identity, QUICK, now_s=now_s))
         await api.members()
         node.now_s += 289
         await api.members()
@@ -279,7 +279,7 @@ async def test_a_token_is_renewed_before_it_expires(
     assert node.requests.count("POST /auth/token") == 2
 
 
-async def test_a_token_that_the_node_forgot_is_replaced_once(api: Api, node: Node) -> None:
+async def test_a_token_that_the_node_forgot_is_replaced_once(api: Client, node: Node) -> None:
     await api.members()
     node.tokens.clear()
     await api.members()
@@ -324,7 +324,7 @@ async def test_loopback_and_tls_are_spoken_to() -> None:
             pass
 
 
-async def test_an_attachment_with_other_bytes_is_refused(api: Api, node: Node) -> None:
+async def test_an_attachment_with_other_bytes_is_refused(api: Client, node: Node) -> None:
     digest = await api.put_attachment(b"ciphertext")
     assert await api.attachment(digest) == b"ciphertext"
     node.ledger.attachments[digest] = b"other bytes"
@@ -336,7 +336,7 @@ async def test_an_attachment_with_other_bytes_is_refused(api: Api, node: Node) -
 
 
 async def test_large_attachments_are_streamed_both_ways(
-    api: Api, node: Node, tmp_path: Path, rng: Random
+    api: Client, node: Node, tmp_path: Path, rng: Random
 ) -> None:
     raw = rng(1_000_000)
     path = tmp_path / "image"
@@ -348,7 +348,7 @@ async def test_large_attachments_are_streamed_both_ways(
     assert len(pieces) > 1
 
 
-async def test_a_redirect_is_not_followed(api: Api, node: Node) -> None:
+async def test_a_redirect_is_not_followed(api: Client, node: Node) -> None:
     def elsewhere(request: web.Request) -> web.StreamResponse:
         return web.Response(status=307, headers={"Location": f"{node.base}/v1/other"})
 
@@ -371,28 +371,30 @@ async def test_a_redirect_is_not_followed(api: Api, node: Node) -> None:
     ],
 )
 async def test_answers_that_make_no_sense_are_the_nodes_fault(
-    api: Api, node: Node, body: bytes
+    api: Client, node: Node, body: bytes
 ) -> None:
     node.interruptions.append(lambda request: web.Response(body=body))
     assert (await refused(api.members())).code == "api.unusable"
 
 
 async def test_an_endless_answer_is_broken_off(
-    api: Api, node: Node, monkeypatch: pytest.MonkeyPatch
+    api: Client, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("client.transport.ANSWER_BYTES_MAX", 1_000)
+    monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 1_000)
     node.interruptions.append(lambda request: web.Response(body=b" " * 1_001))
     assert (await refused(api.members())).code == "api.unusable"
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"code": 7, "detail": ["x"]}', b"\xff" * 70_000])
-async def test_refusals_without_words_keep_their_status(api: Api, node: Node, body: bytes) -> None:
+async def test_refusals_without_words_keep_their_status(
+    api: Client, node: Node, body: bytes
+) -> None:
     node.interruptions.append(lambda request: web.Response(status=400, body=body))
     error = await refused(api.members())
     assert (error.code, error.status) == ("http.400", 400)
 
 
-async def test_a_refusals_words_are_short_and_printable(api: Api, node: Node) -> None:
+async def test_a_refusals_words_are_short_and_printable(api: Client, node: Node) -> None:
     words = {"code": "c", "detail": "\x1b[2J" + "d" * 10_000}
     node.interruptions.append(lambda request: web.json_response(words, status=400))
     error = await refused(api.members())
@@ -401,7 +403,7 @@ async def test_a_refusals_words_are_short_and_printable(api: Api, node: Node) ->
 
 
 async def test_listings_go_through_all_pages(
-    api: Api, node: Node, built: BuiltTransaction, consortium: Consortium, rng: Random
+    api: Client, node: Node, built: BuiltTransaction, consortium: Consortium, rng: Random
 ) -> None:
     await api.submit(built.raw, built.attachments)
     node.page_max = 2
@@ -417,7 +419,7 @@ async def test_listings_go_through_all_pages(
     assert [each async for each in api.records_of(bytes(16))] == []
 
 
-async def test_a_listing_that_leads_in_circles_ends(api: Api, node: Node) -> None:
+async def test_a_listing_that_leads_in_circles_ends(api: Client, node: Node) -> None:
     page = {"records": [], "next": "00" * 32}
     node.interruptions += [lambda request: web.json_response(page)] * 3
     with pytest.raises(ApiError):
@@ -425,7 +427,7 @@ async def test_a_listing_that_leads_in_circles_ends(api: Api, node: Node) -> Non
 
 
 async def test_members_and_principals_are_typed(
-    api: Api, consortium: Consortium, identity: tuple[bytes, SigningKey]
+    api: Client, consortium: Consortium, identity: tuple[bytes, SigningKey]
 ) -> None:
     members = await api.members()
     assert [each.id for each in members] == ["hospital-a", "hospital-b", "wholesaler"]
@@ -436,7 +438,7 @@ async def test_members_and_principals_are_typed(
 
 
 async def test_no_error_and_no_representation_shows_a_token(
-    api: Api, node: Node, built: BuiltTransaction
+    api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     await api.members()
     token = next(iter(node.tokens))
@@ -457,14 +459,16 @@ async def test_no_error_and_no_representation_shows_a_token(
     ],
 )
 async def test_validity_counts_from_the_chains_time_where_that_is_ahead_and_believable(
-    api: Api, node: Node, ahead_ms: int, counts_from_ms: int
+    api: Client, node: Node, ahead_ms: int, counts_from_ms: int
 ) -> None:
     node.ledger.tip_ms = VALID_UNTIL_MS + ahead_ms
     assert await api.signing_ms(VALID_UNTIL_MS) == VALID_UNTIL_MS + counts_from_ms
 
 
 @pytest.mark.parametrize("said", ["1", -1, None, 1.5, True])
-async def test_a_time_that_is_none_is_the_nodes_fault(api: Api, node: Node, said: object) -> None:
+async def test_a_time_that_is_none_is_the_nodes_fault(
+    api: Client, node: Node, said: object
+) -> None:
     node.ledger.tip_ms = said  # type: ignore[assignment]
     with pytest.raises(ApiError) as caught:
         await api.signing_ms(0)

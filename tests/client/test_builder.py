@@ -14,7 +14,7 @@ from client.builder import TransactionBuilder
 from client.bundle import read_bundle
 from client.crypto.category import CategoryName, Recipient, open_category_key
 from client.crypto.sealing import Random, new_private_key
-from client.errors import NotForUs
+from client.errors import NotARecipient
 from client.submission import BundleSubmission, organization_recipient, prepare_bundle
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger import queries
@@ -118,7 +118,7 @@ def test_a_patients_key_is_sealed_to_him_and_to_the_author_only(
         key = open_category_key(seals, name, "net", wallet.keyring())
         assert submission.wallet.category_key(name) == key
     for outsider in ("hospital-b", "wholesaler"):
-        with pytest.raises(NotForUs):
+        with pytest.raises(NotARecipient):
             open_category_key(seals, name, "net", consortium.wallets[outsider].keyring())
 
 

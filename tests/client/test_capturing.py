@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from client.api import Api, connect
+from client.api import Client, connect
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, new_category_key
 from client.crypto.sealing import Random
@@ -18,7 +18,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event
 from client.epcis.facts import capture_of
 from client.epcis_reading import REST, compare, document_name, open_document
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.event_capture import (
     CapturedEvent,
     EventToCapture,
@@ -67,7 +67,7 @@ class Harness:
     consortium: Consortium
     ledger: Ledger
     rng: Random
-    api: Api
+    api: Client
 
     def wallet(self, member: str = "hospital-a") -> Wallet:
         return self.consortium.wallets[member]
@@ -91,7 +91,7 @@ class Harness:
         wallet = wallet or self.wallet()
         place = await self.place(visibility, *readers, wallet=wallet)
         builder = TransactionBuilder(self.consortium.network, wallet, self.rng)
-        key = place.key_in(builder)
+        key = place.write_key(builder)
         event_id, document = standalone(event)
 
         def facts(named: bytes, content: EventContent) -> SupplyCapture:
@@ -143,7 +143,7 @@ async def test_all_members_open_what_is_for_the_consortium(harness: Harness) -> 
 async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(harness: Harness) -> None:
     done, key = await harness.captured(observed(), "parties", "hospital-a", "wholesaler")
     assert (await harness.opened(1, "wholesaler"))[1] == ()
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         await harness.opened(1, "hospital-b")
     assert done.key == event_key(done.id, key)
     assert done.key != sha256(done.id.encode()).digest()
@@ -182,7 +182,7 @@ async def test_a_category_is_opened_once_and_its_next_epoch_where_somebody_joins
     _, second = await harness.captured(again, "consortium", *ALL)
     assert (second.name.category, second.name.epoch) == (first.name.category, 1)
     assert (await harness.opened(2, "wholesaler"))[1] == ()
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         await harness.opened(1, "wholesaler")
 
 
@@ -195,7 +195,7 @@ async def test_a_colleague_without_the_organizations_key_opens_an_epoch_for_hims
     assert place.current is not None
     assert place.key is None
     builder = TransactionBuilder(harness.consortium.network, colleague, rng)
-    assert place.key_in(builder).name.epoch == 1
+    assert place.write_key(builder).name.epoch == 1
     built = builder.sign(VALID_UNTIL_MS)
     (raw,) = built.attachments
     sealed_to = {each.recipient for each in SEALS.decode(raw).seals}

@@ -16,7 +16,7 @@ from client.crypto.category import (
     seal_category_key,
 )
 from client.crypto.sealing import PrivateKey, Random, new_private_key
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 0)
 PATIENT, HOSPITAL, STRANGER = b"p" * 16, b"h" * 16, b"s" * 16
@@ -52,9 +52,9 @@ def test_each_recipient_opens_it_in_its_own_suite(
 def test_a_key_that_is_sealed_to_others_is_not_for_us(
     rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         open_category_key(seals, NAME, "net", [(STRANGER, rings[STRANGER])])
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         open_category_key(seals, NAME, "net", [])
 
 

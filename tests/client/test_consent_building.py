@@ -12,7 +12,7 @@ from client.crypto.category import CategoryKey, CategoryName, Recipient, open_ca
 from client.crypto.content import content_id_of, reference_of
 from client.crypto.note import NOTE, NOTE_BYTES_MAX, open_note, seal_note
 from client.crypto.sealing import PrivateKey, Random, new_private_key
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.reading import open_record
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from ledger import queries
@@ -91,7 +91,7 @@ def test_a_key_reaches_its_reader_after_the_log_and_not_after_the_revocation(
     harness: Harness,
 ) -> None:
     b = harness.consortium.wallets["hospital-b"]
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         harness.opened_by(b, seals_of(harness), harness.key)
 
     patient = harness.builder(harness.patient)
@@ -123,7 +123,7 @@ def test_a_key_reaches_its_reader_after_the_log_and_not_after_the_revocation(
     assert name == CategoryName(name.owner, name.category, name.author, 1)
     epoch = patient_queries.epoch(harness.ledger, name.owner, name.category, name.author, 1)
     assert epoch is not None
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         harness.opened_by(b, epoch.seals, fresh)
     with pytest.raises(Tampered):
         harness.read(later, opened)
@@ -233,7 +233,7 @@ def test_the_reason_of_an_emergency_is_for_those_whom_it_concerns(harness: Harne
     for wallet in (harness.patient, harness.consortium.wallets["hospital-a"]):
         assert open_note(note, "net", harness.patient.principal, wallet.keyring()) == words
     b = harness.consortium.wallets["hospital-b"]
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         open_note(note, "net", harness.patient.principal, b.keyring())
     assert b"CANARY" not in built.raw + b"".join(built.attachments)
 
@@ -293,7 +293,7 @@ def test_a_changed_note_does_not_open(keys: dict[bytes, PrivateKey]) -> None:
 def opens(note: bytes, reader: tuple[bytes, PrivateKey]) -> str | None:
     try:
         return open_note(note, "net", PATIENT, [reader])
-    except (Tampered, NotForUs, InvalidMessage):
+    except (Tampered, NotARecipient, InvalidMessage):
         return None
 
 

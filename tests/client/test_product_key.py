@@ -11,7 +11,7 @@ from chain.keys import Suite
 from client.crypto.category import Recipient
 from client.crypto.product_key import KEY_BYTES, open_product_key, seal_product_key, sealed_to
 from client.crypto.sealing import new_private_key
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from ledger.ids import organization_owner
 
 CHAIN = "net"
@@ -34,7 +34,7 @@ def test_it_opens_for_each_of_its_readers() -> None:
 
 
 def test_it_opens_for_nobody_else() -> None:
-    with pytest.raises(NotForUs) as refusal:
+    with pytest.raises(NotARecipient) as refusal:
         open_product_key(sealed(MAKER), GTIN, CHAIN, [(PHARMACY, KEYS[PHARMACY])])
     assert refusal.value.code == "product.key_not_shared"
     assert f"product share {GTIN}" in refusal.value.fix
@@ -80,6 +80,6 @@ def test_a_product_says_which_attachment_is_whose() -> None:
     open_one = product(product={"manufacturer": "maker", "seals": None}, shares=[])
     assert sealed_to(open_one, "stranger") is None
     for outsider in ("stranger", None):
-        with pytest.raises(NotForUs) as refusal:
+        with pytest.raises(NotARecipient) as refusal:
             sealed_to(product(), outsider)
         assert "ask maker" in refusal.value.fix

@@ -7,11 +7,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from client.api import Api, connect
+from client.api import Client, connect
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
 from client.crypto.sealing import Random
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.reading import RecordReader, Retracted, open_record
 from client.submission import BundleSubmission, prepare_bundle
 from client.transport import RetryPolicy
@@ -55,7 +55,7 @@ def submission(consortium: Consortium, ledger: Ledger, rng: Random) -> BundleSub
 
 
 @pytest.fixture
-async def api(node: Node, consortium: Consortium) -> AsyncIterator[Api]:
+async def api(node: Node, consortium: Consortium) -> AsyncIterator[Client]:
     wallet = consortium.wallets["hospital-b"]
     async with connect(node.base, (wallet.principal, wallet.signing_key), QUICK) as api:
         yield api
@@ -66,7 +66,7 @@ def without_keys(wallet: Wallet) -> Wallet:
 
 
 async def test_real_bundles_open_byte_for_byte_for_their_patient_only(
-    fhir: Path, api: Api, consortium: Consortium, ledger: Ledger, rng: Random
+    fhir: Path, api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     for name in ("Buster_Hoeger.json", "Clemente_Kreiger.json", "Liz_Conn.json"):
         raw = (fhir / name).read_bytes()
@@ -78,14 +78,14 @@ async def test_real_bundles_open_byte_for_byte_for_their_patient_only(
         opened = [(await reader.open(each.id)).content for each in submitted.records]
         assert opened == written
         for outsider in ("hospital-b", "wholesaler"):
-            with pytest.raises(NotForUs):
+            with pytest.raises(NotARecipient):
                 await RecordReader(api, consortium.wallets[outsider], "net").open(
                     submitted.records[0].id
                 )
 
 
 async def test_all_members_open_what_belongs_to_an_organization(
-    fhir: Path, api: Api, consortium: Consortium, ledger: Ledger, rng: Random
+    fhir: Path, api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     raw = (fhir / "practitionerInformation.json").read_bytes()
     submitted = put(raw, consortium.wallets["hospital-a"], consortium, ledger, rng)
@@ -96,14 +96,14 @@ async def test_all_members_open_what_belongs_to_an_organization(
 
 
 async def test_the_author_organization_opens_it_from_its_organization_key(
-    api: Api, consortium: Consortium, submission: BundleSubmission
+    api: Client, consortium: Consortium, submission: BundleSubmission
 ) -> None:
     reader = RecordReader(api, consortium.wallets["hospital-a"], "net")
     assert (await reader.open(submission.records[0].id)).content == CONTENT
 
 
 async def test_a_key_once_unsealed_is_kept(
-    api: Api, node: Node, submission: BundleSubmission
+    api: Client, node: Node, submission: BundleSubmission
 ) -> None:
     assert submission.patient_wallet is not None
     reader = RecordReader(api, without_keys(submission.patient_wallet), "net")
@@ -115,7 +115,7 @@ async def test_a_key_once_unsealed_is_kept(
 
 
 async def test_versions_open_each_and_a_retraction_has_none(
-    api: Api,
+    api: Client,
     consortium: Consortium,
     ledger: Ledger,
     submission: BundleSubmission,
@@ -135,13 +135,13 @@ async def test_versions_open_each_and_a_retraction_has_none(
         await reader.open(record)
     with pytest.raises(Retracted):
         await reader.open(record, 3)
-    with pytest.raises(NotForUs) as caught:
+    with pytest.raises(NotARecipient) as caught:
         await reader.open(record, 4)
     assert caught.value.code == "record.unknown_version"
 
 
 async def test_a_node_cannot_pass_off_other_bytes(
-    api: Api, ledger: Ledger, submission: BundleSubmission
+    api: Client, ledger: Ledger, submission: BundleSubmission
 ) -> None:
     reader = RecordReader(api, submission.wallet, "net")
     for digest, raw in list(ledger.attachments.items()):
@@ -174,7 +174,7 @@ def test_an_attachment_from_anywhere_must_have_the_hash_of_the_chain(
     ],
 )
 async def test_a_node_cannot_pass_off_another_entry(
-    api: Api,
+    api: Client,
     ledger: Ledger,
     submission: BundleSubmission,
     field: str,
@@ -188,13 +188,13 @@ async def test_a_node_cannot_pass_off_another_entry(
         entry, content=msgspec.structs.replace(entry.content, **{field: value})
     )
     ledger.entries[record_key(record)] = RECORD.encode(bent)
-    with pytest.raises((Tampered, NotForUs, ApiError)) as caught:
+    with pytest.raises((Tampered, NotARecipient, ApiError)) as caught:
         await RecordReader(api, submission.wallet, "net").open(record)
     assert caught.value.code == code or caught.value.status == 404
 
 
 async def test_a_record_under_another_records_entry_does_not_open(
-    api: Api, ledger: Ledger, consortium: Consortium, rng: Random
+    api: Client, ledger: Ledger, consortium: Consortium, rng: Random
 ) -> None:
     entries = [{"resource": each} for each in (PATIENT, {"resourceType": "Observation"})]
     both = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries})
@@ -206,7 +206,7 @@ async def test_a_record_under_another_records_entry_does_not_open(
     assert caught.value.code == "content.wrong_place"
 
 
-async def test_content_never_shows_itself(api: Api, submission: BundleSubmission) -> None:
+async def test_content_never_shows_itself(api: Client, submission: BundleSubmission) -> None:
     opened = await RecordReader(api, submission.wallet, "net").open(submission.records[0].id)
     assert b"CANARY" in opened.content
     assert "CANARY" not in repr(opened)

@@ -12,7 +12,7 @@ from chain.certificate import Certificate
 from chain.document import to_document
 from chain.lineage import LineageStep
 from chain.validators import ValidatorSet
-from client.api import Api, connect
+from client.api import Client, connect
 from client.errors import ApiError
 from client.verifier import NotVerified
 from client.wire import to_base64url
@@ -82,7 +82,7 @@ async def node(ledger: Any) -> AsyncIterator[Node]:
 
 
 @pytest.fixture
-async def api(node: Node) -> AsyncIterator[Api]:
+async def api(node: Node) -> AsyncIterator[Client]:
     async with connect(node.base) as api:
         yield api
 
@@ -91,7 +91,7 @@ def saying(node: Node, document: Any) -> None:
     node.interruptions.append(lambda request: web.json_response(document))
 
 
-async def refusal(node: Node, api: Api, proofs: StateProofs, document: Any) -> str:
+async def refusal(node: Node, api: Client, proofs: StateProofs, document: Any) -> str:
     saying(node, document)
     with pytest.raises(NotVerified) as caught:
         await api.state(KEY, proofs.harness.genesis)
@@ -99,7 +99,9 @@ async def refusal(node: Node, api: Api, proofs: StateProofs, document: Any) -> s
     return caught.value.code
 
 
-async def test_presence_and_absence_are_proven(node: Node, api: Api, proofs: StateProofs) -> None:
+async def test_presence_and_absence_are_proven(
+    node: Node, api: Client, proofs: StateProofs
+) -> None:
     saying(node, proofs.document())
     found = await api.state(KEY, proofs.harness.genesis)
     assert (found.value, found.header.height) == (VALUE, 7)
@@ -109,7 +111,7 @@ async def test_presence_and_absence_are_proven(node: Node, api: Api, proofs: Sta
 
 
 async def test_a_made_up_value_or_absence_is_refused(
-    node: Node, api: Api, proofs: StateProofs
+    node: Node, api: Client, proofs: StateProofs
 ) -> None:
     for value in (b"another", b"", None):
         code = await refusal(node, api, proofs, proofs.document(value=value))
@@ -117,7 +119,7 @@ async def test_a_made_up_value_or_absence_is_refused(
 
 
 async def test_the_proof_of_another_key_is_refused(
-    node: Node, api: Api, proofs: StateProofs
+    node: Node, api: Client, proofs: StateProofs
 ) -> None:
     for number in range(40):
         other = b"key %d" % number
@@ -126,7 +128,7 @@ async def test_the_proof_of_another_key_is_refused(
 
 
 async def test_a_root_that_no_quorum_signed_is_refused(
-    node: Node, api: Api, proofs: StateProofs
+    node: Node, api: Client, proofs: StateProofs
 ) -> None:
     document = proofs.document()
     document["header"] = proofs.document(root=bytes(32))["header"]
@@ -138,7 +140,7 @@ async def test_a_root_that_no_quorum_signed_is_refused(
 
 
 async def test_validators_out_of_nowhere_are_refused(
-    node: Node, api: Api, proofs: StateProofs
+    node: Node, api: Client, proofs: StateProofs
 ) -> None:
     code = await refusal(node, api, proofs, proofs.document(lineage=()))
     assert code == "lineage.other_validators"
@@ -154,7 +156,7 @@ async def test_validators_out_of_nowhere_are_refused(
     assert code == "lineage.validators"
 
 
-async def test_another_networks_word_is_refused(node: Node, api: Api) -> None:
+async def test_another_networks_word_is_refused(node: Node, api: Client) -> None:
     elsewhere = StateProofs()
     saying(node, elsewhere.document())
     harness = Harness()
@@ -167,7 +169,7 @@ async def test_another_networks_word_is_refused(node: Node, api: Api) -> None:
 
 
 async def test_before_the_first_block_nothing_is_proven(
-    node: Node, api: Api, proofs: StateProofs
+    node: Node, api: Client, proofs: StateProofs
 ) -> None:
     document = proofs.document() | {"certificate": None}
     assert await refusal(node, api, proofs, document) == "state_proof.no_certificate"
@@ -184,7 +186,7 @@ def bent(document: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]
 
 
 async def test_no_part_of_the_answer_can_be_another(
-    node: Node, api: Api, proofs: StateProofs
+    node: Node, api: Client, proofs: StateProofs
 ) -> None:
     honest = proofs.document()
     places = [path for path in bent(honest) if path != ("key",)]

@@ -6,7 +6,7 @@ import pytest
 
 from client.crypto.category import Recipient
 from client.crypto.note import open_note, seal_note
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.wallets.wallet import Wallet, new_wallet
 from ledger.ids import organization_owner
 
@@ -25,7 +25,7 @@ def test_a_note_about_goods_opens_for_those_whom_it_concerns() -> None:
     sealed = seal_note("glass in vial 7", CHAIN, MAKER, (reader,), os.urandom).raw
     keyring = [(PHARMACY, pharmacy.encryption_keys[0])]
     assert open_note(sealed, CHAIN, MAKER, keyring) == "glass in vial 7"
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         open_note(sealed, CHAIN, MAKER, [(organization_owner("x"), outsider.encryption_keys[0])])
     with pytest.raises(Tampered):
         open_note(sealed, CHAIN, organization_owner("rival"), keyring)

@@ -14,7 +14,7 @@ from chain.keys import SigningKey, Suite
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import WalletError
-from client.files import write_whole
+from client.files import write_atomically
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import (
     Wallet,
@@ -173,7 +173,7 @@ def test_an_update_keeps_the_limits_and_needs_the_passphrase(
 def test_a_folder_that_is_not_there_is_named_by_the_path_that_was_given(tmp_path: Path) -> None:
     path = tmp_path / "none" / "receipt"
     with pytest.raises(FileNotFoundError) as caught:
-        write_whole(path, b"x")
+        write_atomically(path, b"x")
     assert caught.value.filename == str(path)
 
 

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 import msgspec
 import pytest
 
-from client.api import Api, connect
+from client.api import Client, connect
 from client.builder import AccessClaim, Provision, TransactionBuilder
 from client.bundle import read_bundle
 from client.crypto.sealing import Random
-from client.errors import ApiError, NotForUs
+from client.errors import ApiError, NotARecipient
 from client.reading import RecordReader
-from client.submission import organization_recipient, prepare_at
+from client.submission import organization_recipient, prepare_for_target
 from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.writing import CategoryTarget, category_target
@@ -36,7 +36,7 @@ class Harness:
     consortium: Consortium
     ledger: Ledger
     rng: Random
-    api: Api
+    api: Client
     wallet: Wallet
     patient: Wallet
 
@@ -68,7 +68,7 @@ class Harness:
         wallet = wallet or self.wallet
         place = await self.place(wallet)
         builder = self.builder(wallet)
-        key = place.key_in(builder)
+        key = place.write_key(builder)
         record = builder.put(b"content", key)
         self.commit(builder)
         return record
@@ -131,7 +131,7 @@ async def test_after_a_revocation_the_next_epoch_is_opened_with_the_next_record(
     assert opened.key.name.epoch == 1
     again = await harness.place()
     assert again.key == opened.key, "fresh: nothing was revoked since"
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         await harness.reader(harness.consortium.wallets["hospital-b"]).open(record)
 
 
@@ -153,7 +153,7 @@ async def test_a_category_that_the_author_has_not_is_opened_under_its_id(harness
     place = await harness.place(category=summary)
     assert (place.current, place.key) == (None, None)
     builder = harness.builder(harness.wallet)
-    key = place.key_in(builder)
+    key = place.write_key(builder)
     assert key.name.category == summary
     record = builder.put(b"summary", key)
     harness.commit(builder)
@@ -194,7 +194,7 @@ async def test_a_released_key_opens_and_only_for_whom_it_was_released(harness: H
     record = await harness.put()
     consent = harness.granted()
     reader = harness.consortium.wallets["hospital-b"]
-    with pytest.raises(NotForUs) as caught:
+    with pytest.raises(NotARecipient) as caught:
         await harness.reader(reader).open(record)
     assert caught.value.code == "key.not_sealed_to_us"
     builder = harness.builder(reader)
@@ -211,7 +211,7 @@ async def test_a_released_key_opens_and_only_for_whom_it_was_released(harness: H
     )
     harness.commit(builder)
     assert (await harness.reader(reader).open(record)).content == b"content"
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         await harness.reader(harness.consortium.wallets["wholesaler"]).open(record)
 
 
@@ -219,7 +219,7 @@ async def test_a_bundle_is_put_where_it_is_told(harness: Harness) -> None:
     place = await harness.place()
     numbered = NOTE | {"subject": {"reference": "Patient?identifier=urn:hospital|4711"}}
     bundle = read_bundle(json.dumps(numbered).encode())
-    made = prepare_at(
+    made = prepare_for_target(
         place, bundle, harness.wallet, harness.consortium.network, VALID_UNTIL_MS, harness.rng
     )
     built = made.transaction

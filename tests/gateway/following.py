@@ -144,7 +144,7 @@ def epochs(harness: Harness, reader: bytes | None = None) -> list[int]:
 
 
 def opens(harness: Harness, wallet: Wallet, name: CategoryName) -> CategoryKey:
-    """The key of an epoch, decrypted from its seals by a recipient; raises `NotForUs` for anyone
+    """The key of an epoch, decrypted from its seals by a recipient; raises `NotARecipient` for anyone
     else."""
     entry = patient_queries.epoch(
         harness.solo.store.state, name.owner, name.category, name.author, name.epoch

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from client.builder import ProxyScope
 from client.crypto.category import open_category_key
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.wallets.wallet import Wallet, card, new_wallet
 from gateway.keys.recoveries import complete_due
 from gateway.keys.resealing import KeyResealer
@@ -33,7 +33,7 @@ def can_open(harness: Harness, wallet: Wallet, record: bytes) -> bool:
     assert epoch is not None
     releases = patient_queries.releases_of(state, name.owner, 100)
     for digest in (epoch.seals, *(each.entry.sealed for each in releases)):
-        with contextlib.suppress(NotForUs, Tampered):
+        with contextlib.suppress(NotARecipient, Tampered):
             raw = harness.solo.attachments.read(digest)
             open_category_key(raw, name, harness.hospitals.genesis.chain_id, wallet.keyring())
             return True

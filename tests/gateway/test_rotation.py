@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from client.crypto.category import CategoryName
-from client.errors import NotForUs
+from client.errors import NotARecipient
 from client.wallets.wallet import recipient
 from gateway import follower
 from gateway.database import Database
@@ -68,7 +68,7 @@ async def test_a_revocation_rotates_at_once_and_what_follows_is_closed(
     assert opens(harness, harness.anna, name).secret != earlier.secret
     assert epochs(harness) == [0]
     assert await harness.b.keyring.find(name) is None
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         opens(harness, harness.b.submitter.wallet, name)
     assert opens(harness, harness.anna, name) == opens(harness, harness.a.submitter.wallet, name)
     assert harness.a.vault.category_key(name) == opens(harness, harness.anna, name)

@@ -7,7 +7,7 @@ import pytest
 
 from client.builder import ProxyScope
 from client.crypto.note import open_note
-from client.errors import NotForUs
+from client.errors import NotARecipient
 from client.wallets.wallet import Wallet, card, new_wallet
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
@@ -74,7 +74,7 @@ async def test_a_reader_is_named_to_the_patient_once(harness: Harness, staff: Pa
     for reader in (harness.anna, guardian):
         assert name_for(harness, reader, harness.b.clinician) == NAME
     for other in (former, harness.hospitals.staff["hospital-a"]["service"]):
-        with pytest.raises(NotForUs):
+        with pytest.raises(NotARecipient):
             name_for(harness, other, harness.b.clinician)
 
 

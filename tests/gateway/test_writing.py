@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from chain.errors import Rejected
-from client.errors import NotForUs
-from client.files import write_whole
+from client.errors import NotARecipient
+from client.files import write_atomically
 from client.wallets.wallet import load_wallet
 from gateway.records.writing import Destination
 from gateway.submitter import NoQuorum
@@ -52,7 +52,7 @@ async def test_a_new_patient_is_registered_with_records_and_the_wallet_is_saved(
 
 async def test_a_folder_with_a_passphrase_of_its_own_uses_that(consumers: Consumers) -> None:
     patients(consumers).mkdir()
-    write_whole(patients(consumers) / "passphrase", b"another\n")
+    write_atomically(patients(consumers) / "passphrase", b"another\n")
     patient = consumers.writer.new_patient()
     await consumers.writer.write([], lambda _: None, patients=[patient])
     path = patients(consumers) / f"patient-{patient.principal.hex()}.wallet"
@@ -116,7 +116,7 @@ async def test_a_new_category_opens_for_its_patient_and_its_author_only(harness:
     for wallet in (harness.anna, harness.b.submitter.wallet):
         assert opens(harness, wallet, key.name) == key
     for member in ("hospital-a", "wholesaler"):
-        with pytest.raises(NotForUs):
+        with pytest.raises(NotARecipient):
             opens(harness, harness.hospitals.staff[member]["service"], key.name)
 
 

@@ -23,7 +23,7 @@ from client.accesses import ListedAccess
 from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
 from client.reading import category_name, open_record
 from client.submission import organization_recipient
@@ -275,7 +275,7 @@ class Stolen:
             vault.close()
         for raw in self._attachments:
             for name in wanted:
-                with suppress(NotForUs, Tampered, InvalidMessage):
+                with suppress(NotARecipient, Tampered, InvalidMessage):
                     found.add(self._unsealed(raw, name))
         return found
 

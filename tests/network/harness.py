@@ -17,11 +17,11 @@ from typing import Any, TypeVar
 import aiohttp
 
 from chain.keys import Suite
-from client.api import Api, connect
+from client.api import Client, connect
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.errors import ApiError
 from client.genesis_file import load_genesis
-from client.transport import Call, RetryPolicy
+from client.transport import Request, RetryPolicy
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
 from testnet.creation import Settings, make_testnet
 
@@ -180,7 +180,7 @@ class Testnet:
     @asynccontextmanager
     async def api(
         self, node: str, wallet: str | None = None, deadline_s: float = WAIT_S
-    ) -> AsyncIterator[Api]:
+    ) -> AsyncIterator[Client]:
         """The node's API as somebody; as its own organization's service where nobody is named."""
         identity = self.wallet(wallet or node)
         retry_policy = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
@@ -192,12 +192,12 @@ class Testnet:
     async def ask(self, node: str, path: str = "/v1/status") -> dict[str, Any]:
         """A document of the node's API, or an `ApiError` soon."""
         async with self.api(node, deadline_s=ASK_S) as api:
-            return await api.get_document(path)
+            return await api.get_json(path)
 
     async def proofs_of_equivocation(self, node: str) -> int:
         """How many proofs the node has counted that somebody said two things at once."""
         async with self.api(node) as api:
-            answer = await api._transport.call(Call("GET", "/metrics"))
+            answer = await api._transport.call(Request("GET", "/metrics"))
         counted = re.search(rb"^medlock_evidence_total (\S+)$", answer.body, re.MULTILINE)
         assert counted is not None
         return int(float(counted[1]))

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from client.builder import TransactionBuilder
-from client.files import write_whole
+from client.files import write_atomically
 from client.wallets.wallet import load_wallet
 from ledger.schema.identity import KeyLease
 from node.operator.directory import Directory
@@ -43,7 +43,7 @@ def provider(consortium: Consortium, devices: Devices) -> Iterator[IdentityProvi
     before = (folder / "node.toml").read_text("utf-8")
     with identity_provider() as provider:
         devices.origins.append(provider.issuer)
-        write_whole(folder / "secret", CLIENT_SECRET.encode() + b"\n")
+        write_atomically(folder / "secret", CLIENT_SECRET.encode() + b"\n")
         settings = before.replace("[api]", f'[api]\npublic_url = "{devices.proxy().url}"')
         settings += f"""[oidc]
             issuer = "{provider.issuer}"

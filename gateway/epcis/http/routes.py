@@ -12,7 +12,7 @@ from gateway.epcis.model.problem import EpcisProblem
 from ledger.codes import REJECTIONS
 from node.api.auth.access import Access, Scope, scoped
 from node.api.server.parameters import Parameter
-from node.api.server.routing import Answer, Media, Route
+from node.api.server.routing import Media, ResponseSpec, Route
 
 Work = Callable[[Exchange], Awaitable[web.StreamResponse]]
 REFUSALS: Final = (400, 404, 405, 406, 409, 413, 414, 422, 503)
@@ -34,14 +34,16 @@ _COLLECTION: Final[dict[str, Any]] = {
 _BODY: Final = tuple(Media(each, _OBJECT) for each in JSON_TYPES)
 
 
-def _answers(status: int, description: str, shape: dict[str, Any] = _OBJECT) -> tuple[Answer, ...]:
-    return (Answer(status, description, tuple(Media(each, shape) for each in JSON_TYPES)),)
+def _answers(
+    status: int, description: str, shape: dict[str, Any] = _OBJECT
+) -> tuple[ResponseSpec, ...]:
+    return (ResponseSpec(status, description, tuple(Media(each, shape) for each in JSON_TYPES)),)
 
 
 _FOUND: Final = _answers(200, "as asked")
 _LIST: Final = _answers(200, "as asked", _ARRAY)
 _NAMES: Final = _answers(200, "as asked", _COLLECTION)
-_GONE: Final = (Answer(204, "removed"),)
+_GONE: Final = (ResponseSpec(204, "removed"),)
 
 
 def _parameters(path: str) -> tuple[Parameter, ...]:
@@ -86,7 +88,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
     summary: str,
     work: Work,
     access: Access,
-    answers: Sequence[Answer] = _FOUND,
+    responses: Sequence[ResponseSpec] = _FOUND,
     body: Sequence[Media] = (),
 ) -> Route:
     return Route(
@@ -96,7 +98,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
         summary,
         served(_unless_suspended(work) if (method, access) == ("GET", _QUERY) else work),
         access,
-        answers,
+        responses,
         _parameters(path),
         body,
         REFUSALS,
@@ -282,7 +284,7 @@ def _options(routes: Sequence[Route]) -> list[Route]:
             f"What is spoken at {BASE}{path}",
             discovery.options(path, ("OPTIONS", *sorted(found))),
             _EITHER,
-            (Answer(204, "in headers"),),
+            (ResponseSpec(204, "in headers"),),
         )
         for index, (path, found) in enumerate(methods.items())
     ]

@@ -159,4 +159,4 @@ async def _watch(exchange: Exchange, name: str) -> None:
     wanted = queries.find(name)
     while queries.find(name) is wanted:
         await asyncio.sleep(WAIT_S_MAX)
-        await exchange.call.still_allowed()
+        await exchange.call.recheck_access()

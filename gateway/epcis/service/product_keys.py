@@ -13,7 +13,7 @@ from chain.errors import InvalidMessage
 from client.crypto.product_key import open_product_key
 from client.epcis.events import Event
 from client.epcis.facts import serials_named
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from gateway.submitter import Submitter
 from ledger.schema.goods import PRODUCT, SHARE, product_key, product_share_key
 from ledger.state import decoded
@@ -95,6 +95,6 @@ class ProductKeys:
         try:
             chain_id = self._submitter.network.chain_id
             return open_product_key(attachment, gtin, chain_id, self._submitter.wallet.keyring())
-        except (NotForUs, Tampered, InvalidMessage) as refusal:
+        except (NotARecipient, Tampered, InvalidMessage) as refusal:
             _LOG.warning("the sealed key of a product cannot be opened: %s", refusal.code)
             return None

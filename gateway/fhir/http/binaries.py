@@ -111,7 +111,7 @@ async def _create_raw(exchange: Exchange, media_type: str) -> web.Response:
             "http.content-encoding",
         )
     exchange.request[HELD].hold(STREAM_BYTES)
-    exchange.call.api.refuse_writes()
+    exchange.call.api.check_writable()
     context = exchange.request.headers.get(SECURITY_CONTEXT, "")
     local = relative(context, exchange.base)
     if local is None:

@@ -104,7 +104,7 @@ class Exchange:
 
     def may(self, permissions: str, resource_type: str) -> bool:
         """True if the token's scopes permit it."""
-        return self.call.authenticated.may_fhir(permissions, resource_type)
+        return self.call.authenticated.has_fhir_scope(permissions, resource_type)
 
     def require(self, permissions: str, resource_type: str, expression: str) -> None:
         """Raises `FhirProblem` (403) unless the token's scopes permit it."""

@@ -17,7 +17,7 @@ from node.api.server.bodies import FORM
 from node.api.server.calls import JSON
 from node.api.server.openapi import FHIR_JSON, OPERATION_OUTCOME
 from node.api.server.parameters import Parameter
-from node.api.server.routing import Answer, Media, Respond, Route
+from node.api.server.routing import Media, Respond, ResponseSpec, Route
 
 REFUSALS: Final = (400, 404, 405, 406, 408, 409, 410, 411, 412, 413, 415, 422, 503)
 """The body is always an OperationOutcome."""
@@ -50,12 +50,12 @@ _ID: Final = _path("id", r"^[A-Za-z0-9\-.]{1,64}$", "the resource's id")
 _VERSION: Final = _path("version", "^[1-9][0-9]{0,9}$", "a version of the resource")
 
 _JSON_BODY: Final = tuple(Media(each, _RESOURCE) for each in JSON_TYPES)
-_FOUND: Final = Answer(200, "as asked", (Media(FHIR_JSON, _RESOURCE),))
-_UNCHANGED: Final = Answer(304, "the client has this version")
-_CREATED: Final = Answer(201, "created", (Media(FHIR_JSON, _RESOURCE),))
-_THERE: Final = Answer(200, "there already, or replaced", (Media(FHIR_JSON, _RESOURCE),))
-_DELETED: Final = Answer(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),))
-_BINARY: Final = Answer(
+_FOUND: Final = ResponseSpec(200, "as asked", (Media(FHIR_JSON, _RESOURCE),))
+_UNCHANGED: Final = ResponseSpec(304, "the client has this version")
+_CREATED: Final = ResponseSpec(201, "created", (Media(FHIR_JSON, _RESOURCE),))
+_THERE: Final = ResponseSpec(200, "there already, or replaced", (Media(FHIR_JSON, _RESOURCE),))
+_DELETED: Final = ResponseSpec(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),))
+_BINARY: Final = ResponseSpec(
     200,
     "as FHIR where that is asked for, else as the bytes",
     (Media(FHIR_JSON, _RESOURCE), Media("*/*", _OCTETS)),
@@ -73,7 +73,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
     summary: str,
     respond: Respond,
     access: Access,
-    answers: tuple[Answer, ...] = (_FOUND,),
+    responses: tuple[ResponseSpec, ...] = (_FOUND,),
     body: tuple[Media, ...] = (),
 ) -> Route:
     parameters = tuple(
@@ -86,7 +86,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
         summary,
         respond,
         access,
-        answers,
+        responses,
         parameters,
         body,
         REFUSALS,
@@ -153,7 +153,7 @@ FHIR_ROUTES: Final = (
         "How to get a token",
         smart_configuration,
         PUBLIC,
-        (Answer(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
+        (ResponseSpec(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
     ),
     _route(
         "POST",
@@ -223,7 +223,7 @@ FHIR_ROUTES: Final = (
             "Mark a resource as entered in error",
             served(writes.delete),
             fhir("d"),
-            (_DELETED, Answer(204, "deleted")),
+            (_DELETED, ResponseSpec(204, "deleted")),
         )
     ),
 )

@@ -175,6 +175,6 @@ class Caller:
         """True if the caller has `scope`."""
         return scope in self.scopes
 
-    def may_fhir(self, permissions: str, resource_type: str) -> bool:
+    def has_fhir_scope(self, permissions: str, resource_type: str) -> bool:
         """True if the caller's FHIR scopes have all of `permissions` for `resource_type`."""
         return FhirNeed(permissions, resource_type).met(self.scopes, None)

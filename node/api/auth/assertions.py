@@ -116,7 +116,7 @@ def registered_signer(
     return None
 
 
-class OnceOnly:
+class ReplayGuard:
     """Remembers used assertions until they expire, to prevent replay.
 
     Only verified assertions are stored, so only principals use memory, with a fair share each.

@@ -29,9 +29,9 @@ from node.api.auth.access import (
 )
 from node.api.auth.assertions import Claims, refused
 from node.api.auth.registered_keys import RegisteredKey
-from node.api.routes.documents import TokenAnswer
+from node.api.routes.documents import TokenResponse
 from node.api.server.bodies import read_form
-from node.api.server.calls import JSON, Api, Call
+from node.api.server.calls import JSON, ApiState, Call
 from node.api.server.limits import SCOPES_MAX, TOKEN_LIFE_S
 from node.api.server.problems import Problem
 
@@ -68,13 +68,13 @@ async def sign_in(call: Call) -> web.Response:
     party = party_of(known, api.backend.me)
     api.assertions.use(claims, party, api.clock())
     token = api.tokens.issue(party, claims.principal, credential, scopes, api.clock())
-    answer = TokenAnswer(
+    answer = TokenResponse(
         token, "bearer", TOKEN_LIFE_S, " ".join(sorted(scope.value for scope in scopes))
     )
     return web.Response(body=msgspec.json.encode(to_document(answer)), content_type=JSON)
 
 
-async def caller_of(api: Api, request: web.Request, access: Access) -> Caller | None:
+async def caller_of(api: ApiState, request: web.Request, access: Access) -> Caller | None:
     """The caller; None on a public route. Raises `Problem` (401, 403) if there is no permission."""
     if access.public:
         return None
@@ -100,7 +100,7 @@ async def caller_of(api: Api, request: web.Request, access: Access) -> Caller | 
     return caller
 
 
-async def renewed(api: Api, token_digest: bytes) -> Caller:
+async def renewed(api: ApiState, token_digest: bytes) -> Caller:
     """The caller by the current state; raises `Problem` (401) if token, key or principal are no
     longer valid."""
     grant = api.tokens.find_digest(token_digest, api.clock())
@@ -112,11 +112,11 @@ async def renewed(api: Api, token_digest: bytes) -> Caller:
     return Caller(grant.principal, grant.party, known.kind, known.member, scopes, token_digest)
 
 
-async def _known_principal(api: Api, principal: bytes) -> KnownPrincipal | None:
+async def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
     return await api.backend.in_thread(lambda: _read(api, principal))
 
 
-def _read(api: Api, principal: bytes) -> KnownPrincipal | None:
+def _read(api: ApiState, principal: bytes) -> KnownPrincipal | None:
     with api.backend.store.snapshot() as state:
         entry = queries.principal(state, principal)
         keys = queries.sender_keys(state, principal, api.next_block_ms(state.header))

@@ -20,7 +20,7 @@ from ledger.schema.record import EPOCH_PREFIX, SCOPE_PREFIX
 from ledger.state import decoded
 from node.api.auth.access import Scope
 from node.api.server.calls import Call
-from node.api.server.paging import ask
+from node.api.server.paging import read_state
 from node.api.server.problems import Problem, not_found
 from storage.protocols import StateSnapshot
 
@@ -47,11 +47,11 @@ async def may_see(
     if call.may(Scope.LEDGER_READ) or owner == caller:
         return True
     if call.authenticated.kind not in PROXY_KINDS:
-        return await ask(
+        return await read_state(
             call,
             lambda state: may_know_of(state, caller, owner, call.api.next_block_ms(state.header)),
         )
-    return await ask(
+    return await read_state(
         call,
         lambda state: acts_for(
             state, caller, owner, call.api.next_block_ms(state.header), power, category
@@ -85,7 +85,7 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
         entry = decoded(state).read(proxy_key(patient, caller), APPOINTMENT)
         return entry is not None and in_force(entry, call.api.next_block_ms(state.header))
 
-    return caller == patient or await ask(call, is_appointed)
+    return caller == patient or await read_state(call, is_appointed)
 
 
 async def check_owner(

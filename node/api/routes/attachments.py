@@ -35,7 +35,7 @@ async def put(call: Call) -> web.Response:
     """Stores a body under its hash. It is deleted after a while unless a transaction refers to
     it."""
     check_stream(call.request, (OCTETS,))
-    call.api.refuse_writes()
+    call.api.check_writable()
     digest: bytes = call.arguments["hash"]
     store = call.backend.attachments
     size = await _announced_size(call)

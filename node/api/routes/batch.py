@@ -136,7 +136,7 @@ async def _pump(call: Call, answer: _Answer) -> None:
         if not piece and content.at_eof():
             break
         if loop.time() >= recheck_at_s:
-            await call.still_allowed()
+            await call.recheck_access()
             recheck_at_s = loop.time() + BATCH_RECHECK_S
         frames.feed(piece)
         call.request[HELD].hold(2 * frames.size)  # once more while they are decoded

@@ -39,7 +39,7 @@ from node.api.routes.documents import (
     RequestPage,
 )
 from node.api.server.calls import Call
-from node.api.server.paging import ask, page
+from node.api.server.paging import page, read_state
 from node.api.server.problems import not_found
 
 T = TypeVar("T")
@@ -79,7 +79,7 @@ async def releases(call: Call) -> web.Response:
     limit: int = call.arguments["limit"]
     after: bytes = call.arguments["after"]
     start = owner + after if after else b""
-    found = await ask(
+    found = await read_state(
         call, lambda state: patient_queries.releases_of(state, owner, limit + 1, start, category)
     )
     shown = tuple(ReleaseDocument(*each) for each in found[:limit])
@@ -107,7 +107,7 @@ async def plan_versions(call: Call) -> web.Response:
     after: int = call.arguments["after"]
     limit: int = call.arguments["limit"]
     is_seen = await may_see(call, owner_of(plan), "care")
-    found = await ask(
+    found = await read_state(
         call, lambda state: patient_queries.care_plan_versions(state, plan, limit + 1, after)
     )
     if not is_seen or (not found and after == 0):
@@ -119,7 +119,7 @@ async def plan_versions(call: Call) -> web.Response:
 async def goal_reports(call: Call) -> web.Response:
     """The reports on a care plan's goals."""
     plan: bytes = call.arguments["id"]
-    known = await ask(call, lambda state: patient_queries.care_plan(state, plan))
+    known = await read_state(call, lambda state: patient_queries.care_plan(state, plan))
     if known is None or not await may_see(call, owner_of(plan), "care"):
         raise not_found("careplan", "path.id")
     found = await page(

@@ -16,7 +16,7 @@ from node.api.routes.documents import (
     StateEntry,
 )
 from node.api.server.calls import Call
-from node.api.server.paging import known
+from node.api.server.paging import or_404
 from node.api.server.problems import not_found
 from storage.protocols import Store
 
@@ -25,7 +25,7 @@ async def block(call: Call) -> web.Response:
     """One block, by height, by hash, or the latest."""
     wanted: int | bytes | None = call.arguments["block"]
     found = await call.backend.in_thread(lambda: _block(call.backend.store, wanted))
-    return call.reply(known(found, "block", "path.block"))
+    return call.reply(or_404(found, "block", "path.block"))
 
 
 async def blocks(call: Call) -> web.Response:

@@ -29,7 +29,7 @@ from node.api.routes.documents import (
     ReaderDocument,
 )
 from node.api.server.calls import Call
-from node.api.server.paging import ask, known, page
+from node.api.server.paging import or_404, page, read_state
 from node.api.server.problems import not_found
 from storage.protocols import StateSnapshot
 
@@ -56,7 +56,7 @@ async def consent(call: Call) -> web.Response:
             return None
         return _consent_document(state, wanted, entry)
 
-    found = await ask(call, read)
+    found = await read_state(call, read)
     caller = call.authenticated
     is_named = caller.kind not in PROXY_KINDS and is_grantee(
         wanted, caller.principal, caller.member
@@ -66,7 +66,7 @@ async def consent(call: Call) -> web.Response:
             if not await may_see(call, owner_of(wanted), "consent", category):
                 found = None
                 break
-    return call.reply(known(found, "consent", "path.id"))
+    return call.reply(or_404(found, "consent", "path.id"))
 
 
 def _consent_document(state: StateReader, consent: bytes, entry: ConsentEntry) -> ConsentDocument:
@@ -133,7 +133,7 @@ def access_document(state: StateReader, access: bytes, entry: AccessEntry) -> Ac
 async def record_decision(call: Call) -> web.Response:
     """Whether someone may read a record now, on which basis, and why."""
     record: bytes = call.arguments["id"]
-    found = await ask(call, lambda state: patient_queries.target(state, record))
+    found = await read_state(call, lambda state: patient_queries.target(state, record))
     if found is None or not await may_see(call, found.patient, category=found.category):
         raise not_found("record", "path.id")
     return await _decide(call, found)
@@ -161,7 +161,7 @@ async def _decide(call: Call, target: Target) -> web.Response:
             at_ms, said.permit, said.basis, said.cited, said.why, WHY[said.why], said.considered
         )
 
-    return call.reply(await ask(call, decide))
+    return call.reply(await read_state(call, decide))
 
 
 def _actor(principal: bytes, entry: PrincipalEntry | None) -> Actor:

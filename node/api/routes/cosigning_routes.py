@@ -35,10 +35,10 @@ from node.api.auth.access import PUBLIC, Access, Scope, scoped
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
 from node.api.server.limits import COSIGNING_LIFE_MS
-from node.api.server.paging import ask
+from node.api.server.paging import read_state
 from node.api.server.parameters import identifier
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, Respond, Route, answers
+from node.api.server.routing import Media, Respond, Route, responds_with
 
 CODE_BYTES: Final = 16
 
@@ -61,7 +61,7 @@ async def open_cosigning(call: Call) -> web.Response:
             recoveries.check_may_give_keys(view, sender, asked.patient, first=first)
         return organization_of(view, sender.organization).name
 
-    organization = await ask(call, check)
+    organization = await read_state(call, check)
     code, now_ms = secrets.token_bytes(CODE_BYTES), _now_ms(call)
     opened = Cosigning(
         code=code,
@@ -71,7 +71,7 @@ async def open_cosigning(call: Call) -> web.Response:
         patient=asked.patient,
         sender=caller.principal,
         organization=organization,
-        opened_ms=await ask(call, lambda state: state.header.timestamp_ms),
+        opened_ms=await read_state(call, lambda state: state.header.timestamp_ms),
         expires_ms=now_ms + COSIGNING_LIFE_MS,
         card=None,
         enrolled=False,
@@ -87,7 +87,7 @@ async def read(call: Call) -> web.Response:
     """Where a co-signing stands. That it took effect, the ledger says, and not its sender."""
     found = _found(call)
     if found.signature is not None:
-        effective_ms = await ask(call, lambda state: _effective_ms(state, found))
+        effective_ms = await read_state(call, lambda state: _effective_ms(state, found))
         return call.reply(replace(found, effective_ms=effective_ms))
     return call.reply(found)
 
@@ -102,7 +102,7 @@ async def post_card(call: Call) -> web.Response:
         check_encryption_key(card.encryption_key, "encryption_key")
         return card.signing_key in queries.sender_keys(state, card.id, _now_ms(call))
 
-    return _take(call, "card", card, enrolled=await ask(call, check))
+    return _take(call, "card", card, enrolled=await read_state(call, check))
 
 
 async def post_draft(call: Call) -> web.Response:
@@ -211,7 +211,7 @@ def _step(step: str, summary: str, respond: Respond, access: Access, shape: Any)
         summary,
         respond,
         access,
-        answers(Cosigning),
+        responds_with(Cosigning),
         _CODE,
         body=(Media(JSON, shape),),
         problems=(400, 404, 409, 413, 415, 422),
@@ -226,7 +226,7 @@ COSIGNING_ROUTES: Final = (
         "Invite another person's device to co-sign: a patient's first or new keys, or a proxy",
         open_cosigning,
         _SENDERS,
-        answers(Cosigning, "opened; show its link to the other person", 201),
+        responds_with(Cosigning, "opened; show its link to the other person", 201),
         body=(Media(JSON, Invitation),),
         problems=(400, 404, 409, 413, 415, 422),
     ),
@@ -237,7 +237,7 @@ COSIGNING_ROUTES: Final = (
         "Where a co-signing stands; both sides ask until the other has taken its step",
         read,
         PUBLIC,
-        answers(Cosigning),
+        responds_with(Cosigning),
         _CODE,
         problems=(404,),
     ),
@@ -251,7 +251,7 @@ COSIGNING_ROUTES: Final = (
         "End a co-signing for both sides",
         cancel,
         PUBLIC,
-        answers(Cosigning),
+        responds_with(Cosigning),
         _CODE,
         problems=(404,),
     ),

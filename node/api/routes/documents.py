@@ -596,7 +596,7 @@ class StoredAttachment(Record, frozen=True):
     size: Unsigned
 
 
-class TokenAnswer(Record, frozen=True):
+class TokenResponse(Record, frozen=True):
     """RFC 6749 §5.1."""
 
     access_token: str

@@ -22,7 +22,7 @@ from node.api.routes.documents import (
 )
 from node.api.routes.duty_documents import AccessCountPage, CasePage, OpenErasure, OpenErasurePage
 from node.api.server.calls import Call
-from node.api.server.paging import ask, known, page
+from node.api.server.paging import or_404, page, read_state
 from node.api.server.problems import Problem
 
 T = TypeVar("T")
@@ -57,7 +57,9 @@ async def disputes(call: Call) -> web.Response:
 async def accesses(call: Call) -> web.Response:
     """What the staff of an organization has read, oldest first."""
     member = await _own_organization(call)
-    return call.reply(await ask(call, lambda state: access_page(state, member, call.arguments)))
+    return call.reply(
+        await read_state(call, lambda state: access_page(state, member, call.arguments))
+    )
 
 
 def access_page(state: StateReader, member: str, given: Mapping[str, Any]) -> AccessPage:
@@ -76,7 +78,7 @@ async def access_counts(call: Call) -> web.Response:
         complete = task_queries.lists_all_accesses(state, member, call.arguments["from"])
         return AccessCountPage(task_queries.access_counts(found), complete, _next(found))
 
-    return call.reply(await ask(call, read))
+    return call.reply(await read_state(call, read))
 
 
 async def erasures(call: Call) -> web.Response:
@@ -140,11 +142,11 @@ async def _own_organization(call: Call) -> str:
     regulators may ask about every one."""
     member: str = call.arguments["member"]
     own = call.authenticated.member
-    asked, asking = await ask(
+    asked, asking = await read_state(
         call, lambda state: (queries.organization(state, member), queries.organization(state, own))
     )
-    known(asked, "organization", "path.member")
-    if member != own and known(asking, "organization", "path.member").role != "regulator":
+    or_404(asked, "organization", "path.member")
+    if member != own and or_404(asking, "organization", "path.member").role != "regulator":
         raise Problem(
             403,
             "auth.organization",

@@ -10,7 +10,7 @@ from node.api.routes.documents import AccessPage, EmergencyPage, HoldPage
 from node.api.routes.duty_documents import AccessCountPage, CasePage, OpenErasurePage
 from node.api.server.limits import RECORDS_PAGE_MAX
 from node.api.server.parameters import cursor, member, number
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
 _STEWARD: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
@@ -42,7 +42,7 @@ DUTY_ROUTES: Final = (
         "The emergencies that an organization has to review, the most urgent first",
         duty_reads.reviews,
         _AUDIT,
-        answers(EmergencyPage),
+        responds_with(EmergencyPage),
         (_MEMBER, cursor("after", 40, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -53,7 +53,7 @@ DUTY_ROUTES: Final = (
         "The emergencies that an organization has opened and nobody has reviewed, oldest first",
         duty_reads.unreviewed,
         _AUDIT,
-        answers(EmergencyPage),
+        responds_with(EmergencyPage),
         (_MEMBER, cursor("after", 40, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -64,7 +64,7 @@ DUTY_ROUTES: Final = (
         "The disputed accesses that an organization has to judge, oldest dispute first",
         duty_reads.disputes,
         _AUDIT,
-        answers(AccessPage),
+        responds_with(AccessPage),
         (_MEMBER, cursor("after", 48, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -75,7 +75,7 @@ DUTY_ROUTES: Final = (
         "What the staff of an organization has read, oldest first",
         duty_reads.accesses,
         _AUDIT,
-        answers(AccessPage),
+        responds_with(AccessPage),
         (_MEMBER, *STAFF_ACCESS_PARAMETERS),
         problems=(404,),
     ),
@@ -86,7 +86,7 @@ DUTY_ROUTES: Final = (
         "How much the staff of an organization has read, by purpose and basis",
         duty_reads.access_counts,
         _AUDIT,
-        answers(AccessCountPage),
+        responds_with(AccessCountPage),
         (_MEMBER, *_ACCESSES),
         problems=(404,),
     ),
@@ -97,7 +97,7 @@ DUTY_ROUTES: Final = (
         "The emergencies, disputes and erasures of an organization's staff and patients, by time",
         duty_reads.cases,
         _AUDIT,
-        answers(CasePage),
+        responds_with(CasePage),
         (_MEMBER, *_PERIOD, cursor("after", CURSOR_BYTES, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -108,7 +108,7 @@ DUTY_ROUTES: Final = (
         "The erasures that the patients of an organization wait for, oldest first",
         duty_reads.erasures,
         _STEWARD,
-        answers(OpenErasurePage),
+        responds_with(OpenErasurePage),
         (_MEMBER, cursor("after", 40, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -119,7 +119,7 @@ DUTY_ROUTES: Final = (
         "The legal holds in force on the patients of an organization, oldest first",
         duty_reads.holds,
         _STEWARD,
-        answers(HoldPage),
+        responds_with(HoldPage),
         (_MEMBER, cursor("after", 40, "`next` of the page before"), _LIMIT),
         problems=(404,),
     ),

@@ -86,7 +86,7 @@ async def events(call: Call) -> web.StreamResponse:
                     (pump, closing), timeout=EVENT_BEAT_S, return_when=asyncio.FIRST_COMPLETED
                 )
                 if not pump.done() and not closing.done():
-                    await call.still_allowed()
+                    await call.recheck_access()
                     await stream.write(b": \n\n")
             if pump.done():
                 pump.result()
@@ -171,7 +171,7 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
         call.api.next_block_ms,
     )
     async for height in call.backend.heights(position.before):
-        await call.still_allowed()
+        await call.recheck_access()
         first = position.first_index(height)
         lines = await call.backend.in_thread(partial(_events_of, store, height, first, heard))
         for start in range(0, len(lines), _TRANSACTIONS_PER_WRITE):

@@ -31,7 +31,7 @@ from node.api.routes.documents import (
     VersionPage,
 )
 from node.api.server.calls import Call
-from node.api.server.paging import ask, known, page
+from node.api.server.paging import or_404, page, read_state
 from node.api.server.problems import not_found
 
 _ID_BYTES = 16
@@ -39,7 +39,7 @@ _ID_BYTES = 16
 
 async def organizations(call: Call) -> web.Response:
     """The names and roles of all organizations."""
-    return call.reply(OrganizationPage(tuple(await ask(call, _organizations))))
+    return call.reply(OrganizationPage(tuple(await read_state(call, _organizations))))
 
 
 def _organizations(state: StateReader) -> list[OrganizationDocument]:
@@ -54,7 +54,7 @@ def _organizations(state: StateReader) -> list[OrganizationDocument]:
 async def members(call: Call) -> web.Response:
     """The members, with which are suspended and which are validators, and the former ones."""
     return call.reply(
-        await ask(
+        await read_state(
             call,
             lambda state: MemberPage(
                 queries.members(state),
@@ -87,7 +87,7 @@ async def proposal(call: Call) -> web.Response:
         card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
         return CountedProposal(wanted, entry, votes, count.voters, count.needed, card)
 
-    return call.reply(known(await ask(call, read), "proposal", "path.id"))
+    return call.reply(or_404(await read_state(call, read), "proposal", "path.id"))
 
 
 async def principal(call: Call) -> web.Response:
@@ -95,7 +95,7 @@ async def principal(call: Call) -> web.Response:
     their access log. Staff who know a patient's pseudonym get the keys to which a request for
     access, or the reason of an emergency, is sealed: before there is any basis."""
     wanted: bytes = call.arguments["id"]
-    found = await ask(call, lambda state: queries.principal(state, wanted))
+    found = await read_state(call, lambda state: queries.principal(state, wanted))
     is_open = call.authenticated.kind not in PROXY_KINDS
     if found is None or not (
         is_open or found.kind not in PROXY_KINDS or await is_or_acts_for(call, wanted)
@@ -109,7 +109,7 @@ async def principal(call: Call) -> web.Response:
 async def record(call: Call) -> web.Response:
     """The current version of a record."""
     wanted: bytes = call.arguments["id"]
-    found = await ask(call, lambda state: queries.record(state, wanted))
+    found = await read_state(call, lambda state: queries.record(state, wanted))
     if found is None or not await may_see(call, owner_of(wanted), category=category_of(found)):
         raise not_found("record", "path.id")
     return call.reply(RecordDocument(wanted, found))
@@ -120,7 +120,9 @@ async def record_versions(call: Call) -> web.Response:
     wanted: bytes = call.arguments["id"]
     limit: int = call.arguments["limit"]
     after: int = call.arguments["after"]
-    found = await ask(call, lambda state: queries.record_versions(state, wanted, limit + 1, after))
+    found = await read_state(
+        call, lambda state: queries.record_versions(state, wanted, limit + 1, after)
+    )
     is_seen = await may_see(call, owner_of(wanted), category=category_of(*found))
     if not is_seen or (not found and after == 0):
         raise not_found("record", "path.id")
@@ -135,7 +137,9 @@ async def categories(call: Call) -> web.Response:
     limit: int = call.arguments["limit"]
     cursor: bytes = call.arguments["after"]
     after = (cursor[:_ID_BYTES], cursor[_ID_BYTES:]) if cursor else None
-    found = await ask(call, lambda state: queries.categories_of(state, owner, limit + 1, after))
+    found = await read_state(
+        call, lambda state: queries.categories_of(state, owner, limit + 1, after)
+    )
     shown = tuple(CategoryDocument(owner, *each) for each in found[:limit])
     following = (shown[-1].category + shown[-1].author).hex() if len(found) > limit else None
     return call.reply(CategoryPage(shown, following))
@@ -154,7 +158,7 @@ async def category(call: Call) -> web.Response:
         earlier = patient_queries.epoch(state, owner, category_id, author, epoch)
         return None if earlier is None else CategoryEntry(epoch, earlier.seals)
 
-    found = await ask(call, read)
+    found = await read_state(call, read)
     if found is None or not await may_see(call, owner, category=category_id):
         raise not_found("category", "path.category")
     return call.reply(CategoryDocument(owner, category_id, author, found))

@@ -28,7 +28,7 @@ from node.api.routes.documents import (
 )
 from node.api.server.limits import INLINE_BYTES_MAX, RECORDS_PAGE_MAX
 from node.api.server.parameters import choice, cursor, identifier, number
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 
 _OWN: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
 _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
@@ -45,7 +45,7 @@ PATIENT_ROUTES: Final = (
         "An owner's records, current versions",
         record_lists.records,
         _OWN,
-        answers(RecordPage),
+        responds_with(RecordPage),
         (
             _OWNER,
             _CATEGORY,
@@ -68,7 +68,7 @@ PATIENT_ROUTES: Final = (
         "A record's current version",
         ledger_reads.record,
         _OWN,
-        answers(RecordDocument),
+        responds_with(RecordDocument),
         (identifier("id", 32, "the record's id"),),
         problems=(404,),
     ),
@@ -79,7 +79,7 @@ PATIENT_ROUTES: Final = (
         "A record's versions, oldest first",
         ledger_reads.record_versions,
         _OWN,
-        answers(VersionPage),
+        responds_with(VersionPage),
         (
             identifier("id", 32, "the record's id"),
             number("after", 0, 2**32 - 1, "the last version of the page before", 0),
@@ -94,7 +94,7 @@ PATIENT_ROUTES: Final = (
         "An owner's category keys, current epochs",
         ledger_reads.categories,
         _OWN,
-        answers(CategoryPage),
+        responds_with(CategoryPage),
         (
             _OWNER,
             cursor("after", 32, "category and author of the last entry of the page before"),
@@ -109,7 +109,7 @@ PATIENT_ROUTES: Final = (
         "The current epoch of a category key",
         ledger_reads.category,
         _OWN,
-        answers(CategoryDocument),
+        responds_with(CategoryDocument),
         (
             _OWNER,
             identifier("category", 16, "the category's id"),
@@ -125,7 +125,7 @@ PATIENT_ROUTES: Final = (
         "A patient's consents, by grantee, those that have ended too",
         consent_reads.consents,
         _OWN,
-        answers(ConsentPage),
+        responds_with(ConsentPage),
         (_OWNER, cursor("after", 48, "the last consent id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -136,7 +136,7 @@ PATIENT_ROUTES: Final = (
         "A consent, and what a denial does not stop",
         consent_reads.consent,
         _OWN,
-        answers(ConsentDocument),
+        responds_with(ConsentDocument),
         (identifier("id", 48, "the consent's id"),),
         problems=(404,),
     ),
@@ -147,7 +147,7 @@ PATIENT_ROUTES: Final = (
         "Who read what of a patient, by time",
         consent_reads.accesses,
         _OWN,
-        answers(AccessPage),
+        responds_with(AccessPage),
         (
             _OWNER,
             choice("order", ("oldest", "newest"), "oldest", "oldest or newest first"),
@@ -167,7 +167,7 @@ PATIENT_ROUTES: Final = (
         "May somebody read a record now, and why",
         consent_reads.record_decision,
         _OWN,
-        answers(DecisionDocument),
+        responds_with(DecisionDocument),
         (identifier("id", 32, "the record's id"), _ACTOR, _PURPOSE),
         problems=(404,),
     ),
@@ -178,7 +178,7 @@ PATIENT_ROUTES: Final = (
         "May somebody read everything of a category and author now, and why",
         consent_reads.category_decision,
         _OWN,
-        answers(DecisionDocument),
+        responds_with(DecisionDocument),
         (
             _OWNER,
             identifier("category", 16, "the category's id"),
@@ -195,7 +195,7 @@ PATIENT_ROUTES: Final = (
         "Who asked a patient for access, and the answers",
         care_reads.requests,
         _OWN,
-        answers(RequestPage),
+        responds_with(RequestPage),
         (_OWNER, cursor("after", 32, "the last request id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -206,7 +206,7 @@ PATIENT_ROUTES: Final = (
         "To whom which category keys of a patient were sealed",
         care_reads.releases,
         _OWN,
-        answers(ReleasePage),
+        responds_with(ReleasePage),
         (
             _OWNER,
             _CATEGORY,
@@ -226,7 +226,7 @@ PATIENT_ROUTES: Final = (
         "Whom a patient has appointed, those whose time is over too",
         care_reads.proxies,
         _OWN,
-        answers(ProxyPage),
+        responds_with(ProxyPage),
         (_OWNER, cursor("after", 16, "the last proxy's id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -237,7 +237,7 @@ PATIENT_ROUTES: Final = (
         "The patients who have appointed somebody as their proxy, ended appointments too",
         care_reads.appointments,
         _OWN,
-        answers(AppointmentPage),
+        responds_with(AppointmentPage),
         (
             identifier("id", 16, "the proxy's id"),
             cursor("after", 16, "the last patient's id of the page before"),
@@ -252,7 +252,7 @@ PATIENT_ROUTES: Final = (
         "Where the glass was broken for a patient, and the reviews",
         care_reads.emergencies,
         _OWN,
-        answers(EmergencyPage),
+        responds_with(EmergencyPage),
         (_OWNER, cursor("after", 32, "the last emergency id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -263,7 +263,7 @@ PATIENT_ROUTES: Final = (
         "A patient's care plans, current versions with the patient's answers",
         care_reads.care_plans,
         _OWN,
-        answers(CarePlanPage),
+        responds_with(CarePlanPage),
         (_OWNER, cursor("after", 32, "the last plan id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -274,7 +274,7 @@ PATIENT_ROUTES: Final = (
         "What a patient had erased, and which members have attested it",
         care_reads.erasures,
         _OWN,
-        answers(ErasurePage),
+        responds_with(ErasurePage),
         (_OWNER, cursor("after", 32, "the last erasure id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -285,7 +285,7 @@ PATIENT_ROUTES: Final = (
         "The legal holds on a patient, those that were released too",
         care_reads.holds,
         _OWN,
-        answers(HoldPage),
+        responds_with(HoldPage),
         (_OWNER, cursor("after", 32, "the last hold id of the page before"), _LIMIT),
         problems=(404,),
     ),
@@ -296,7 +296,7 @@ PATIENT_ROUTES: Final = (
         "A care plan's versions with the answers to them, oldest first",
         care_reads.plan_versions,
         _OWN,
-        answers(PlanVersionPage),
+        responds_with(PlanVersionPage),
         (
             identifier("id", 32, "the plan's id"),
             number("after", 0, 2**32 - 1, "the last version of the page before", 0),
@@ -311,7 +311,7 @@ PATIENT_ROUTES: Final = (
         "The reports on a care plan's goals",
         care_reads.goal_reports,
         _OWN,
-        answers(GoalReportPage),
+        responds_with(GoalReportPage),
         (
             identifier("id", 32, "the plan's id"),
             cursor("after", 16, "the last report's id of the page before"),

@@ -15,7 +15,7 @@ from node.api.routes.documents import ListedRecordDocument, RecordPage
 from node.api.routes.ledger_reads import category_of
 from node.api.server.calls import Call
 from node.api.server.limits import INLINE_BYTES_MAX, RECORDS_SCAN_MAX
-from node.api.server.paging import ask
+from node.api.server.paging import read_state
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -23,7 +23,7 @@ from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissin
 async def records(call: Call) -> web.Response:
     """Current versions of an owner's records, by id; an empty page for an owner without records."""
     await check_owner(call, call.arguments["owner"], category=call.arguments["category"] or None)
-    return call.reply(await ask(call, partial(_page, call)))
+    return call.reply(await read_state(call, partial(_page, call)))
 
 
 def _page(call: Call, state: StateReader) -> RecordPage:

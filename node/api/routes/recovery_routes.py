@@ -15,9 +15,9 @@ from ledger.state import decoded
 from node.api.auth.access import Scope, scoped
 from node.api.auth.visibility import check_owner
 from node.api.server.calls import Call
-from node.api.server.paging import ask
+from node.api.server.paging import read_state
 from node.api.server.parameters import identifier
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 from storage.protocols import StateSnapshot
 
 
@@ -60,7 +60,7 @@ async def recovery(call: Call) -> web.Response:
         changed_ms = key_changes.changed_ms(view, owner) or None
         return RecoveryDocument(entry, changed_ms, next(merges, None)), is_concerned
 
-    found, is_concerned = await ask(call, read)
+    found, is_concerned = await read_state(call, read)
     if not is_concerned:
         await check_owner(call, owner, "consent")
     return call.reply(found)
@@ -74,7 +74,7 @@ RECOVERY_ROUTES: Final = (
         "Whether new keys are waiting to replace a patient's, and until when they can object",
         recovery,
         scoped(Scope.LEDGER_READ, Scope.RECORDS_READ),
-        answers(RecoveryDocument),
+        responds_with(RecoveryDocument),
         (identifier("owner", 16, "the patient's pseudonym"),),
         problems=(404,),
     ),

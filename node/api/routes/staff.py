@@ -11,9 +11,9 @@ from ledger.state import StateReader
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
 from node.api.server.limits import RECORDS_PAGE_MAX
-from node.api.server.paging import ask, known, page
+from node.api.server.paging import or_404, page, read_state
 from node.api.server.parameters import cursor, member, number
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 
 
 class StaffDocument(Record, frozen=True):
@@ -34,8 +34,8 @@ class StaffPage(Record, frozen=True):
 async def staff(call: Call) -> web.Response:
     """Those of its card, and those who were enrolled since."""
     wanted: str = call.arguments["member"]
-    found = await ask(call, lambda state: queries.organization(state, wanted))
-    known(found, "organization", "path.member")
+    found = await read_state(call, lambda state: queries.organization(state, wanted))
+    or_404(found, "organization", "path.member")
 
     def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, str, bool]]:
         ids = queries.staff_of(state, wanted, limit, after)
@@ -52,7 +52,7 @@ STAFF_ROUTE: Final = Route(
     "The people, devices and services of an organization",
     staff,
     scoped(Scope.LEDGER_READ),
-    answers(StaffPage),
+    responds_with(StaffPage),
     (
         member("the organization"),
         cursor("after", 16, "`next` of the page before"),

@@ -59,7 +59,7 @@ from node.api.routes.supply_documents import (
 )
 from node.api.routes.verdict import STEPS, Examiner, not_compared, year_of
 from node.api.server.calls import Call
-from node.api.server.paging import ask, known, page
+from node.api.server.paging import or_404, page, read_state
 from node.api.server.problems import Problem
 from storage.protocols import StateSnapshot, Store
 
@@ -85,7 +85,7 @@ async def item(call: Call) -> web.Response:
         found = reading.where_is(state, name, now_ms)
         return None if found is None else _item(name, found, state)
 
-    return call.reply(known(await ask(call, read), "item", "path.epc"))
+    return call.reply(or_404(await read_state(call, read), "item", "path.epc"))
 
 
 async def verdict(call: Call) -> web.Response:
@@ -120,7 +120,7 @@ async def verdict(call: Call) -> web.Response:
             is_current,
         )
 
-    return call.reply(await ask(call, read))
+    return call.reply(await read_state(call, read))
 
 
 async def item_trace(call: Call) -> web.Response:
@@ -140,7 +140,7 @@ async def item_trace(call: Call) -> web.Response:
             )
         return None if found is None else TraceDocument(name, found, state.header.height)
 
-    return call.reply(known(await ask(call, read), "item", "path.epc"))
+    return call.reply(or_404(await read_state(call, read), "item", "path.epc"))
 
 
 async def holders(call: Call) -> web.Response:
@@ -166,7 +166,7 @@ async def holders(call: Call) -> web.Response:
             state.header.height,
         )
 
-    return call.reply(known(await ask(call, read), "lot", "path.class"))
+    return call.reply(or_404(await read_state(call, read), "lot", "path.class"))
 
 
 async def outcomes(call: Call) -> web.Response:
@@ -179,7 +179,7 @@ async def outcomes(call: Call) -> web.Response:
         found, cut = all_outcomes(decoded(state), name, OUTCOMES_LISTED_MAX)
         return OutcomesDocument(name, _outcomes(state, [(each, name) for each in found]), cut)
 
-    return call.reply(known(await ask(call, read), "lot", "path.class"))
+    return call.reply(or_404(await read_state(call, read), "lot", "path.class"))
 
 
 def _outcomes(state: StateReader, made: Iterable[tuple[str, str]]) -> tuple[OutcomeDocument, ...]:
@@ -224,14 +224,14 @@ async def product(call: Call) -> web.Response:
         )
         return ProductDocument(gtin, entry, shares)
 
-    return call.reply(known(await ask(call, read), "product", "path.gtin"))
+    return call.reply(or_404(await read_state(call, read), "product", "path.gtin"))
 
 
 async def party(call: Call) -> web.Response:
     """The organization that a Global Location Number belongs to."""
     gln: str = call.arguments["gln"]
-    found = await ask(call, lambda state: items.organization_at(state, gln))
-    return call.reply(PartyDocument(gln, known(found, "party", "path.gln")))
+    found = await read_state(call, lambda state: items.organization_at(state, gln))
+    return call.reply(PartyDocument(gln, or_404(found, "party", "path.gln")))
 
 
 async def shipments(call: Call) -> web.Response:
@@ -251,7 +251,7 @@ async def shipments(call: Call) -> web.Response:
         due_ms, number = shown[-1].shipment.due_ms, shown[-1].number
         return ShipmentPage(shown, f"{due_ms:016x}{number:016x}")
 
-    return call.reply(await ask(call, read))
+    return call.reply(await read_state(call, read))
 
 
 async def recalls(call: Call) -> web.Response:
@@ -273,7 +273,7 @@ async def recall(call: Call) -> web.Response:
         made = [(each.item_class, each.source or "") for _, each in found]
         return RecallProgressDocument(wanted, entry, _outcomes(state, made), told, cut)
 
-    return call.reply(known(await ask(call, read), "recall", "path.id"))
+    return call.reply(or_404(await read_state(call, read), "recall", "path.id"))
 
 
 async def dispensings(call: Call) -> web.Response:
@@ -306,7 +306,7 @@ async def dispensings_of(call: Call, member: str) -> DispensingsPage:
         following = found.next
         return DispensingsPage(member, told, None if following is None else _cursor(following))
 
-    return known(await ask(call, read), "recall", "path.id")
+    return or_404(await read_state(call, read), "recall", "path.id")
 
 
 def _items_of(
@@ -360,14 +360,14 @@ async def alerts(call: Call) -> web.Response:
         attempts, following = attempts_in(store, state, first, end, ATTEMPTS_MAX)
         return AlertsDocument(member, attempts, told, first, following, cut)
 
-    return call.reply(await ask(call, read))
+    return call.reply(await read_state(call, read))
 
 
 async def _organization(call: Call) -> str:
     """The organization that is asked about: by default the caller's. 404 if there is none."""
     member: str = call.arguments["organization"] or call.authenticated.member
-    entry = await ask(call, lambda state: organization(state, member))
-    return known(entry, "organization", "query.organization").id
+    entry = await read_state(call, lambda state: organization(state, member))
+    return or_404(entry, "organization", "query.organization").id
 
 
 def _open_alerts(

@@ -26,7 +26,7 @@ from node.api.routes.supply_documents import (
 )
 from node.api.server.limits import RECORDS_PAGE_MAX
 from node.api.server.parameters import Parameter, choice, cursor, identifier, named, number
-from node.api.server.routing import Route, answers
+from node.api.server.routing import Route, responds_with
 
 _READ: Final = scoped(Scope.LEDGER_COMMON)
 _LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50)
@@ -101,7 +101,7 @@ SUPPLY_ROUTES: Final = (
         "Whether the caller's organization may dispense a pack, why not, and what to do next",
         supply_reads.verdict,
         _READ,
-        answers(VerdictDocument),
+        responds_with(VerdictDocument),
         (
             named("code", _code, f"required; a pack or a lot: {_ANY_SPELLING}", "query"),
             named(
@@ -126,7 +126,7 @@ SUPPLY_ROUTES: Final = (
         "Where an item is, who has it, and whether it may move on or why not",
         supply_reads.item,
         _READ,
-        answers(ItemDocument),
+        responds_with(ItemDocument),
         (_ITEM,),
         problems=(404,),
     ),
@@ -137,7 +137,7 @@ SUPPLY_ROUTES: Final = (
         "The history of an item or a lot: handovers, packing, transformation, temperatures",
         supply_reads.item_trace,
         _READ,
-        answers(TraceDocument),
+        responds_with(TraceDocument),
         (_TRACED, number("after", 0, 2**53 - 1, "continue after the event with this number", 0)),
         problems=(404,),
     ),
@@ -148,7 +148,7 @@ SUPPLY_ROUTES: Final = (
         "Who holds what of a lot or a product, has it in transit, or has used it up",
         supply_reads.holders,
         _READ,
-        answers(HoldersDocument),
+        responds_with(HoldersDocument),
         (_CLASS, _after_name(_STOCK), _LIMIT),
         problems=(404,),
     ),
@@ -159,7 +159,7 @@ SUPPLY_ROUTES: Final = (
         "What was made from a lot or a product, in however many steps",
         supply_reads.outcomes,
         _READ,
-        answers(OutcomesDocument),
+        responds_with(OutcomesDocument),
         (_CLASS,),
         problems=(404,),
     ),
@@ -170,7 +170,7 @@ SUPPLY_ROUTES: Final = (
         "A product: its manufacturer, limits and recalls, who has the key for hidden serials",
         supply_reads.product,
         _READ,
-        answers(ProductDocument),
+        responds_with(ProductDocument),
         (named("gtin", lambda text: _matching(_GTIN, text), "a GTIN of 14 digits", "path"),),
         problems=(404,),
     ),
@@ -181,7 +181,7 @@ SUPPLY_ROUTES: Final = (
         "The organization that a Global Location Number belongs to",
         supply_reads.party,
         _READ,
-        answers(PartyDocument),
+        responds_with(PartyDocument),
         (named("gln", lambda text: _matching(_GLN, text), "a GLN of 13 digits", "path"),),
         problems=(404,),
     ),
@@ -192,7 +192,7 @@ SUPPLY_ROUTES: Final = (
         "Shipments that are not received yet, earliest due date first",
         supply_reads.shipments,
         _READ,
-        answers(ShipmentPage),
+        responds_with(ShipmentPage),
         (
             choice(
                 "state", ("open", "overdue"), "open", "all open shipments, or only overdue ones"
@@ -208,7 +208,7 @@ SUPPLY_ROUTES: Final = (
         "Recalls, by id, including closed ones",
         supply_reads.recalls,
         _READ,
-        answers(RecallPage),
+        responds_with(RecallPage),
         (_BY_ID, _LIMIT),
     ),
     Route(
@@ -218,7 +218,7 @@ SUPPLY_ROUTES: Final = (
         "A recall, who holds how much of it, and who has reported what",
         supply_reads.recall,
         _READ,
-        answers(RecallProgressDocument),
+        responds_with(RecallProgressDocument),
         (RECALL_ID,),
         problems=(404,),
     ),
@@ -229,7 +229,7 @@ SUPPLY_ROUTES: Final = (
         "The events by which an organization gave recalled goods to patients",
         supply_reads.dispensings,
         _READ,
-        answers(DispensingsPage),
+        responds_with(DispensingsPage),
         (
             RECALL_ID,
             named(
@@ -250,7 +250,7 @@ SUPPLY_ROUTES: Final = (
         "Verification requests to manufacturers, and their answers",
         supply_reads.verifications,
         _READ,
-        answers(VerificationPage),
+        responds_with(VerificationPage),
         (_BY_ID, _LIMIT),
     ),
     Route(
@@ -260,7 +260,7 @@ SUPPLY_ROUTES: Final = (
         "Rejected attempts, and what an organization should attend to now",
         supply_reads.alerts,
         _READ,
-        answers(AlertsDocument),
+        responds_with(AlertsDocument),
         (
             number("from", 0, 2**63 - 1, "the first height to search for attempts", 0),
             named(

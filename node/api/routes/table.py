@@ -34,7 +34,7 @@ from node.api.routes.documents import (
     StateEntry,
     StoredAttachment,
     TimeDocument,
-    TokenAnswer,
+    TokenResponse,
     TransactionState,
 )
 from node.api.routes.duty_routes import DUTY_ROUTES
@@ -53,7 +53,7 @@ from node.api.server.limits import (
     RECORDS_PAGE_MAX,
 )
 from node.api.server.parameters import block, choice, cursor, identifier, named, number, state_key
-from node.api.server.routing import Answer, Media, Route, answers
+from node.api.server.routing import Media, ResponseSpec, Route, responds_with
 
 _READ: Final = scoped(Scope.LEDGER_READ)
 _COMMON: Final = scoped(Scope.LEDGER_COMMON)
@@ -119,9 +119,9 @@ _TOKEN_FORM: Final[dict[str, Any]] = {
 }
 
 
-def _raw_or(shape: Any, description: str) -> tuple[Answer, ...]:
+def _raw_or(shape: Any, description: str) -> tuple[ResponseSpec, ...]:
     """A JSON document, or in MessagePack the canonical bytes alone."""
-    return (Answer(200, description, (Media(JSON, shape), Media(MSGPACK, _BYTES))),)
+    return (ResponseSpec(200, description, (Media(JSON, shape), Media(MSGPACK, _BYTES))),)
 
 
 ROUTES: Final = (
@@ -134,7 +134,7 @@ ROUTES: Final = (
         transactions.submit,
         _SUBMIT,
         (
-            *answers(Accepted, "held by this node", 202),
+            *responds_with(Accepted, "held by this node", 202),
             *_raw_or(CommittedTransaction, "on the chain, with its receipt"),
         ),
         (
@@ -162,7 +162,7 @@ ROUTES: Final = (
         "Submit a stream of transactions, each framed by its length in 4 bytes, big-endian",
         batch.submit_batch,
         _SUBMIT,
-        (Answer(200, "one line each, in order", (Media(NDJSON, {"type": "string"}),)),),
+        (ResponseSpec(200, "one line each, in order", (Media(NDJSON, {"type": "string"}),)),),
         body=(Media(MSGPACK, _BYTES),),
         problems=(503,),
     ),
@@ -173,7 +173,7 @@ ROUTES: Final = (
         "Where a transaction stands",
         transactions.transaction,
         _OUTCOME,
-        answers(TransactionState),
+        responds_with(TransactionState),
         (identifier("id", 32, "the transaction's id"),),
     ),
     Route(
@@ -194,7 +194,7 @@ ROUTES: Final = (
         "Blocks by height: header, view, signers, and the numbers of transactions and rejections",
         chain_reads.blocks,
         _COMMON,
-        answers(BlockPage),
+        responds_with(BlockPage),
         (
             choice("order", ("oldest", "newest"), "oldest", "which blocks come first"),
             number("from", 0, 2**63 - 1, "the first height; by default that of genesis or the tip"),
@@ -208,7 +208,7 @@ ROUTES: Final = (
         "One block with its certificate and results",
         chain_reads.block,
         _READ,
-        answers(BlockDocument),
+        responds_with(BlockDocument),
         (block("block"),),
         problems=(404,),
     ),
@@ -219,7 +219,7 @@ ROUTES: Final = (
         "The genesis file, from which receipts and exports are verified",
         chain_reads.genesis,
         _COMMON,
-        answers(Genesis),
+        responds_with(Genesis),
     ),
     Route(
         "GET",
@@ -228,7 +228,7 @@ ROUTES: Final = (
         "The value of a key, on request with proof",
         chain_reads.state_entry,
         _COMMON,
-        answers(StateEntry),
+        responds_with(StateEntry),
         (state_key("key"), number("proof", 0, 1, "1 for a proof of presence or absence", 0)),
         problems=(404,),
     ),
@@ -240,8 +240,8 @@ ROUTES: Final = (
         attachments.put,
         _SUBMIT,
         (
-            *answers(StoredAttachment, "held already"),
-            *answers(StoredAttachment, "held now", 201),
+            *responds_with(StoredAttachment, "held already"),
+            *responds_with(StoredAttachment, "held now", 201),
         ),
         (identifier("hash", 32, "SHA-256 of the bytes"),),
         (Media(attachments.OCTETS, _BYTES),),
@@ -254,7 +254,7 @@ ROUTES: Final = (
         "An attachment's bytes",
         attachments.get,
         _OWN,
-        (Answer(200, "the bytes", (Media(attachments.OCTETS, _BYTES),)),),
+        (ResponseSpec(200, "the bytes", (Media(attachments.OCTETS, _BYTES),)),),
         (identifier("hash", 32, "SHA-256 of the bytes"),),
         problems=(404,),
     ),
@@ -271,7 +271,7 @@ ROUTES: Final = (
         "The names, roles and owner ids of the organizations",
         ledger_reads.organizations,
         _ANY_TOKEN,
-        answers(OrganizationPage),
+        responds_with(OrganizationPage),
     ),
     Route(
         "GET",
@@ -280,7 +280,7 @@ ROUTES: Final = (
         "The organizations of the consortium, which of them are suspended, and which vote",
         ledger_reads.members,
         _ANY_TOKEN,
-        answers(MemberPage),
+        responds_with(MemberPage),
     ),
     Route(
         "GET",
@@ -289,7 +289,7 @@ ROUTES: Final = (
         "What the members were asked to decide, decided and expired proposals too",
         ledger_reads.proposals,
         _COMMON,
-        answers(ProposalPage),
+        responds_with(ProposalPage),
         (
             cursor("after", 16, "the last proposal's id of the page before"),
             number("limit", 1, RECORDS_PAGE_MAX, "entries on a page", 50),
@@ -302,7 +302,7 @@ ROUTES: Final = (
         "A proposal with its votes, and how many it needs",
         ledger_reads.proposal,
         _COMMON,
-        answers(CountedProposal),
+        responds_with(CountedProposal),
         (identifier("id", 16, "the proposal's id"),),
         problems=(404,),
     ),
@@ -313,7 +313,7 @@ ROUTES: Final = (
         "A principal and its public keys",
         ledger_reads.principal,
         _ANY_TOKEN,
-        answers(PrincipalDocument),
+        responds_with(PrincipalDocument),
         (identifier("id", 16, "the principal's id"),),
         problems=(404,),
     ),
@@ -324,7 +324,7 @@ ROUTES: Final = (
         "Transactions, blocks and alerts as they come; Last-Event-ID resumes without loss",
         events.events,
         _OWN,
-        (Answer(200, "an endless stream", (Media(EVENT_STREAM, EVENT_SCHEMA),)),),
+        (ResponseSpec(200, "an endless stream", (Media(EVENT_STREAM, EVENT_SCHEMA),)),),
         (number("after", 0, 2**63 - 1, "begin after this height instead of the tip"),),
         problems=(409,),
     ),
@@ -335,7 +335,7 @@ ROUTES: Final = (
         "Where this node stands",
         operations.status,
         _STATUS,
-        answers(_STATUS_SCHEMA),
+        responds_with(_STATUS_SCHEMA),
     ),
     Route(
         "GET",
@@ -344,7 +344,7 @@ ROUTES: Final = (
         "The time of the chain, from which a transaction's validity counts",
         operations.time,
         _ANY_TOKEN,
-        answers(TimeDocument),
+        responds_with(TimeDocument),
     ),
     Route(
         "GET",
@@ -353,7 +353,7 @@ ROUTES: Final = (
         "This node's signed word that it is ready to vote",
         operations.readiness,
         _STATUS,
-        answers(ReadinessDocument),
+        responds_with(ReadinessDocument),
         problems=(503,),
     ),
     Route(
@@ -363,7 +363,7 @@ ROUTES: Final = (
         "Members that signed two different votes where one is allowed, with both votes",
         operations.evidence,
         _OPERATE,
-        answers(EvidencePage),
+        responds_with(EvidencePage),
     ),
     Route(
         "GET",
@@ -372,7 +372,7 @@ ROUTES: Final = (
         "What this node is voting on",
         operations.consensus,
         _OPERATE,
-        answers(_CONSENSUS_SCHEMA),
+        responds_with(_CONSENSUS_SCHEMA),
     ),
     Route(
         "GET",
@@ -381,7 +381,7 @@ ROUTES: Final = (
         "This node's links",
         operations.peers,
         _OPERATE,
-        answers(_OBJECT),
+        responds_with(_OBJECT),
     ),
     Route(
         "GET",
@@ -390,7 +390,7 @@ ROUTES: Final = (
         "Which votes are missing, and why",
         operations.why_stalled,
         _OPERATE,
-        answers(_CONSENSUS_SCHEMA),
+        responds_with(_CONSENSUS_SCHEMA),
     ),
     Route(
         "POST",
@@ -399,7 +399,7 @@ ROUTES: Final = (
         "Make the gateway's index anew from the chain",
         operations.reindex,
         _OPERATE,
-        answers(_OBJECT),
+        responds_with(_OBJECT),
         problems=(404, 503),
     ),
     Route(
@@ -409,7 +409,7 @@ ROUTES: Final = (
         "Prometheus metrics",
         operations.metrics,
         _OPERATE,
-        (Answer(200, "Prometheus text", (Media("text/plain", {"type": "string"}),)),),
+        (ResponseSpec(200, "Prometheus text", (Media("text/plain", {"type": "string"}),)),),
     ),
     Route(
         "GET",
@@ -418,7 +418,7 @@ ROUTES: Final = (
         "The process answers",
         operations.healthy,
         PUBLIC,
-        answers(_OBJECT),
+        responds_with(_OBJECT),
     ),
     Route(
         "GET",
@@ -427,7 +427,7 @@ ROUTES: Final = (
         "The node can do its work; where not, why",
         operations.ready,
         PUBLIC,
-        answers(_OBJECT),
+        responds_with(_OBJECT),
         problems=(503,),
     ),
     Route(
@@ -437,7 +437,7 @@ ROUTES: Final = (
         "This description",
         operations.openapi,
         PUBLIC,
-        (Answer(200, "OpenAPI 3.1", (Media(JSON, _OBJECT),)),),
+        (ResponseSpec(200, "OpenAPI 3.1", (Media(JSON, _OBJECT),)),),
     ),
     Route(
         "GET",
@@ -446,7 +446,7 @@ ROUTES: Final = (
         "This description as a page",
         operations.docs,
         PUBLIC,
-        (Answer(200, "a page", (Media("text/html", {"type": "string"}),)),),
+        (ResponseSpec(200, "a page", (Media("text/html", {"type": "string"}),)),),
     ),
     Route(
         "GET",
@@ -455,7 +455,7 @@ ROUTES: Final = (
         "How to get a token",
         operations.smart_configuration,
         PUBLIC,
-        (Answer(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
+        (ResponseSpec(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
     ),
     Route(
         "POST",
@@ -464,7 +464,7 @@ ROUTES: Final = (
         "A JWT assertion for a short-lived token",
         authentication.sign_in,
         PUBLIC,
-        (Answer(200, "a token", (Media(JSON, TokenAnswer),)),),
+        (ResponseSpec(200, "a token", (Media(JSON, TokenResponse),)),),
         body=(Media(FORM, _TOKEN_FORM),),
         problems=(401, 503),
     ),
@@ -475,7 +475,7 @@ ROUTES: Final = (
         "The same, under the name that this node has without a public URL",
         authentication.sign_in,
         PUBLIC,
-        (Answer(200, "a token", (Media(JSON, TokenAnswer),)),),
+        (ResponseSpec(200, "a token", (Media(JSON, TokenResponse),)),),
         parameters=(
             identifier("chain", CHAIN_BYTES, "the beginning of the hash of genesis"),
             named("member", str, "whose node it is", "path"),
@@ -490,7 +490,7 @@ ROUTES: Final = (
         "Cut links with members, to rehearse a partition",
         operations.cut_links,
         _OPERATE,
-        answers(CutLinks),
+        responds_with(CutLinks),
         body=(Media(JSON, CutLinks),),
         problems=(422,),
         development=True,
@@ -502,7 +502,7 @@ ROUTES: Final = (
         "Undo every cut",
         operations.heal_links,
         _OPERATE,
-        answers(CutLinks),
+        responds_with(CutLinks),
         development=True,
     ),
 )

@@ -25,7 +25,7 @@ from node.api.routes.documents import (
 from node.api.server import problems
 from node.api.server.bodies import read_submission
 from node.api.server.calls import MSGPACK, Call
-from node.api.server.paging import ask
+from node.api.server.paging import read_state
 from node.api.server.problems import Problem, not_found
 
 MS_PER_S: Final = 1_000
@@ -81,7 +81,7 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExemptionDocument, ...]:
                 found |= dict.fromkeys(exemptions_of(state, action.consent, entry))
         return tuple(found)
 
-    return await ask(call, read)
+    return await read_state(call, read)
 
 
 async def _explained(call: Call, refusal: Rejected) -> Problem:
@@ -89,7 +89,7 @@ async def _explained(call: Call, refusal: Rejected) -> Problem:
     problem = problems.of(refusal)
     if refusal.code == "emergency.review_overdue":
         owner = organization_owner(call.authenticated.member)
-        overdue = await ask(
+        overdue = await read_state(
             call,
             lambda state: overdue_review(
                 ScannedState(state), owner, call.api.next_block_ms(state.header)

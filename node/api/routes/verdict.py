@@ -14,7 +14,7 @@ from chain.types import MemberId, Milliseconds
 from client.epcis.barcode import joined
 from client.epcis.facts import day_after_ms, hidden_name
 from client.scanned import Scanned, scan
-from client.supply_text import HOLDS, ago_words, expiry_words
+from client.supply_text import HOLDS, format_expiry, format_time_ago
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import holds_of_class
@@ -279,14 +279,14 @@ class Examiner:
             return Finding(status, f"it was {status}", found.stands.custodian)
         last = in_force[0]
         who = "your own site" if last.organization == self.organization else last.organization
-        says = f"it was {status} {ago_words(last.recorded_ms, self.now_ms)} by {who}"
+        says = f"it was {status} {format_time_ago(last.recorded_ms, self.now_ms)} by {who}"
         return Finding(status, says, last.organization, last.recorded_ms)
 
 
 def _expiry_findings(label: Scanned, expires_ms: int | None) -> Iterator[Finding]:
     if label.expires_ms not in {None, expires_ms}:
         says = "the expiry date on its label is wrong; according to the ledger: "
-        yield Finding("expiry_differs", says + expiry_words(expires_ms))
+        yield Finding("expiry_differs", says + format_expiry(expires_ms))
 
 
 def _held(hold: Hold, reasons: Sequence[Reason]) -> Finding:

@@ -10,10 +10,10 @@ from chain.types import ChainId, Hash, MemberId, Milliseconds
 from ledger import queries
 from node.api.auth.access import PUBLIC
 from node.api.server.calls import Call
-from node.api.server.paging import ask
+from node.api.server.paging import read_state
 from node.api.server.parameters import named
 from node.api.server.problems import Problem, not_found
-from node.api.server.routing import Answer, Media, Route, answers
+from node.api.server.routing import Media, ResponseSpec, Route, responds_with
 from web.files import content_security_policy, files
 
 
@@ -33,7 +33,7 @@ class NetworkDocument(Record, frozen=True):
 async def network(call: Call) -> web.Response:
     """What a client must know before it can sign in."""
     api, backend = call.api, call.backend
-    member = await ask(call, lambda state: queries.organization(state, backend.me))
+    member = await read_state(call, lambda state: queries.organization(state, backend.me))
     return call.reply(
         NetworkDocument(
             backend.genesis.chain_id,
@@ -89,7 +89,7 @@ WEB_ROUTES: Final = (
         "Which network this is, and whose node",
         network,
         PUBLIC,
-        answers(NetworkDocument),
+        responds_with(NetworkDocument),
     ),
     Route(
         "GET",
@@ -98,7 +98,7 @@ WEB_ROUTES: Final = (
         "The pages for patients and staff",
         to_pages,
         PUBLIC,
-        (Answer(308, "they are at /app/"),),
+        (ResponseSpec(308, "they are at /app/"),),
     ),
     Route(
         "GET",
@@ -107,7 +107,7 @@ WEB_ROUTES: Final = (
         "A file of the pages; files.json lists all of them with their SHA-256",
         file,
         PUBLIC,
-        (Answer(200, "the file", (Media("*/*", {}),)), Answer(304, "not changed")),
+        (ResponseSpec(200, "the file", (Media("*/*", {}),)), ResponseSpec(304, "not changed")),
         (replace(named("file", str, "the file's path", "path"), has_slashes=True),),
         # An identity provider sends the browser back with parameters for the page.
         any_query=True,

@@ -10,7 +10,7 @@ from aiohttp import web
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.routes.table import ROUTES
 from node.api.server import openapi, reference_page
-from node.api.server.calls import Api
+from node.api.server.calls import ApiState
 from node.api.server.cors import add_cors_headers, answer_preflight
 from node.api.server.dispatch import API, add_security_headers, counted, delay_anonymous, endpoint
 from node.api.server.listener import Runner, TlsFiles, serve
@@ -36,14 +36,14 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
 
     Fault injection exists only where `development`. `extension` is what a gateway adds. Callers
     reach the node at `public_url`, where there is one; `trusted_proxies`, addresses or networks,
-    are believed whom they forward. Pages of `cors_origins` may use FHIR. Raises `UndeclaredRoute`
+    are believed whom they forward. Pages of `cors_origins` may use FHIR. Raises `InvalidRouteError`
     where a route does not say who may call it.
     """
     served = [route for route in routes if development or not route.development]
     if extension is not None:
         served += extension.routes
     check_table(served)
-    api = Api(
+    api = ApiState(
         backend,
         development,
         clock,
@@ -59,9 +59,9 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     describe = partial(openapi.describe, served, backend.version)
     api.openapi = cache(lambda: msgspec.json.encode(describe()))
     api.docs = cache(lambda: reference_page.reference(describe()))
-    refusals = extension.refusals if extension is not None else {}
+    error_handlers = extension.error_handlers if extension is not None else {}
     app = web.Application(
-        middlewares=[delay_anonymous, answer_preflight, answer_problems(refusals)]
+        middlewares=[delay_anonymous, answer_preflight, answer_problems(error_handlers)]
     )
     app[API] = api
     if extension is not None:

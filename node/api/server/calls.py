@@ -19,7 +19,7 @@ from client.wire import CONTENT_TYPE, TOKEN_PATH
 from limits.budget import FairBudget
 from limits.usage import Filler, Usage
 from node.api.auth.access import Caller, Party, Scope
-from node.api.auth.assertions import OnceOnly
+from node.api.auth.assertions import ReplayGuard
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.auth.tokens import Tokens
 from node.api.routes.cosignings import Cosignings
@@ -72,7 +72,7 @@ class Slots:
 
 
 @dataclass(slots=True)
-class Api:
+class ApiState:
     """What the routes of a node share. `clock` is the wall clock, in seconds since 1970."""
 
     backend: Backend
@@ -80,7 +80,7 @@ class Api:
     clock: Callable[[], float]
     metrics: ApiMetrics
     tokens: Tokens = field(default_factory=Tokens)
-    assertions: OnceOnly = field(default_factory=OnceOnly)
+    assertions: ReplayGuard = field(default_factory=ReplayGuard)
     cosignings: Cosignings = field(default_factory=Cosignings)
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
@@ -99,7 +99,7 @@ class Api:
     """Makes the indexes of the node's gateway anew, where it has one."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """The key for the hidden serial numbers of a GTIN, if the node's gateway has it. Blocks."""
-    refuse_writes: Callable[[], None] = lambda: None
+    check_writable: Callable[[], None] = lambda: None
     """Raises `Busy` while there is no room for what clients upload."""
     registered: RegisteredKeys | None = None
     """The staff's keys that the operator has registered, in addition to those on the ledger."""
@@ -155,11 +155,11 @@ class Api:
 class Call:
     """A request whose caller is authorised and whose arguments are parsed."""
 
-    api: Api
+    api: ApiState
     request: web.Request
     caller: Caller | None
     arguments: Mapping[str, Any]
-    still_allowed: Callable[[], Awaitable[None]]
+    recheck_access: Callable[[], Awaitable[None]]
     """Raises `Problem` if the caller's token or permission has ended meanwhile."""
 
     @property

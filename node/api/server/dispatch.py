@@ -12,13 +12,13 @@ from node.api.auth.access import Caller, Party
 from node.api.server import parameters
 from node.api.server.addresses import party
 from node.api.server.body_memory import HELD
-from node.api.server.calls import Api, Call
+from node.api.server.calls import ApiState, Call
 from node.api.server.connection_limits import LimitedConnection, Slot
 from node.api.server.limits import ADDRESS_REQUESTS_MAX, CALLER_REQUESTS_MAX, URL_BYTES_MAX
 from node.api.server.problems import Problem
 from node.api.server.routing import Route
 
-API: Final = web.AppKey("api", Api)
+API: Final = web.AppKey("api", ApiState)
 BODILESS: Final = ("GET", "DELETE", "OPTIONS")
 SECURITY_HEADERS: Final = {
     "Cache-Control": "no-store",
@@ -55,14 +55,14 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
             if route.method in BODILESS and not route.body:
                 _refuse_body(request)
 
-            async def still_allowed() -> None:
+            async def recheck_access() -> None:
                 if caller is None:
                     return
                 now = await authentication.renewed(api, caller.token_digest)
                 if not access.admits(now.scopes, request.match_info.get("type")):
                     raise Problem(403, "auth.scope", "the token is no longer valid for this")
 
-            return await route.respond(Call(api, request, caller, arguments, still_allowed))
+            return await route.respond(Call(api, request, caller, arguments, recheck_access))
 
     return respond
 

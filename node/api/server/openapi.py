@@ -12,7 +12,7 @@ from node.api.auth.fhir_scopes import FHIR_SCOPES
 from node.api.routes.documents import GoodsAlertDocument, PatientAlertDocument
 from node.api.server.parameters import Parameter
 from node.api.server.problems import CONTENT_TYPE, SCHEMA
-from node.api.server.routing import Answer, Media, Route
+from node.api.server.routing import Media, ResponseSpec, Route
 
 FHIR_JSON: Final = "application/fhir+json"
 OPERATION_OUTCOME: Final[dict[str, Any]] = {
@@ -85,7 +85,7 @@ def _operation(route: Route) -> dict[str, Any]:
         "operationId": route.name,
         "summary": route.summary,
         "security": [{_SECURITY: [scope]} for scope in sorted(route.access.spellings())],
-        "responses": {str(each.status): _answer(each) for each in route.answers}
+        "responses": {str(each.status): _answer(each) for each in route.responses}
         | {
             str(status): _problem(status, fhir=route.interface == "fhir")
             for status in _problems_of(route)
@@ -107,10 +107,10 @@ def _problems_of(route: Route) -> list[int]:
         statuses |= {401, 403}
     if route.body:
         statuses |= {408, 413, 415}
-    return sorted(statuses - {each.status for each in route.answers})
+    return sorted(statuses - {each.status for each in route.responses})
 
 
-def _answer(answer: Answer) -> dict[str, Any]:
+def _answer(answer: ResponseSpec) -> dict[str, Any]:
     described: dict[str, Any] = {"description": answer.description}
     if answer.media:
         described["content"] = _content(answer.media)

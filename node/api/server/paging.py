@@ -17,7 +17,7 @@ PageQuery = Callable[[StateSnapshot, int, bytes], Sequence[tuple[Any, ...]]]
 id."""
 
 
-async def ask(call: Call, question: Callable[[StateSnapshot], T]) -> T:
+async def read_state(call: Call, question: Callable[[StateSnapshot], T]) -> T:
     """Runs a query against the state of one height, off the event loop."""
     store = call.backend.store
 
@@ -28,7 +28,7 @@ async def ask(call: Call, question: Callable[[StateSnapshot], T]) -> T:
     return await call.backend.in_thread(answer)
 
 
-def known(found: T | None, what: str, field: str) -> T:
+def or_404(found: T | None, what: str, field: str) -> T:
     """`found`; raises `Problem` (404, `not_found`) if it is None."""
     if found is None:
         raise not_found(what, field)
@@ -43,6 +43,6 @@ async def page(
     the last page."""
     limit: int = call.arguments["limit"]
     after: bytes = call.arguments["after"]
-    found = await ask(call, lambda state: query(state, limit + 1, after))
+    found = await read_state(call, lambda state: query(state, limit + 1, after))
     following = found[limit - 1][0].hex() if len(found) > limit else None
     return tuple(document(*each) for each in found[:limit]), following

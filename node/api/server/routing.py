@@ -25,7 +25,7 @@ class Media:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ResponseSpec:
     """A status that means success (or another plain answer), and its forms."""
 
     status: int
@@ -33,9 +33,11 @@ class Answer:
     media: Sequence[Media] = ()
 
 
-def answers(shape: Any, description: str = "as asked", status: int = 200) -> tuple[Answer, ...]:
+def responds_with(
+    shape: Any, description: str = "as asked", status: int = 200
+) -> tuple[ResponseSpec, ...]:
     """A document in both of its forms."""
-    return (Answer(status, description, (Media(JSON, shape), Media(MSGPACK, shape))),)
+    return (ResponseSpec(status, description, (Media(JSON, shape), Media(MSGPACK, shape))),)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +54,7 @@ class Route:
     summary: str
     respond: Respond
     access: Access | None = None
-    answers: Sequence[Answer] = ()
+    responses: Sequence[ResponseSpec] = ()
     parameters: Sequence[Parameter] = ()
     body: Sequence[Media] = ()
     problems: Sequence[int] = ()
@@ -82,17 +84,17 @@ class Extension:
     """
 
     routes: Sequence[Route]
-    refusals: Mapping[str, Callable[[Exception], web.StreamResponse]]
+    error_handlers: Mapping[str, Callable[[Exception], web.StreamResponse]]
     attach: Callable[[web.Application], None]
     reindex: Callable[[], Awaitable[Mapping[str, int]]]
 
 
-class UndeclaredRoute(Exception):  # noqa: N818 - what it is
+class InvalidRouteError(Exception):  # noqa: N818 - what it is
     """The table is wrong, and the node must not listen."""
 
 
 def check_table(routes: Sequence[Route]) -> None:
-    """Raises `UndeclaredRoute` unless every route says who may call it, and what it takes."""
+    """Raises `InvalidRouteError` unless every route says who may call it, and what it takes."""
     seen: set[tuple[str, str]] = set()
     names: set[str] = set()
     for route in routes:
@@ -100,16 +102,18 @@ def check_table(routes: Sequence[Route]) -> None:
         access = route.access
         guarded = access is not None and bool(access.scopes or access.fhir)
         if access is None or not (access.public or guarded):
-            raise UndeclaredRoute(f"{here} does not say who may call it")
+            raise InvalidRouteError(f"{here} does not say who may call it")
         if access.public and guarded:
-            raise UndeclaredRoute(f"{here} is public and asks for scopes")
-        if route.method not in METHODS or not route.answers or not route.summary:
-            raise UndeclaredRoute(f"{here} has no method, answer or summary that can be described")
+            raise InvalidRouteError(f"{here} is public and asks for scopes")
+        if route.method not in METHODS or not route.responses or not route.summary:
+            raise InvalidRouteError(
+                f"{here} has no method, answer or summary that can be described"
+            )
         if (route.method, route.path) in seen or route.name in names:
-            raise UndeclaredRoute(f"{here} is declared twice")
+            raise InvalidRouteError(f"{here} is declared twice")
         declared = {each.name for each in route.parameters if each.place == "path"}
         if declared != set(_placeholders(route.path)):
-            raise UndeclaredRoute(f"{here} does not declare its path's parameters")
+            raise InvalidRouteError(f"{here} does not declare its path's parameters")
         seen.add((route.method, route.path))
         names.add(route.name)
 

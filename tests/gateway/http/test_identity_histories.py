@@ -15,11 +15,11 @@ import pytest
 from cli.connection import Address, Endpoint, UnlockedWallet
 from cli.records import bundle_submission
 from cli.records.bundle_submission import BundleSubmitter, Destination
-from client.api import Api
+from client.api import Client
 from client.bundle import read_bundle
 from client.errors import ApiError
 from client.fhir_json import canonical, parse
-from client.transport import Answer, Call
+from client.transport import Request, Response
 from client.wallets.wallet import save_wallet
 from tests.client.harness import FAST
 from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
@@ -84,7 +84,7 @@ class HospitalTransport:
     def __init__(self, hospital: Hospital) -> None:
         self._hospital = hospital
 
-    async def call(self, call: Call) -> Answer:
+    async def call(self, call: Request) -> Response:
         url = self._hospital.runner.url + call.path
         reply = await self._hospital.ask(
             call.method,
@@ -96,7 +96,7 @@ class HospitalTransport:
         )
         if reply.status >= 400:
             raise ApiError(reply.document["code"], "refused", status=reply.status)
-        return Answer(reply.status, reply.body)
+        return Response(reply.status, reply.body)
 
 
 @dataclass
@@ -189,7 +189,9 @@ class History:
         unlocked = UnlockedWallet(wallet, file, PASSPHRASE)
         endpoint = Endpoint(Address(self.harness.a.runner.url, None, 5.0), unlocked, None)
         transport: Any = HospitalTransport(self.harness.a)
-        submitter = BundleSubmitter(endpoint, Api(transport), file, self.harness.hospitals.network)
+        submitter = BundleSubmitter(
+            endpoint, Client(transport), file, self.harness.hospitals.network
+        )
         claimed = None
         if self.records and self.rng.random() < 0.3:
             claimed = bytes.fromhex(self.rng.choice(list(self.records))[:32])

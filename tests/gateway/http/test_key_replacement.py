@@ -13,7 +13,7 @@ import pytest
 from cli.session import Session
 from client.builder import ProxyScope, TransactionBuilder
 from client.crypto.category import CategoryName, open_category_key
-from client.errors import NotForUs, Tampered
+from client.errors import NotARecipient, Tampered
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from ledger import queries
 from ledger.access import patient_queries
@@ -171,7 +171,7 @@ def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
         open_category_key(
             raw, CategoryName(*place), harness.hospitals.genesis.chain_id, wallet.keyring()
         )
-    except (NotForUs, Tampered):
+    except (NotARecipient, Tampered):
         return False
     return True
 

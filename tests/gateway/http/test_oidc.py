@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.wallets.wallet import card, new_wallet
-from gateway.oidc.provider import ANSWER_BYTES_MAX, CACHE_S, OidcSettings
+from gateway.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
 from gateway.oidc.sessions import SESSION_MS, TICKET_MS
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
@@ -247,7 +247,7 @@ async def test_a_provider_that_misbehaves_signs_nobody_in(
         {"/token": {"refresh_token": None}},
         {"/token": {"id_token": None}},
         {"/token": {"access_token": "line\r\nbreak"}},
-        {"/token": {"padding": "x" * ANSWER_BYTES_MAX}},
+        {"/token": {"padding": "x" * RESPONSE_BYTES_MAX}},
         {"/user": b'{"a":' + b"[" * 100_000},
         {"/user": {"sub": "somebody else"}},
     ]

@@ -13,7 +13,7 @@ from typing import Any
 from unittest.mock import patch
 
 from chain.transaction import SIGNED, Transaction, sign_transaction
-from client.api import Api, connect
+from client.api import Client, connect
 from client.errors import ApiError
 from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet, load_wallet
@@ -118,7 +118,7 @@ class Consortium:
     @asynccontextmanager
     async def api(
         self, node: str, member: str = B, deadline_s: float = ASK_S
-    ) -> AsyncIterator[Api]:
+    ) -> AsyncIterator[Client]:
         wallet = self.administrator(member)
         patience = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
         async with connect(
@@ -128,7 +128,7 @@ class Consortium:
 
     async def status(self, node: str) -> dict[str, Any]:
         async with self.api(node) as api:
-            return await api.get_document("/v1/status")
+            return await api.get_json("/v1/status")
 
     async def reached(self, height: int, *names: str) -> None:
         async def have_it() -> bool:

@@ -15,7 +15,7 @@ import pytest
 from chain.receipt import RECEIPT, verify_receipt
 from client.errors import ApiError
 from client.genesis_file import load_genesis
-from client.transport import Call
+from client.transport import Request
 from ledger.schema.consortium import ProposalVote
 from testnet.plan import free_ports
 from tests.network.consortium.harness import (
@@ -44,10 +44,10 @@ async def failing_routes(consortium: Consortium, node: str) -> list[str]:
     """Of the documents that a node serves, those for which it meets an unexpected error."""
     failing = []
     async with consortium.api(node, deadline_s=1) as api:
-        for path, methods in (await api.get_document("/openapi.json"))["paths"].items():
+        for path, methods in (await api.get_json("/openapi.json"))["paths"].items():
             if "get" in methods and "{" not in path and path not in {"/v1/events", "/readyz"}:
                 try:
-                    await api._transport.call(Call("GET", path))
+                    await api._transport.call(Request("GET", path))
                 except ApiError as error:
                     failing += [path] if error.status == 500 else []
     return failing
@@ -245,7 +245,7 @@ async def test_all_that_was_accepted_has_a_receipt_that_verifies_offline(
     genesis, on_chain = load_genesis(consortium.genesis), set()
     async with consortium.api(NEW) as api:
         for height in range(1, (await consortium.status(NEW))["height"] + 1):
-            for each in (await api.get_document(f"/v1/blocks/{height}"))["transactions"]:
+            for each in (await api.get_json(f"/v1/blocks/{height}"))["transactions"]:
                 raw = await api.receipt(bytes.fromhex(each["id"]))
                 verify_receipt(RECEIPT.decode(raw), genesis)
                 on_chain.add(each["id"])

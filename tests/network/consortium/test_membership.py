@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from client.api import Api, connect
+from client.api import Client, connect
 from client.builder import TransactionBuilder
 from client.transport import RetryPolicy
 from testnet.plan import free_ports
@@ -47,7 +47,7 @@ class Newcomer:
             self._process = None
 
     @asynccontextmanager
-    async def api(self) -> AsyncIterator[Api]:
+    async def api(self) -> AsyncIterator[Client]:
         wallet = self.network.wallet(NEW)
         identity = (wallet.principal, wallet.signing_key)
         async with connect(self.base, identity, RetryPolicy(deadline_s=ASK_S)) as api:
@@ -55,7 +55,7 @@ class Newcomer:
 
     async def status(self) -> dict[str, Any]:
         async with self.api() as api:
-            return await api.get_document("/v1/status")
+            return await api.get_json("/v1/status")
 
     async def stands_at(self, height: int, phase: str | None = None) -> bool:
         status = await self.status()
@@ -111,7 +111,7 @@ def propose(network: Testnet, *words: str) -> str:
 async def seals(network: Testnet, node: str, height: int) -> list[str]:
     """Who signed the block."""
     async with network.api(node) as api:
-        block = await api.get_document(f"/v1/blocks/{height}")
+        block = await api.get_json(f"/v1/blocks/{height}")
     return [seal["validator"] for seal in block["certificate"]["seals"]]
 
 

@@ -39,7 +39,7 @@ def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
 
 async def suspended_members(gateways: Gateways) -> list[str]:
     async with gateways.network.api(A) as api:
-        found: list[str] = (await api.get_document("/v1/members"))["suspended"]
+        found: list[str] = (await api.get_json("/v1/members"))["suspended"]
     return found
 
 
@@ -75,7 +75,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
     proposal = await decide(gateways, OrganizationSuspend(B), VOTERS)
     for node in (A, B):
         async with network.api(node) as api:
-            found = await api.get_document(f"/v1/proposals/{proposal.hex()}")
+            found = await api.get_json(f"/v1/proposals/{proposal.hex()}")
         assert (found["proposal"]["status"], len(found["votes"])) == ("enacted", 4)
         assert await gateways.refusal(node, log()) == "organization.suspended"
     assert await suspended_members(gateways) == [B]

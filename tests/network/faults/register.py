@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from chain.keys import EncryptionKey, Suite
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
 from client.wallets.wallet import card, new_wallet
@@ -76,10 +76,10 @@ class Register:
                 else:
                     self.history.reads.append(Read(node, begun_s, time.monotonic(), height, value))
 
-    async def look(self, api: Api) -> tuple[int, bytes]:
+    async def look(self, api: Client) -> tuple[int, bytes]:
         """The height, and the register there: the node's word, which is what is on trial."""
         key = principal_key(self.clinician).hex()
-        answer = await api.get_document(f"/v1/state/{key}")
+        answer = await api.get_json(f"/v1/state/{key}")
         entry = PRINCIPAL.decode(from_base64url(answer["value"], "value"))
         return answer["header"]["height"], entry.encryption_key.public
 
@@ -98,7 +98,7 @@ class Register:
         found = []
         async with self.network.api(node) as api:
             for height in range(1, tip + 1):
-                block = await api.get_document(f"/v1/blocks/{height}")
+                block = await api.get_json(f"/v1/blocks/{height}")
                 found += [
                     OnChain(
                         (height, index), bytes.fromhex(each["id"]), each["result"]["code"] == "ok"

@@ -43,7 +43,7 @@ async def test_a_primary_ahead_of_time_is_replaced_and_not_followed(askew: Testn
     assert now["primary"] != "hospital-a"
     async with askew.api("hospital-b") as api:
         for each in range(1, now["height"] + 1):
-            header = (await api.get_document(f"/v1/blocks/{each}"))["header"]
+            header = (await api.get_json(f"/v1/blocks/{each}"))["header"]
             assert header["proposer"] != "hospital-a"
             assert header["timestamp_ms"] <= time.time() * 1_000
 
@@ -116,7 +116,7 @@ async def test_an_expired_certificate_keeps_clients_away_and_the_vote_goes_on(
             """Nobody listens yet, or a certificate is shown that no client takes."""
             async with connect(base, None, RetryPolicy(deadline_s=2.0), tls=context) as api:
                 with pytest.raises(ApiError) as caught:
-                    await api.get_document("/healthz")
+                    await api.get_json("/healthz")
             return caught.value.code == "api.tls"
 
         await until(refused)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from client.errors import ApiError
-from client.transport import Call
+from client.transport import Request
 from tests.network.faults.disks import no_mounts, small_memory_disk
 from tests.network.faults.test_power_loss import keep_putting, running
 from tests.network.harness import NODES, Testnet, has_files, load, medlock, until
@@ -69,10 +69,12 @@ async def test_a_length_of_four_gigabytes_costs_nothing(network: Testnet) -> Non
 
     body = {"Content-Type": "application/msgpack"}
     async with network.api(CROWDED, CROWDED) as api:
-        call = Call("POST", "/v1/transactions/batch", {}, lies, body)
+        call = Request("POST", "/v1/transactions/batch", {}, lies, body)
         with pytest.raises(ApiError, match=r"batch\.frame_too_large"):
             await api._transport.call(call)
-        call = Call("POST", "/v1/transactions", {}, lies, body | {"Content-Length": str(1 << 32)})
+        call = Request(
+            "POST", "/v1/transactions", {}, lies, body | {"Content-Length": str(1 << 32)}
+        )
         with pytest.raises(ApiError) as refused:
             await api._transport.call(call)
     assert refused.value.status == 413

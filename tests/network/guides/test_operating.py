@@ -57,7 +57,7 @@ async def _status(directory: Directory) -> dict[str, Any] | None:
     config = directory.load_config({}, {}).config
     async with own_address(directory, config, 1).connect(directory.load_wallet(config)) as (api, _):
         try:
-            return await api.get_document("/v1/status")
+            return await api.get_json("/v1/status")
         except ApiError:
             return None
 

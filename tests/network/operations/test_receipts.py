@@ -104,7 +104,7 @@ async def test_one_transaction_at_three_nodes_commits_once_with_one_receipt(
             receipts.append(RECEIPT.decode(await api.receipt(work.id)))
             if node == "hospital-b":
                 for height in range(before + 1, after + 1):
-                    block = await api.get_document(f"/v1/blocks/{height}")
+                    block = await api.get_json(f"/v1/blocks/{height}")
                     committed += [each["id"] for each in block["transactions"]]
     assert committed.count(work.id.hex()) == 1
     seals = receipts[0].certificate

@@ -17,7 +17,7 @@ from typing import Final
 import aiohttp
 import pytest
 
-from client.transport import Answer, Call, RetryPolicy, Transport
+from client.transport import Request, Response, RetryPolicy, Transport
 from node.operator.directory import Directory
 from testnet.processes import wait_until
 from tests.network.harness import NODES, WAIT_S, Testnet, load, medlock, until
@@ -35,7 +35,7 @@ class Watched(Transport):
 
     attempts_max = 0
 
-    async def call(self, call: Call) -> Answer:
+    async def call(self, call: Request) -> Response:
         answer = await super().call(call)
         self.attempts_max = max(self.attempts_max, answer.attempts)
         return answer
@@ -65,7 +65,7 @@ async def view_changes(network: Testnet) -> list[bytes]:
     counted: list[bytes] = []
     for name in OTHERS:
         async with network.api(name) as api:
-            answer = await api._transport.call(Call("GET", "/metrics"))
+            answer = await api._transport.call(Request("GET", "/metrics"))
         counted += re.findall(
             rb"^medlock_consensus_decided_above_view_zero_total (\S+)$", answer.body, re.MULTILINE
         )
@@ -103,7 +103,7 @@ async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_cha
 
 async def answered(watched: Watched, acknowledged: list[bytes], count: int) -> bool:
     """Asks the node once more; true when others have committed `count` transactions."""
-    await watched.call(Call("GET", "/v1/status"))
+    await watched.call(Request("GET", "/v1/status"))
     return len(acknowledged) >= count
 
 

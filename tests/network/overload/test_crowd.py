@@ -13,8 +13,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from client.api import Api, connect
-from client.transport import Call
+from client.api import Client, connect
+from client.transport import Request
 from tests.network.harness import Testnet
 from tests.network.overload.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.reconfigured import reconfigured
@@ -56,11 +56,11 @@ async def health(network: Testnet, monitor: int) -> None:
 async def newcomer(network: Testnet) -> None:
     """Signs in, however long it takes."""
     async with network.api(AT) as api:
-        await api._transport.call(Call("GET", "/v1/status"))
+        await api._transport.call(Request("GET", "/v1/status"))
 
 
-async def call(api: Api) -> None:
-    answer = await api._transport.call(Call("GET", "/v1/status"))
+async def call(api: Client) -> None:
+    answer = await api._transport.call(Request("GET", "/v1/status"))
     assert answer.attempts == 1, "the connection was lost"
 
 

@@ -9,7 +9,7 @@ from statistics import median
 
 import pytest
 
-from client.api import Api
+from client.api import Client
 from tests.network.harness import Testnet, until
 from tests.network.overload.flooding_peer import WORDS
 
@@ -68,8 +68,8 @@ async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
         talker.stdin.flush()
         async with own.api("hospital-a") as api:
 
-            async def is_full(table: str = table, api: Api = api) -> bool:
-                tables = (await api.get_document("/v1/status"))["tables"]
+            async def is_full(table: str = table, api: Client = api) -> bool:
+                tables = (await api.get_json("/v1/status"))["tables"]
                 (row,) = [each for each in tables if each["name"] == table]
                 return bool(row["held"] >= 0.9 * row["limit"] / PEERS)
 
@@ -78,7 +78,7 @@ async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
     async with own.api("hospital-a") as api:
 
         async def is_banned() -> bool:
-            peers = (await api.get_document("/v1/peers"))["peers"]
+            peers = (await api.get_json("/v1/peers"))["peers"]
             return any(each["member"] == TALKER and each["banned_s"] for each in peers)
 
         await until(is_banned)

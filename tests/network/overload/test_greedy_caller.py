@@ -10,7 +10,7 @@ from statistics import median
 import aiohttp
 import pytest
 
-from client.api import Api
+from client.api import Client
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet, until
 from tests.network.overload.producers import FILLERS, PATIENTS, Callers, Table, asks_for_health
@@ -87,13 +87,13 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def answer_s(api: Api) -> float:
+async def answer_s(api: Client) -> float:
     began_s = time.monotonic()
-    await api.get_document("/v1/status")
+    await api.get_json("/v1/status")
     return time.monotonic() - began_s
 
 
-async def commit_s(network: Testnet, api: Api) -> float:
+async def commit_s(network: Testnet, api: Client) -> float:
     """How long a commit takes, typically."""
     took_s = []
     for _ in range(COMMITS):
@@ -110,7 +110,7 @@ async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(networ
         async with greedy_caller(network):
 
             async def is_full() -> bool:
-                rows = (await api.get_document("/v1/status"))["tables"]
+                rows = (await api.get_json("/v1/status"))["tables"]
                 return all(
                     each["held"] >= SHARES.get(each["name"], 0.0) * each["limit"] for each in rows
                 )
@@ -139,10 +139,10 @@ def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
         network.down()
 
 
-async def tables(api: Api) -> dict[str, Table]:
+async def tables(api: Client) -> dict[str, Table]:
     """Those that callers can fill."""
     found = {}
-    for each in (await api.get_document("/v1/status"))["tables"]:
+    for each in (await api.get_json("/v1/status"))["tables"]:
         if "callers" in each["filled_by"]:
             # Where members have shares, that of the node's own is for all of its callers.
             share = each["share"] // 2 if "members" in each["filled_by"] else each["share"]

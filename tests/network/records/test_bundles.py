@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from client.errors import NotForUs
+from client.errors import NotARecipient
 from client.reading import RecordReader
 from ledger.ids import organization_owner
 from testnet.creation import PATIENT_SYSTEMS
@@ -90,7 +90,7 @@ async def test_other_members_hold_it_and_cannot_open_it(
         async with uncompressed.api(stranger) as api:
             reader = RecordReader(api, uncompressed.wallet(stranger), uncompressed.network.chain_id)
             for record in put[name]["records"]:
-                with pytest.raises(NotForUs):
+                with pytest.raises(NotARecipient):
                     await reader.open(bytes.fromhex(record["id"]))
     first = put[OF_A_PATIENT[0]]["records"][0]["id"]
     said = uncompressed.member("record", "get", first, "--as", stranger, exit_code=5)

@@ -13,7 +13,7 @@ from chain.keys import Suite
 from client.builder import AccessClaim, Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, reference_of
-from client.errors import ApiError, NotForUs, Tampered
+from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
 from client.submission import organization_recipient
 from client.wallets.wallet import Wallet, card, new_wallet
@@ -84,7 +84,7 @@ class Case:
         access = builder.log_access(claim)
         height = await self.commit(B, builder)
         async with self.network.api(B) as api:
-            block = await api.get_document(f"/v1/blocks/{height}")
+            block = await api.get_json(f"/v1/blocks/{height}")
         return access_id(access, block["header"]["timestamp_ms"])
 
     async def entry(self, node: str, key: bytes, codec: Codec[T]) -> T | None:
@@ -126,7 +126,7 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
     await case.commit(B, builder)
     rotated = await case.stands(B, epoch_key(*_key(case.name(1))), EPOCH)
     # What is written from now on is under a key that B has no seal of, and opens with none it has.
-    with pytest.raises(NotForUs):
+    with pytest.raises(NotARecipient):
         await case.opened(B, rotated.seals, 1)
     await network.agreement()
     fresh = await case.opened(A, rotated.seals, 1)

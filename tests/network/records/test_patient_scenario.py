@@ -13,7 +13,7 @@ import pytest
 
 from client.builder import Provision
 from client.crypto.category import SEALS, CategoryName
-from client.transport import Call
+from client.transport import Request
 from ledger.ids import OWNER_BYTES, TIME_BYTES, emergency_summary, organization_owner
 from ledger.schema.care import (
     ATTESTATION,
@@ -373,7 +373,7 @@ async def test_nothing_of_it_is_readable_anywhere(story: Story) -> None:
         assert [word for word in words if word in reply.body] == [], reply.body
     for node in NODES:
         async with network.api(node) as api:
-            metrics = (await api._transport.call(Call("GET", "/metrics"))).body
+            metrics = (await api._transport.call(Request("GET", "/metrics"))).body
         assert b"medlock_" in metrics
         assert [word for word in words if word in metrics] == []
     network.down()

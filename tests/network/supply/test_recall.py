@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
 from client.supply_api import SupplyApi
@@ -89,7 +89,7 @@ class Shipments:
         built = self.goods.capture("hospital-b", event, os.urandom(16)).sign(now_ms() + 600_000)
         async with operating(self.goods.testnet, at) as transport:
             try:
-                submitted = await Api(transport).submit(built.raw, built.attachments)
+                submitted = await Client(transport).submit(built.raw, built.attachments)
             except ApiError as error:
                 return error.code
         assert submitted.result is not None
@@ -115,7 +115,7 @@ async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     await goods.commit(MAKER, builder.sign(now_ms() + 600_000))
     async with operating(goods.testnet, MAKER) as transport:
-        supply = SupplyApi(Api(transport))
+        supply = SupplyApi(Client(transport))
         recalled, found = await supply.recall(recall), await supply.lot(lot)
 
     pallet = shipments.cases_pallet * PACKS_CASE

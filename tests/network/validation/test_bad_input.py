@@ -14,11 +14,11 @@ import pytest
 from chain.keys import SigningKey, Suite
 from chain.transaction import SIGNED, AttachmentRef, SignedTransaction, Transaction
 from chain.transaction import sign_transaction as sign
-from client.api import Api
+from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.errors import ApiError
-from client.transport import Call, Transport
+from client.transport import Request, Transport
 from client.wallets.wallet import card, new_wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission, to_base64url
 from ledger.actions import ACTION
@@ -298,12 +298,12 @@ async def post(network: Testnet, body: bytes, content_type: str) -> ApiError:
             yield body[start : start + PIECE_BYTES]
 
     async with network.api(AT) as api:
-        call = Call("POST", "/v1/transactions", {}, pieces, {"Content-Type": content_type})
+        call = Request("POST", "/v1/transactions", {}, pieces, {"Content-Type": content_type})
         with pytest.raises(ApiError) as refused:
             await transport_of(api).call(call)
     return refused.value
 
 
-def transport_of(api: Api) -> Transport:
-    """Calls that `Api` has no name for."""
+def transport_of(api: Client) -> Transport:
+    """Calls that `Client` has no name for."""
     return api._transport

@@ -19,7 +19,7 @@ from chain.block import OK
 from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT
 from chain.transaction import BODY, SIGNED
-from client.api import Api
+from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryName, Recipient, new_category_key, seal_category_key
 from client.errors import ApiError
@@ -80,7 +80,7 @@ class Teller:
     """Tells stories on the nodes, each story at one of them: another may be a block behind, and
     refuse a step for want of the one before."""
 
-    def __init__(self, network: Testnet, apis: list[Api]) -> None:
+    def __init__(self, network: Testnet, apis: list[Client]) -> None:
         self.harness = EdgeCaseHarness()
         self.harness.genesis_hash = network.network.genesis_hash
         self._network = network
@@ -128,7 +128,7 @@ class Teller:
         step = case.change(next(rekey(self.harness, "")))._replace(sender=f"{member}-admin")
         return (await self._enact(next(self._apis), step))[0]
 
-    async def _until_example(self, api: Api, story: Story) -> Step:
+    async def _until_example(self, api: Client, story: Story) -> Step:
         step = next(story)
         while not step.is_example:
             code, at_ms = await self._enact(api, step)
@@ -177,7 +177,7 @@ class Teller:
         """Stories take the time from their harness: now, and after the block before."""
         self.harness.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * A_LITTLE_MS)
 
-    async def _enact(self, api: Api, step: Step) -> tuple[str, int]:
+    async def _enact(self, api: Client, step: Step) -> tuple[str, int]:
         """The result, and the time of the block."""
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
         raw = self.harness.signed(step._replace(actions=actions))

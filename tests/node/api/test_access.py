@@ -9,7 +9,7 @@ from client.wallets.wallet import Wallet
 from node.api.auth.access import Access, Scope
 from node.api.routes.table import ROUTES
 from node.api.server.app import make_app
-from node.api.server.routing import Route, UndeclaredRoute, check_table
+from node.api.server.routing import InvalidRouteError, Route, check_table
 from tests.node.api.conftest import Node
 from tests.node.api.solo import Clock, Consortium, Solo
 
@@ -247,24 +247,24 @@ def test_a_route_that_does_not_say_who_may_call_it_refuses_to_start(
     clock = Clock()
     solo = Solo(consortium, tmp_path, clock)
     forgotten = Route(
-        "GET", "/v1/new", "new", "Something new", ROUTES[0].respond, answers=ROUTES[0].answers
+        "GET", "/v1/new", "new", "Something new", ROUTES[0].respond, responses=ROUTES[0].responses
     )
     empty = Route(
-        "GET", "/v1/new", "new", "Something new", ROUTES[0].respond, Access(), ROUTES[0].answers
+        "GET", "/v1/new", "new", "Something new", ROUTES[0].respond, Access(), ROUTES[0].responses
     )
     for route in (forgotten, empty):
-        with pytest.raises(UndeclaredRoute, match="who may call it"):
+        with pytest.raises(InvalidRouteError, match="who may call it"):
             make_app(solo, development=False, clock=clock, routes=[*ROUTES, route])
     solo.close()
 
 
 def test_a_route_declared_twice_or_contradicting_itself_refuses_to_start() -> None:
     check_table(ROUTES)
-    with pytest.raises(UndeclaredRoute, match="twice"):
+    with pytest.raises(InvalidRouteError, match="twice"):
         check_table([*ROUTES, ROUTES[0]])
     both = Access(frozenset({Scope.LEDGER_READ}), public=True)
-    route = Route("GET", "/x", "x", "x", ROUTES[0].respond, both, ROUTES[0].answers)
-    with pytest.raises(UndeclaredRoute, match="public and asks"):
+    route = Route("GET", "/x", "x", "x", ROUTES[0].respond, both, ROUTES[0].responses)
+    with pytest.raises(InvalidRouteError, match="public and asks"):
         check_table([route])
 
 

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from chain.receipt import RECEIPT, verify_receipt
-from client.api import Api, connect
+from client.api import Client, connect
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import ApiError
@@ -17,7 +17,7 @@ from ledger.schema.identity import PRINCIPAL, principal_key
 from tests.node.api.conftest import Node
 
 
-async def use_every_call(node: Node, api: Api) -> None:
+async def use_every_call(node: Node, api: Client) -> None:
     patient = node.cast.patient
     built, (record,) = node.transactions.register(patient, b'{"resourceType":"Basic"}')
     submitted = await api.submit(built.raw, built.attachments)
@@ -39,13 +39,13 @@ async def use_every_call(node: Node, api: Api) -> None:
     assert found.header.height == 1
     nobody = await api.state(principal_key(bytes(16)), node.solo.genesis)
     assert nobody.value is None
-    assert (await api.get_document("/v1/status"))["height"] == 1
+    assert (await api.get_json("/v1/status"))["height"] == 1
     digest = await api.put_attachment(b"large")
     assert await api.attachment(digest) == b"large"
     assert b"".join([each async for each in api.attachment_pieces(digest)]) == b"large"
 
 
-async def use_every_call_about_a_patient(node: Node, api: Api, record: bytes) -> None:
+async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes) -> None:
     """One entry of each kind is returned as the chain has it."""
     patient, clinician = node.cast.patient.principal, node.cast.clinician.principal
     builder = node.transactions.builder(node.cast.clinician)
@@ -104,7 +104,7 @@ async def use_every_call_about_a_patient(node: Node, api: Api, record: bytes) ->
     assert await api.value(principal_key(bytes(16)), PRINCIPAL) is None
 
 
-async def submit(node: Node, api: Api, builder: TransactionBuilder) -> None:
+async def submit(node: Node, api: Client, builder: TransactionBuilder) -> None:
     built = node.transactions.finish(builder)
     submitted = await api.submit(built.raw, built.attachments)
     assert submitted.result is not None

@@ -12,7 +12,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from chain.keys import SigningKey
-from node.api.auth.assertions import Claims, OnceOnly
+from node.api.auth.assertions import Claims, ReplayGuard
 from node.api.auth.tokens import Tokens
 from node.api.server.app import make_app
 from node.api.server.dispatch import API
@@ -187,7 +187,7 @@ async def test_a_failed_sign_in_does_not_use_up_the_assertion_id(node: Node) -> 
 
 
 def test_one_member_cannot_fill_the_memory_of_used_assertions() -> None:
-    once = OnceOnly()
+    once = ReplayGuard()
     for number in range(JTI_MAX // 2):
         once.use(Claims(number.to_bytes(16, "big"), "first", 0.0), "greedy", 0.0)
     with pytest.raises(Busy):
