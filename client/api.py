@@ -428,7 +428,7 @@ class Client:
         somebody else's."""
         query = {} if claimed is None else {"patient": claimed.hex()}
         headers = {"Content-Type": "application/fhir+json"}
-        call = Request("POST", "/v1/gateway/patients/recognise", query, patient, headers)
+        call = Request("POST", "/v1/gateway/patients/recognize", query, patient, headers)
         found = part((await self._transport.call(call)).document(), "patient")
         return None if found is None else parsed(lambda: from_hex(found, 16, "patient"))
 

@@ -12,7 +12,7 @@ from typing import Final
 from client.api import Client
 from client.crypto.category import CategoryKey
 from client.epcis.events import Event
-from client.epcis.sameness import EventIdentity, event_identity
+from client.epcis.identity import EventIdentity, event_identity
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import event_key as named_under

@@ -10,22 +10,22 @@ import msgspec
 
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.epcis.service.supply import QUERIES_SHELF, SUBSCRIPTIONS_SHELF
-from gateway.records.staff_names import STAFF_SHELF
+from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
+from gateway.records.staff_names import STAFF_NAMESPACE
 from node.operator.errors import OperatorError
 
 BACKUP_BYTES_MAX: Final = 1 << 30
-SHELVES: Final = (STAFF_SHELF, QUERIES_SHELF, SUBSCRIPTIONS_SHELF)
+NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
 _MAGIC: Final = b"medlock gateway backup 1\n"
 
 
 def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
     """The backup, from one snapshot, and how many values it has of each shelf."""
-    maps = {shelf: EncryptedMap(database, shelf) for shelf in SHELVES}
+    maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
     with database.reading():
-        items = {shelf: each.items() for shelf, each in maps.items()}
+        items = {namespace: each.items() for namespace, each in maps.items()}
     sealed = database.keys.seal(msgspec.msgpack.encode(items), _MAGIC)
-    return _MAGIC + sealed, {shelf: len(each) for shelf, each in items.items()}
+    return _MAGIC + sealed, {namespace: len(each) for namespace, each in items.items()}
 
 
 def restore_from(database: Database, backup: bytes) -> dict[str, int]:
@@ -41,12 +41,12 @@ def restore_from(database: Database, backup: bytes) -> dict[str, int]:
             fix="restore that key first, or use another backup",
         ) from None
     items = msgspec.msgpack.decode(plain, type=dict[str, list[tuple[bytes, bytes]]])
-    maps = {shelf: EncryptedMap(database, shelf) for shelf in SHELVES}
-    added = dict.fromkeys(SHELVES, 0)
+    maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
+    added = dict.fromkeys(NAMESPACES, 0)
     with database.writing():
-        for shelf, stored in maps.items():
-            for name, content in items[shelf]:
+        for namespace, stored in maps.items():
+            for name, content in items[namespace]:
                 if stored.get(name) is None:
                     stored.put(name, content)
-                    added[shelf] += 1
+                    added[namespace] += 1
     return added

@@ -8,7 +8,7 @@ from typing import Final
 from ledger.access.decision import Decision
 
 
-class ReadRefused(Exception):  # noqa: N818 - the base of those below
+class ReadError(Exception):  # noqa: N818 - the base of those below
     """`code` is stable."""
 
     code: str
@@ -18,7 +18,7 @@ class ReadRefused(Exception):  # noqa: N818 - the base of those below
         self.code = code
 
 
-class Denied(ReadRefused):
+class Denied(ReadError):
     """The ledger's decision is to deny; `decision` explains why."""
 
     def __init__(self, decision: Decision) -> None:
@@ -26,39 +26,39 @@ class Denied(ReadRefused):
         self.decision = decision
 
 
-class Unknown(ReadRefused):
+class Unknown(ReadError):
     """There is no such record, version or patient."""
 
     def __init__(self, code: str = "record.unknown") -> None:
         super().__init__(code)
 
 
-class Erased(ReadRefused):
+class Erased(ReadError):
     """It is erased, or its erasure is pending."""
 
     def __init__(self) -> None:
         super().__init__("record.erased")
 
 
-class Retracted(ReadRefused):
+class Retracted(ReadError):
     """Entered in error: this version has no content."""
 
     def __init__(self) -> None:
         super().__init__("record.retracted")
 
 
-class TooLarge(ReadRefused):
+class TooLarge(ReadError):
     """Larger than what is opened in one piece: read less, or use a stream."""
 
     def __init__(self) -> None:
         super().__init__("read.too_large")
 
 
-class Unreadable(ReadRefused):
+class Unreadable(ReadError):
     """The sealed content does not match what the chain says about it; `code` says how."""
 
 
-class Unavailable(ReadRefused):
+class Unavailable(ReadError):
     """Not available now, perhaps later. `cause` is a sentence for people."""
 
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:

@@ -14,7 +14,7 @@ CALLER_THREADS_MAX: Final = 2
 T = TypeVar("T")
 
 
-class Turns:
+class FairExecutor:
     """A search can take seconds, so it never runs in the threads that writes and reads need.
 
     Each caller has at most `CALLER_THREADS_MAX` searches running or in line for a thread, so

@@ -23,31 +23,31 @@ from gateway.database.engines import open_database
 from gateway.database.retry import patiently, watch
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.failures import Failures
-from gateway.fair_executor import Turns
+from gateway.fair_executor import FairExecutor
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.inheritance import Inheritance
-from gateway.keys.key_release import KeyReleaser
+from gateway.keys.key_grants import KeyGranter
 from gateway.keys.keyring import Keyring
 from gateway.keys.recoveries import complete_recoveries
 from gateway.keys.resealing import KeyResealer
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.service_keys import ServiceKeys, UpdateWallet
-from gateway.keys.standby import stand_by
+from gateway.keys.standby import run_standby
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
 from gateway.oidc.provider import OidcSettings
 from gateway.oidc.sessions import StaffSessions
 from gateway.records.deferred import DeferredAccesses
 from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
-from gateway.records.index_status import EVENTS_FIRST_LIVE, FIRST_LIVE, Readiness
+from gateway.records.index_status import EVENTS_FIRST_LIVE, FIRST_LIVE, IndexStatus
 from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
 from gateway.records.reading import AuditedReader
-from gateway.records.record_index import Catalogue
-from gateway.records.record_index_follower import LAG_S, CatalogueUpdater
-from gateway.records.staff_names import STAFF_FILE, STAFF_SHELF, ReaderIntroducer, StaffNames
+from gateway.records.record_index import RecordIndex
+from gateway.records.record_index_follower import LAG_S, RecordIndexUpdater
+from gateway.records.staff_names import STAFF_FILE, STAFF_NAMESPACE, ReaderIntroducer, StaffNames
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
 from limits.usage import Usage
@@ -107,13 +107,17 @@ class Gateway:
         self.writer = RecordWriter(submitter, vault, self.keyring, self.key_rotator, wallets)
         self.deferred = DeferredAccesses(submitter, local_log, LocalLogBroken)
         self.time_zone = settings.time_zone
-        self.catalogue = Catalogue(submitter, vault, self.keyring, self.time_zone)
-        self.search_turns = Turns()
+        self.record_index = RecordIndex(submitter, vault, self.keyring, self.time_zone)
+        self.search_executor = FairExecutor()
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
-        self.repairs = PatientRepairs(submitter, vault, self.keyring, self.writer, self.catalogue)
-        self.eraser = Eraser(submitter.backend, submitter, [self.catalogue.forget], self.database)
-        self.eraser.also(self.key_rotator.expiry.forget)
-        signed_in = EncryptedMap(self.database, STAFF_SHELF)
+        self.repairs = PatientRepairs(
+            submitter, vault, self.keyring, self.writer, self.record_index
+        )
+        self.eraser = Eraser(
+            submitter.backend, submitter, [self.record_index.forget], self.database
+        )
+        self.eraser.add_forget_hook(self.key_rotator.expiry.forget)
+        signed_in = EncryptedMap(self.database, STAFF_NAMESPACE)
         self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
         self.staff_sessions: StaffSessions | None = None
         if settings.oidc is not None:
@@ -121,10 +125,10 @@ class Gateway:
             self.staff_sessions = StaffSessions(settings.oidc, submitter, self.staff_names, id_key)
         self.service_keys = ServiceKeys(submitter, update_service_wallet)
         self.inheritance = Inheritance(submitter)
-        self._releaser = KeyReleaser(submitter, self.keyring)
+        self._granter = KeyGranter(submitter, self.keyring)
         self.consumers: list[BlockConsumer] = [
             self.service_keys,
-            self._releaser,
+            self._granter,
             self.key_rotator,
             self.key_rotator.expiry,
             KeyResealer(submitter, self.keyring, self.key_rotator),
@@ -133,20 +137,20 @@ class Gateway:
             ReaderIntroducer(submitter, self.staff_names),
         ]
         """What follows the chain; more may be added before `run`."""
-        self.readiness = self._readiness(CatalogueUpdater.name, FIRST_LIVE)
-        self.catalogue_updater = CatalogueUpdater(
-            self.catalogue, submitter.backend, submitter.member, self.readiness.awaited
+        self.index_status = self._index_status(RecordIndexUpdater.name, FIRST_LIVE)
+        self.index_updater = RecordIndexUpdater(
+            self.record_index, submitter.backend, submitter.member, self.index_status.awaited_height
         )
         """Has a follower of its own, so that the other consumers do not wait for the index."""
         self.supply = Supply(
-            submitter, vault, self.keyring, self.writer, self.search_turns, settings.epcis
+            submitter, vault, self.keyring, self.writer, self.search_executor, settings.epcis
         )
         self.failures = Failures(self.database, submitter.backend)
         submitter.backend.registry.register(self.failures)
         url = settings.patient_webhook
         self._webhook = None if url is None else PatientWebhook(submitter, url)
         self._followers: list[Follower] = []
-        self.events_readiness = self._readiness(self.supply.indexer.name, EVENTS_FIRST_LIVE)
+        self.event_index_status = self._index_status(self.supply.indexer.name, EVENTS_FIRST_LIVE)
         submitter.backend.tables.add(self.usage)
 
     @staticmethod
@@ -184,14 +188,16 @@ class Gateway:
                     update_wallet, directory / "keys" / SERVICE_WALLET, passphrase, random
                 ),
             )
-            gateway.eraser.also(partial(_forget_in_wallet, directory / "keys", passphrase))
+            gateway.eraser.add_forget_hook(
+                partial(_forget_in_wallet, directory / "keys", passphrase)
+            )
             opened.pop_all()
         return gateway
 
     async def run(self) -> None:
         """Runs the background tasks until cancelled; if one fails, all end."""
         backend = self.submitter.backend
-        if not self.known_patients.recognises:
+        if not self.known_patients.identifies_patients:
             _LOG.warning(
                 "gateway.patient_systems is empty: each Patient that is created is a new person"
             )
@@ -199,8 +205,8 @@ class Gateway:
             Follower(backend, self.vault, self.consumers, self.failures),
             Follower(
                 backend,
-                self.catalogue,
-                [self.catalogue_updater, self.supply.indexer],
+                self.record_index,
+                [self.index_updater, self.supply.indexer],
                 self.failures,
                 LAG_S,
             ),
@@ -208,32 +214,32 @@ class Gateway:
         if self._webhook is not None:
             self._followers.append(Follower(backend, self.vault, [self._webhook], self.failures))
         async with asyncio.TaskGroup() as tasks:
-            released = partial(self._height, KeyReleaser.name)
-            tasks.create_task(stand_by(backend, self.database, self._releaser, released))
+            released = partial(self._height, KeyGranter.name)
+            tasks.create_task(run_standby(backend, self.database, self._granter, released))
             tasks.create_task(watch(backend, self.database))
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_recoveries(self.submitter))
             await patiently(backend, self._prepare)
-            tasks.create_task(self.readiness.start())
-            tasks.create_task(self.events_readiness.start())
+            tasks.create_task(self.index_status.start())
+            tasks.create_task(self.event_index_status.start())
             for follower in self._followers:
                 tasks.create_task(follower.run())
-            tasks.create_task(self.catalogue.visibility.run())
+            tasks.create_task(self.record_index.visibility.run())
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:
         """The first use of the database. The node runs already, and does not depend on it."""
-        self.vault.keep_keys(*self.submitter.wallet.category_keys)
-        self.catalogue.cursor(CatalogueUpdater.name)  # Empties an index of another edition.
+        self.vault.store_write_keys(*self.submitter.wallet.category_keys)
+        self.record_index.cursor(RecordIndexUpdater.name)  # Empties an index of another edition.
 
     async def indexed(self) -> None:
         """Waits until the records in all blocks up to the present tip can be found. Raises `Busy`
         if that takes long."""
-        await self.readiness.current()
+        await self.index_status.wait_until_current()
 
-    def _readiness(self, consumer: str, first_live: str) -> Readiness:
+    def _index_status(self, consumer: str, first_live: str) -> IndexStatus:
         indexed = partial(self._height, consumer)
-        return Readiness(self.submitter.backend, self.database, indexed, first_live)
+        return IndexStatus(self.submitter.backend, self.database, indexed, first_live)
 
     def _height(self, name: str) -> int:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
@@ -249,10 +255,10 @@ class Gateway:
 
     def document(self) -> dict[str, Any]:
         """For `status`: the progress of the consumers, and problems."""
-        problem, visibility = self.local_log.problem, self.catalogue.visibility
+        problem, visibility = self.local_log.problem, self.record_index.visibility
         return {
             # Clients of the API know this field by its name.
-            "attendants": {
+            "consumers": {
                 name: height
                 for follower in self._followers
                 for name, height in follower.heights().items()
@@ -269,7 +275,7 @@ class Gateway:
 
     def close(self) -> None:
         """Closes the files; call it after `run` has ended."""
-        self.search_turns.close()
+        self.search_executor.close()
         self.local_log.close()
         self.vault.close()
 
@@ -307,7 +313,7 @@ def _forget_in_wallet(
         raise Busy("wallet.not_writable", cause) from None
 
 
-class ErasingOnly:
+class ErasureService:
     """Stands in for the gateway on a node without one: deletes what the chain has erased, and
     cannot attest it."""
 
@@ -328,7 +334,7 @@ class ErasingOnly:
     def document(self) -> dict[str, Any]:
         """For `status`."""
         return {
-            "attendants": self._follower.heights(),
+            "consumers": self._follower.heights(),
             "database": self._database.document(),
             "failures": self._failures.document(),
         }

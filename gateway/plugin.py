@@ -12,7 +12,7 @@ import tzlocal
 from aiohttp import web
 
 from gateway.epcis.service.supply import EpcisSettings
-from gateway.gateway import ErasingOnly, Gateway, GatewaySettings
+from gateway.gateway import ErasureService, Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.oidc.provider import OidcSettings
 from node.api.server.calls import Call
@@ -28,14 +28,14 @@ from node.workers import ThreadWorkers, Workers, using
 _LOG: Final = logging.getLogger("medlock.daemon")
 
 
-class GatewayCompanion:
+class GatewayPlugin:
     """The companion that `node.daemon` expects.
 
     Has threads of its own, so that a slow database holds up neither the admission of transactions
     nor what peers fetch; and separate ones for requests, so that searches delay no key release.
     """
 
-    def __init__(self, runs: Gateway | ErasingOnly, threads: int) -> None:
+    def __init__(self, runs: Gateway | ErasureService, threads: int) -> None:
         self.runs = runs
         self._requests, self._background = ThreadWorkers(threads), ThreadWorkers(threads + 1)
         self.extension: Extension | None = None
@@ -69,9 +69,9 @@ def _served_by(workers: Workers, extension: Extension) -> Extension:
     return replace(extension, routes=tuple(map(moved, extension.routes)), reindex=reindex)
 
 
-def open_companion(
+def open_plugin(
     directory: Directory, passphrase: bytes, config: NodeConfig, backend: NodeBackend, clock: Clock
-) -> GatewayCompanion:
+) -> GatewayPlugin:
     """Opens the gateway. A node without the organization's service wallet, or with the gateway
     disabled in its configuration, only deletes what the chain has erased."""
     gateway = None
@@ -98,15 +98,15 @@ def open_companion(
         )
     if gateway is not None:
         backend.gateway = gateway.document
-        return GatewayCompanion(gateway, config.workers)
+        return GatewayPlugin(gateway, config.workers)
     why = "keys/ holds no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(
         "no gateway: %s. Erased data is deleted, but the deletion is not attested",
         why,
     )
-    erasing = ErasingOnly(directory.path, backend)
+    erasing = ErasureService(directory.path, backend)
     backend.gateway = erasing.document
-    return GatewayCompanion(erasing, config.workers)
+    return GatewayPlugin(erasing, config.workers)
 
 
 def time_zone_of(config: NodeConfig) -> tzinfo:

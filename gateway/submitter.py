@@ -14,7 +14,7 @@ from chain.genesis import Parameters
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
-from client.wallets.key_replacement import settled
+from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
 from ledger import queries
 from ledger.authority import organization_of
@@ -33,7 +33,7 @@ primary takes, and than the clocks of members may differ."""
 COMMIT_S: Final = 10.0
 """How long to wait for a commit by default."""
 MANY_ATTACHMENTS: Final = 256
-LARGE_AT_ONCE: Final = 3
+LARGE_PENDING_MAX: Final = 3
 """Transactions with that many attachments that wait for a block together. A primary proposes one
 only while it remembers who holds each attachment (`replication.HOLDINGS_MEMBER_MAX`)."""
 
@@ -68,7 +68,7 @@ class Submitter:
         self.account = account_of(self.member, wallet.principal)
         """On which its attachments wait for their blocks."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
-        self._large = asyncio.Semaphore(LARGE_AT_ONCE)
+        self._large = asyncio.Semaphore(LARGE_PENDING_MAX)
 
     @property
     def recipient(self) -> Recipient:
@@ -82,7 +82,7 @@ class Submitter:
         if wallet.pending_signing_seeds:
             # The old key may have ended in a block that `ServiceKeys` has not seen yet.
             entry = queries.principal(self.backend.store.state, wallet.principal)
-            wallet = wallet if entry is None else settled(wallet, entry)
+            wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
         return TransactionBuilder(self.network, wallet, self.random)
 
     def next_block_ms(self) -> int:

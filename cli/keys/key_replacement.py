@@ -20,9 +20,9 @@ from cli.output import say
 from cli.session import Invocation, Session
 from client.errors import ApiError
 from client.wallets.key_replacement import (
-    organization_settled,
+    activate_organization_key,
+    activate_pending_keys,
     pending_card,
-    settled,
     with_pending_keys,
     with_pending_organization_key,
 )
@@ -142,11 +142,13 @@ async def replace_organization_key(
     (current,) = [each.encryption_key for each in await session.api.members() if each.id == member]
     pending = _update(
         service,
-        lambda it: with_pending_organization_key(organization_settled(it, current), os.urandom),
+        lambda it: with_pending_organization_key(
+            activate_organization_key(it, current), os.urandom
+        ),
     )
     new_key = pending.organization_keys[-1].public
     made = await enact(new_key)
-    _update(service, lambda it: organization_settled(it, new_key))
+    _update(service, lambda it: activate_organization_key(it, new_key))
     return made
 
 
@@ -193,7 +195,9 @@ async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
             if error.code != "auth.not_verified":
                 raise
         else:
-            return _holding(endpoint, _update(endpoint.unlocked, partial(settled, entry=entry)))
+            return _holding(
+                endpoint, _update(endpoint.unlocked, partial(activate_pending_keys, entry=entry))
+            )
     return endpoint
 
 

@@ -22,7 +22,7 @@ from cli.session import Invocation, Session, member_command, personal_command
 from client.responses import part, shaped
 from client.wallets.cosigning import Invitation, fingerprint
 from client.wallets.passphrase import read_passphrase
-from client.wallets.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import save_wallet
 from ledger.actions import Action
 from ledger.identity.proxies import PROXY_KINDS
@@ -72,7 +72,7 @@ def restore(*, file: Path, passphrase_fd: int | None) -> None:
     """Create the wallet FILE from the code of a recovery sheet, which is read from stdin."""
     if sys.stdin.isatty():
         say("Type the code, then Enter and Ctrl-D.")
-    wallet = wallet_of_sheet(sys.stdin.buffer.read(CODE_BYTES_MAX).decode(errors="replace"))
+    wallet = wallet_from_sheet(sys.stdin.buffer.read(CODE_BYTES_MAX).decode(errors="replace"))
     passphrase = read_passphrase(
         "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
     )

@@ -55,12 +55,12 @@ def run(path: Path, **flags: str | None) -> None:
         logs.configure(config, directory.log_path)
         forbid_core_dumps()
         # Every package, needed by this command only.
-        from gateway.plugin import open_companion  # noqa: PLC0415
+        from gateway.plugin import open_plugin  # noqa: PLC0415
         from node.daemon import run_node  # noqa: PLC0415
 
         try:
             with asyncio.Runner(loop_factory=_loop_factory()) as runner:
-                runner.run(run_node(directory, config, load, open_companion))
+                runner.run(run_node(directory, config, load, open_plugin))
         except Exception as error:
             explained = explain(error)
             _LOG.exception("the node stops: %s", explained.cause, extra={"code": explained.code})

@@ -32,7 +32,7 @@ from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Event
 from client.epcis.facts import NO_KEYS, capture_of, parties_named, products_named
 from client.epcis.faults import InvalidDocument
-from client.epcis.sameness import event_identity, is_same
+from client.epcis.identity import event_identity, is_same
 from client.errors import ApiError, NotARecipient
 from client.event_capture import (
     EVENTS_MAX,

@@ -189,7 +189,7 @@ class _PreHash:
 
     def _word(self, vocabulary: Vocabulary, value: Value) -> str:
         text = _text(value)
-        word = vocabulary.normalise(text)
+        word = vocabulary.normalize(text)
         return vocabulary.web_uri(word) if word in vocabulary.words else self._expand(word)
 
     def _expand(self, text: str) -> str:

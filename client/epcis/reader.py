@@ -71,7 +71,7 @@ class FieldReader:
     def word(self, vocabulary: Vocabulary, value: Value, at: str) -> str:
         """A word of `vocabulary` without a prefix, or the URI of a user-defined one."""
         text = self.text(value, at)
-        return (self._attempt(lambda: vocabulary.normalise(text, at)) or "") if text.strip() else ""
+        return (self._attempt(lambda: vocabulary.normalize(text, at)) or "") if text.strip() else ""
 
     def time(self, value: Value, at: str) -> int:
         """Milliseconds of the UNIX epoch."""

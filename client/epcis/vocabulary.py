@@ -32,7 +32,7 @@ class Vocabulary:
     web: tuple[str, ...]
     curie: str
 
-    def normalise(self, text: str, where: str = "") -> str:
+    def normalize(self, text: str, where: str = "") -> str:
         """The word without a prefix, or the URI of a user-defined one.
 
         Raises `InvalidMessage` (`vocabulary.unknown_word`, `identifier.not_a_uri`) at `where`.

@@ -3,7 +3,7 @@
 1. `with_pending_keys` or `with_pending_organization_key` adds new keys behind those in use, and the
    caller writes the wallet to disk.
 2. A transaction names the public keys.
-3. `settled` and `organization_settled` put the keys first that the ledger names.
+3. `activate_pending_keys` and `activate_organization_key` put the keys first that the ledger names.
 
 Whatever becomes of the transaction, and whenever, the wallet has the keys that count. A second
 attempt makes keys of its own: those of the first may have been copied in the meantime. Old
@@ -43,7 +43,7 @@ def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
     return replace(wallet, organization_keys=_one_more(wallet.organization_keys, random))
 
 
-def settled(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
+def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
     """`wallet` with those keys in use that its principal's `entry` names, if they were pending."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
@@ -58,7 +58,7 @@ def settled(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
     return wallet
 
 
-def organization_settled(wallet: Wallet, current: EncryptionKey) -> Wallet:
+def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
     """`wallet` with the organization's `current` key in use, if it has that key."""
     return replace(wallet, organization_keys=_first(current, wallet.organization_keys))
 

@@ -30,7 +30,7 @@ def sheet_code(wallet: Wallet) -> str:
     return " ".join(wrap(base64.b32encode(raw + _check(raw)).decode().rstrip("="), 4))
 
 
-def wallet_of_sheet(code: str) -> Wallet:
+def wallet_from_sheet(code: str) -> Wallet:
     """The wallet in a code, however it is spaced. Raises `WalletError` for a mistyped one."""
     text = re.sub(r"[\s-]", "", code).upper().translate(_LOOK_ALIKE)
     try:

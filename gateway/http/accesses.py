@@ -62,7 +62,7 @@ async def accesses(call: Call) -> web.Response:
 
     def read(state: StateReader) -> FlaggedAccessPage:
         view, names = decoded(state), gateway.staff_names.current()
-        flags = AccessFlags(gateway.catalogue, names.values())
+        flags = AccessFlags(gateway.record_index, names.values())
 
         def flagged(each: AccessDocument) -> FlaggedAccess:
             name = names.get(each.access.actor)

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from aiohttp import web
 
-from gateway.epcis.http import exchange as epcis_exchange
-from gateway.epcis.http import refusals as epcis_refusals
+from gateway.epcis.http import context as epcis_context
+from gateway.epcis.http import errors as epcis_errors
 from gateway.epcis.http.routes import EPCIS_ROUTES
 from gateway.fhir.http import context, errors
 from gateway.fhir.http.routes import FHIR_ROUTES
@@ -31,7 +31,7 @@ def _when_whole(gateway: Gateway, route: Route) -> Route:
         return route
 
     async def respond(call: Call) -> web.StreamResponse:
-        await gateway.readiness.whole()
+        await gateway.index_status.wait_until_complete()
         return await route.respond(call)
 
     return replace(route, respond=respond)
@@ -45,7 +45,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[API].serial_key = gateway.supply.products.key
 
     async def reindex() -> Mapping[str, int]:
-        records = await gateway.catalogue.rebuild()
+        records = await gateway.record_index.rebuild()
         return {"records": records, "events": await gateway.supply.indexer.rebuild()}
 
     return Extension(
@@ -61,7 +61,7 @@ def extension_of(gateway: Gateway) -> Extension:
         ),
         {
             context.BASE: errors.respond,
-            epcis_exchange.BASE: epcis_refusals.respond,
+            epcis_context.BASE: epcis_errors.respond,
         },
         attach,
         reindex,

@@ -11,7 +11,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
 from client.fhir_json import parse
-from gateway.errors import ReadRefused, Unavailable
+from gateway.errors import ReadError, Unavailable
 from gateway.fhir.http.negotiation import JSON_TYPES
 from gateway.fhir.model.demographics import demographics_of
 from gateway.http.app_key import gateway_of
@@ -33,7 +33,7 @@ CHOSEN_MAX: Final = 1_024
 _PATIENT: Final = {"type": "object", "description": "a Patient of FHIR R4"}
 
 
-class RecognisedPatient(Record, frozen=True):
+class RecognizedPatient(Record, frozen=True):
     """The pseudonym of a patient of the hospital; null for somebody new."""
 
     patient: PrincipalId | None
@@ -81,7 +81,7 @@ class Separated(Record, frozen=True):
     unclear: tuple[RecordId, ...]
 
 
-async def recognise(call: Call) -> web.Response:
+async def recognize(call: Call) -> web.Response:
     """Whether the hospital knows whom a Patient resource is about."""
     gateway = gateway_of(call)
     value = parse(await read_bounded(call.request, JSON_TYPES, DOCUMENT_BODY_BYTES_MAX))
@@ -96,13 +96,13 @@ async def recognise(call: Call) -> web.Response:
     known = gateway.known_patients
     try:
         if claimed is not None:
-            await call.backend.in_thread(lambda: known.check_is(claimed, person))
-        found = await call.backend.in_thread(lambda: known.recognise(person))
+            await call.backend.in_thread(lambda: known.check_matches_patient(claimed, person))
+        found = await call.backend.in_thread(lambda: known.recognize(person))
     except AnotherPerson as other:
         raise _another_person(other) from None
     if claimed is not None and found not in {None, claimed}:
         raise _another_person(AnotherPerson(("identifier",)))
-    return call.reply(RecognisedPatient(claimed or found))
+    return call.reply(RecognizedPatient(claimed or found))
 
 
 def _log_search(call: Call, asked: str) -> None:
@@ -145,7 +145,7 @@ async def merge(call: Call) -> web.Response:
     gateway = gateway_of(call)
     known = gateway.known_patients
     try:
-        await call.backend.in_thread(lambda: known.check_one(asked.patient, asked.into))
+        await call.backend.in_thread(lambda: known.check_mergeable(asked.patient, asked.into))
         await gateway.repairs.merge(asked.patient, asked.into, call.authenticated.principal)
     except AnotherPerson as other:
         raise _another_person(other) from None
@@ -173,7 +173,7 @@ async def separate(call: Call) -> web.Response:
         ) from None
     except (NoQuorum, Unavailable) as later:
         raise Busy(later.code, later.cause) from None
-    except ReadRefused as refusal:
+    except ReadError as refusal:
         raise Problem(
             422,
             refusal.code,
@@ -187,12 +187,12 @@ async def separate(call: Call) -> web.Response:
 PATIENT_ROUTES: Final = (
     Route(
         "POST",
-        f"{_BASE}/recognise",
-        "recognisePatient",
+        f"{_BASE}/recognize",
+        "recognizePatient",
         "The pseudonym of the person whom a Patient resource is about, if the hospital knows them",
-        recognise,
+        recognize,
         fhir("rs", "Patient"),
-        responds_with(RecognisedPatient),
+        responds_with(RecognizedPatient),
         (cursor("patient", 16, "the pseudonym of whom they are said to be"),),
         body=tuple(Media(each, _PATIENT) for each in JSON_TYPES),
         problems=(400, 409, 413, 415, 503),

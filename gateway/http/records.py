@@ -15,7 +15,7 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
-from gateway.errors import ReadRefused
+from gateway.errors import ReadError
 from gateway.fhir.http import errors
 from gateway.fhir.http.resources import CARE_PLANS_MAX, reference_in
 from gateway.http.app_key import gateway_of
@@ -75,7 +75,7 @@ async def _opened(call: Call) -> Opened:
             (opened,) = await reader.open(requester, [record])
         else:
             opened = await reader.open_version(requester, record, version)
-    except ReadRefused as refusal:
+    except ReadError as refusal:
         raise _problem(refusal) from None
     return opened
 
@@ -120,7 +120,7 @@ async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
     return is_answer and await may_see(call, patient)
 
 
-def _problem(refusal: ReadRefused) -> Problem:
+def _problem(refusal: ReadError) -> Problem:
     """What a FHIR client is told, as a problem document."""
     found = errors.of(refusal)
     # Clients repeat what failed with 503, and each time would log another access.

@@ -12,20 +12,20 @@ from typing import Final
 
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
-from gateway.errors import ReadRefused, Unavailable, Unreadable
+from gateway.errors import ReadError, Unavailable, Unreadable
 from gateway.keys.keyring import Keyring
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.governance.succession import acting_for
 from ledger.state import decoded
 
-RELEASE_S: Final = 5.0
+GRANT_TIMEOUT_S: Final = 5.0
 """How long a reader waits until the author's node has released a key."""
 
 LOOK_S: Final = 0.25
 """How often to check for a released key while no block arrives."""
 
-Found = dict[CategoryName, CategoryKey | ReadRefused]
+Found = dict[CategoryName, CategoryKey | ReadError]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,11 +39,11 @@ class WantedKey:
 class AwaitedKeys:
     """Runs in the event loop."""
 
-    def __init__(self, submitter: Submitter, keyring: Keyring, release_s: float) -> None:
+    def __init__(self, submitter: Submitter, keyring: Keyring, grant_timeout_s: float) -> None:
         self._submitter = submitter
         self._backend = submitter.backend
         self._keyring = keyring
-        self._release_s = release_s
+        self._grant_timeout_s = grant_timeout_s
 
     async def holds(self, names: Sequence[CategoryName]) -> bool:
         """True if every key is available without waiting."""
@@ -75,7 +75,7 @@ class AwaitedKeys:
                 found[name] = await self._not_released(name)
         return found
 
-    async def _find(self, name: CategoryName) -> CategoryKey | ReadRefused | None:
+    async def _find(self, name: CategoryName) -> CategoryKey | ReadError | None:
         try:
             return await self._keyring.find(name)
         except Tampered as refusal:
@@ -85,7 +85,7 @@ class AwaitedKeys:
         """Checks again after every block above `after`, until all are found or the time is over."""
         height = after
         try:
-            async with asyncio.timeout(self._release_s):
+            async with asyncio.timeout(self._grant_timeout_s):
                 while not all(name in found for name in awaited):
                     height = await self._moved(height)
                     for name in awaited:

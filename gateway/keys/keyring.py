@@ -98,7 +98,7 @@ class Keyring:
 
         A problem of the database, which reports it, fails nothing: the keys are found again.
         """
-        store = self._vault.keep_keys if general else self._vault.keep_found
+        store = self._vault.store_write_keys if general else self._vault.store_recovered_keys
         # Checked within the transaction: an erasure either is seen here, or deletes afterwards.
         with suppress(DatabaseProblem), self._vault.database.writing():
             state = decoded(self._submitter.backend.store.state)

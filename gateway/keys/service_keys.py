@@ -14,9 +14,9 @@ from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
 from chain.types import Milliseconds, PrincipalId
 from client.wallets.key_replacement import (
-    organization_settled,
+    activate_organization_key,
+    activate_pending_keys,
     pending_card,
-    settled,
     with_pending_keys,
     with_pending_organization_key,
 )
@@ -114,8 +114,8 @@ class ServiceKeys:
         state = decoded(self._submitter.backend.store.state)
         entry = queries.principal(state, wallet.principal)
         organization = organization_of(state, self._submitter.member)
-        wallet = organization_settled(wallet, organization.encryption_key)
-        return wallet if entry is None else settled(wallet, entry)
+        wallet = activate_organization_key(wallet, organization.encryption_key)
+        return wallet if entry is None else activate_pending_keys(wallet, entry)
 
     async def _change(self, change: Callable[[Wallet], Wallet]) -> Wallet:
         def work() -> Wallet:

@@ -15,7 +15,7 @@ from gateway.database import Database, cursors
 from gateway.database.sqlite import in_memory
 from gateway.failures import Failures
 from gateway.follower import CHECKPOINT_BLOCKS, Follower
-from gateway.keys.key_release import KeyReleaser
+from gateway.keys.key_grants import KeyGranter
 from node.backend import Backend
 
 LOOK_S: Final = 0.5
@@ -23,8 +23,8 @@ BEHIND_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
 """More than a restart explains."""
 
 
-async def stand_by(
-    backend: Backend, database: Database, releaser: KeyReleaser, regular: Callable[[], int]
+async def run_standby(
+    backend: Backend, database: Database, granter: KeyGranter, regular: Callable[[], int]
 ) -> None:
     """Runs until cancelled. `regular` tells up to which height the regular follower has released
     keys."""
@@ -45,8 +45,8 @@ async def stand_by(
         with closing(in_memory()) as scratch:
             heights = cursors.Cursors(scratch)
             start = max(regular(), tip_height() - CHECKPOINT_BLOCKS)
-            await backend.in_thread(partial(heights.advance, releaser.name, start))
-            follower = Follower(backend, heights, [releaser], Failures(scratch, backend))
+            await backend.in_thread(partial(heights.advance, granter.name, start))
+            follower = Follower(backend, heights, [granter], Failures(scratch, backend))
             async with asyncio.TaskGroup() as tasks:
                 following = tasks.create_task(follower.run())
                 await until(needed=False)

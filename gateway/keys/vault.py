@@ -94,7 +94,7 @@ class Vault(Cursors):
         ours = [key for key in keys if (key.name.owner, key.name.author) == (owner, self._author)]
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
-    def keep_keys(self, *keys: CategoryKey) -> None:
+    def store_write_keys(self, *keys: CategoryKey) -> None:
         """Stores keys to write under; see `current_key`."""
         with self.database.writing() as rows:
             for key in keys:
@@ -102,7 +102,7 @@ class Vault(Cursors):
                 general = name.author == self._author and _is_usual(name.owner, name.category)
                 self._keep_key(rows, key, general=general)
 
-    def keep_found(self, *keys: CategoryKey) -> None:
+    def store_recovered_keys(self, *keys: CategoryKey) -> None:
         """Stores keys that do not tell which category is the general one."""
         with self.database.writing() as rows:
             for key in keys:
@@ -136,7 +136,7 @@ class Vault(Cursors):
 
     # Patients.
 
-    def keep_person(
+    def store_person(
         self,
         record: bytes,
         version: int,
@@ -174,7 +174,7 @@ class Vault(Cursors):
         """The Patient records of our organization for `owner`, and whom each is about."""
         return tuple((each.record, each.person) for each in self._ours(owner))
 
-    def patients_numbered(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
+    def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """The Patient records of our organization that have `number` now, and whom each is
         about."""
         found = self._entries(
@@ -199,7 +199,7 @@ class Vault(Cursors):
             if self._term(number) == term
         )
 
-    def alike(self) -> tuple[tuple[bytes, ...], ...]:
+    def similar_patients(self) -> tuple[tuple[bytes, ...], ...]:
         """Groups of Patient records of ours with the same family name, birth date and sex."""
         return tuple(tuple(each.record for each in group) for _, group in self._sharing(_LIKENESS))
 

@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from gateway.fhir.model.search.entry import Entry
 from gateway.fhir.model.search.text import fold
-from gateway.records.record_index import Catalogue
+from gateway.records.record_index import RecordIndex
 from ledger.schema.policies import DAY_MS
 
 Flag = Literal["no_encounter", "colleague", "same_family_name"]
@@ -22,8 +22,8 @@ ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
 class AccessFlags:
     """For one request. `staff` are the names of the organization's people. Blocks."""
 
-    def __init__(self, catalogue: Catalogue, staff: Iterable[str]) -> None:
-        self._catalogue = catalogue
+    def __init__(self, record_index: RecordIndex, staff: Iterable[str]) -> None:
+        self._record_index = record_index
         self._staff = tuple(_words(name) for name in staff)
 
     def of(self, pseudonyms: Sequence[bytes], reader: str | None, at_ms: int) -> Iterator[Flag]:
@@ -31,11 +31,11 @@ class AccessFlags:
         person who has `pseudonyms`."""
         if not any(
             start - ENCOUNTER_MARGIN_MS <= at_ms < end + ENCOUNTER_MARGIN_MS
-            for encounter in self._catalogue.own_entries(pseudonyms, "Encounter")
+            for encounter in self._record_index.own_entries(pseudonyms, "Encounter")
             for start, end in encounter.dates.get("date", ())
         ):
             yield "no_encounter"
-        patients = self._catalogue.own_entries(pseudonyms, "Patient")
+        patients = self._record_index.own_entries(pseudonyms, "Patient")
         families, given = _names(patients, "family"), _names(patients, "given")
         if any(_has_one(name, families) and _has_one(name, given) for name in self._staff):
             yield "colleague"

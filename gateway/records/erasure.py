@@ -59,7 +59,7 @@ class Eraser:
         self._submitter = submitter
         self._forget = list(forget)
 
-    def also(self, forget: Forget) -> None:
+    def add_forget_hook(self, forget: Forget) -> None:
         """Calls `forget` too, from the next erasure on."""
         self._forget.append(forget)
 

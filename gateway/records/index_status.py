@@ -21,7 +21,7 @@ FIRST_LIVE: Final = "first live block"
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
-class Readiness:
+class IndexStatus:
     """Its coroutines raise `Busy` if they would wait long."""
 
     def __init__(
@@ -53,28 +53,30 @@ class Readiness:
                 self._backend, partial(self._cursors.advance, self._first_live, tip + 1)
             )
 
-    def awaited(self) -> int:
+    def awaited_height(self) -> int:
         """The height up to which requests may be waiting for the index."""
         return max(self._missed_at, self._or_tip(self._started_at))
 
-    def missed(self) -> None:
+    def note_missed_write(self) -> None:
         """A write was committed to the chain, and could not be indexed."""
         self._missed_at = self._tip_height()
 
-    async def whole(self) -> None:
+    async def wait_until_complete(self) -> None:
         """Waits until the index is rebuilt, and has every write that this process acknowledged."""
-        await self._reach(self._missed_at)
+        await self._wait_for(self._missed_at)
 
-    async def resumed(self) -> None:
+    async def wait_until_resumed(self) -> None:
         """Also waits for what the last process committed and had no time to index. Without a
         quorum nothing is indexed, and nothing written either."""
-        await self._reach(self.awaited() if self._backend.can_commit() else self._missed_at)
+        await self._wait_for(
+            self.awaited_height() if self._backend.can_commit() else self._missed_at
+        )
 
-    async def current(self) -> None:
+    async def wait_until_current(self) -> None:
         """Waits for all blocks up to the present tip."""
-        await self._reach(self._tip_height())
+        await self._wait_for(self._tip_height())
 
-    async def _reach(self, height: int) -> None:
+    async def _wait_for(self, height: int) -> None:
         clock = asyncio.get_running_loop().time
         deadline_s = clock() + WAIT_S
         while not self._is_loaded or self._indexed() < max(height, self._or_tip(self._rebuilt_at)):

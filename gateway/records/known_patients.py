@@ -71,7 +71,7 @@ class KnownPatients:
                 self._released.notify_all()
 
     @property
-    def recognises(self) -> bool:
+    def identifies_patients(self) -> bool:
         """False if no number identifies anybody here."""
         return bool(self._systems)
 
@@ -79,7 +79,7 @@ class KnownPatients:
         """The numbers that prove who `person` is."""
         return identifying(person.numbers, self._systems)
 
-    def recognise(
+    def recognize(
         self, person: Demographics, more: Iterable[tuple[bytes, Demographics]] = ()
     ) -> bytes | None:
         """The pseudonym of `person`; None for somebody new.
@@ -102,13 +102,13 @@ class KnownPatients:
         return same[0]
 
     def records_of(self, person: Demographics) -> list[bytes]:
-        """The Patient records of `person` under the pseudonym that `recognise` gives, sorted."""
-        patient = self.recognise(person)
+        """The Patient records of `person` under the pseudonym that `recognize` gives, sorted."""
+        patient = self.recognize(person)
         return sorted(
             {
                 record
                 for number in self.numbers(person)
-                for record, other in self._vault.patients_numbered(number)
+                for record, other in self._vault.patients_with_number(number)
                 if owner_of(record) == patient and not contradictions(person, other)
             }
         )
@@ -119,14 +119,14 @@ class KnownPatients:
             return None
         return {patient for patient, _ in self._numbered(self._state(), number)}
 
-    def check_is(self, patient: bytes, person: Demographics) -> None:
+    def check_matches_patient(self, patient: bytes, person: Demographics) -> None:
         """Raises `AnotherPerson` if `person` is not whom we know as `patient`."""
         known = self._vault.patients_of(patient)
         found = [other_person(other, person, self._systems, correcting=False) for _, other in known]
         if found and all(found):
             raise AnotherPerson(found[0])
 
-    def check_one(self, patient: bytes, other: bytes) -> None:
+    def check_mergeable(self, patient: bytes, other: bytes) -> None:
         """Raises `AnotherPerson` if nothing that we know of the two could be one person."""
         differing = [
             contradictions(one, another)
@@ -136,7 +136,9 @@ class KnownPatients:
         if differing and all(differing):
             raise AnotherPerson(min(differing, key=len))
 
-    def check_same(self, record: bytes, person: Demographics, *, correcting: bool = False) -> None:
+    def check_matches_record(
+        self, record: bytes, person: Demographics, *, correcting: bool = False
+    ) -> None:
         """Raises `AnotherPerson` if `person` is not whom the Patient in `record` is about.
 
         `correcting`: the writer has read the resource, and changes it.
@@ -168,7 +170,7 @@ class KnownPatients:
                     found[pair] = min(found.get(pair, differs), differs, key=len)
         alike = dict.fromkeys(
             (min(pair), max(pair))
-            for records in self._vault.alike()
+            for records in self._vault.similar_patients()
             for pair in combinations({survivor(state, owner_of(each)) for each in records}, 2)
             if not are_separated(state, *pair)
         )
@@ -180,7 +182,7 @@ class KnownPatients:
         )
 
     def _numbered(self, state: DecodedState, number: str) -> Iterator[tuple[bytes, Demographics]]:
-        for record, person in self._vault.patients_numbered(number):
+        for record, person in self._vault.patients_with_number(number):
             yield survivor(state, owner_of(record)), person
 
     def _state(self) -> DecodedState:

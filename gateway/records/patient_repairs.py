@@ -16,12 +16,12 @@ from typing import Final, NamedTuple, TypeAlias
 from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName
 from client.fhir_json import Value, parse
-from gateway.errors import ReadRefused, Unavailable
+from gateway.errors import ReadError, Unavailable
 from gateway.fhir.model.belonging import Held, divide, readdressed
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.contents import Contents, Sealed, name_of
-from gateway.records.record_index import Catalogue
+from gateway.records.record_index import RecordIndex
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from ledger import queries
@@ -87,13 +87,13 @@ class PatientRepairs:
         vault: Vault,
         keyring: Keyring,
         writer: RecordWriter,
-        catalogue: Catalogue,
+        record_index: RecordIndex,
     ) -> None:
         self._submitter = submitter
         self._vault = vault
         self._keyring = keyring
         self._writer = writer
-        self._catalogue = catalogue
+        self._record_index = record_index
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         self._separating = asyncio.Lock()
         self._asked: OrderedDict[_Question, asyncio.Task[Separation]] = OrderedDict()
@@ -115,7 +115,7 @@ class PatientRepairs:
         records `chosen` and whatever belongs with these (`gateway.fhir.model.belonging`).
 
         Asked the same again, it gives the same answer: to repeat it would register somebody else.
-        Raises `Rejected`, `NoQuorum`, `Busy`, `ReadRefused`, and `UnfinishedSeparation` once the
+        Raises `Rejected`, `NoQuorum`, `Busy`, `ReadError`, and `UnfinishedSeparation` once the
         two are separated.
         """
         question = (patient, other, tuple(sorted(chosen)), actor)
@@ -151,7 +151,7 @@ class PatientRepairs:
             # The Patients come last: until then, the same call finds what goes with them.
             for chunk in _chunks([by_id[each] for each in division.moved]):
                 await self._move(chunk, ids, keys)
-        except (Rejected, NoQuorum, Busy, ReadRefused) as error:
+        except (Rejected, NoQuorum, Busy, ReadError) as error:
             raise UnfinishedSeparation(other) from error
         return Separation(other, division.moved, division.unclear)
 
@@ -249,10 +249,10 @@ class PatientRepairs:
                 draft.builder.add(RecordMove(record.id, record.versions[-1].version, new))
 
         await self._writer.write(list(dict.fromkeys(places.values())), compose)
-        await self._catalogue.index([ids[each.id] for each in records])
+        await self._record_index.index([ids[each.id] for each in records])
         for each in records:
             await self._submitter.backend.in_thread(
-                lambda record=each.id: self._catalogue.forget(owner_of(record), record=record)  # type: ignore[misc]
+                lambda record=each.id: self._record_index.forget(owner_of(record), record=record)  # type: ignore[misc]
             )
 
     def _place(self, new: bytes, old: bytes, category: bytes) -> Destination:

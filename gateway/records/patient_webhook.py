@@ -30,7 +30,7 @@ from node.api.routes.alerts import ALERTING, subject_of
 _LOG: Final = logging.getLogger("medlock.gateway")
 SIGNATURE: Final = "Medlock-Signature"
 SIGNED_PREFIX: Final = b"medlock patient webhook\n"
-ANSWER_S_MAX: Final = 10.0
+RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 0.5
 RETRY_S_MAX: Final = 300.0
 AGE_MS_MAX: Final = 3 * 24 * 3_600_000
@@ -105,11 +105,11 @@ class PatientWebhook:
                     SIGNATURE: base64.b64encode(signature).decode(),
                 },
                 allow_redirects=False,
-                timeout=aiohttp.ClientTimeout(total=ANSWER_S_MAX),
+                timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
             ) as response:
                 accepted = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
                 return None if accepted else f"the receiver answered {response.status}"
         except TimeoutError:
-            return f"no answer within {ANSWER_S_MAX:g} s"
+            return f"no answer within {RESPONSE_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError, ValueError):
             return "no connection to the receiver, or it was lost"

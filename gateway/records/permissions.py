@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from chain.types import PrincipalKind
-from gateway.errors import Denied, Erased, ReadRefused, Retracted, TooLarge, Unknown
+from gateway.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import Actor, Decision, Target, author_of, refused, target_of
@@ -41,7 +41,7 @@ class Group:
     """All records of one owner with the same category and author.
 
     `decision` is for the whole group; None if the owner is an organization, whose records every
-    member may read. If it denies, `singly` is true if some of the records may still be permitted,
+    member may read. If it denies, `per_record` is true if some of the records may still be permitted,
     because a consent is for a data period.
     """
 
@@ -49,7 +49,7 @@ class Group:
     category: bytes
     author: bytes
     decision: Decision | None
-    singly: bool
+    per_record: bool
 
     @property
     def permit(self) -> bool:
@@ -116,7 +116,7 @@ class Permissions:
             except Unknown:
                 return False
         group = self._groups[owner].get((category, author))
-        if group is None or not (group.permit or group.singly):
+        if group is None or not (group.permit or group.per_record):
             return False
         if is_record_erased(self._state, record):
             return False
@@ -146,11 +146,11 @@ class Permissions:
     def _group(self, owner: bytes, category: bytes, author: bytes) -> Group:
         target = Target(owner, category, author, None, None)
         if self._is_own(owner):
-            return Group(owner, category, author, self._refusal(target), singly=False)
+            return Group(owner, category, author, self._refusal(target), per_record=False)
         decision = self._decide(target)
         denied_in_part = any(each.specificity.data_period for each in decision.considered)
-        singly = not decision.permit and (denied_in_part or self._is_bounded(target))
-        return Group(owner, category, author, decision, singly)
+        per_record = not decision.permit and (denied_in_part or self._is_bounded(target))
+        return Group(owner, category, author, decision, per_record)
 
     def _is_bounded(self, target: Target) -> bool:
         """True if a permission in force has a data period: it may permit some records of a group
@@ -167,7 +167,7 @@ class Permissions:
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
-        """How `version` of `record` (None: the current one) may be read. Raises a `ReadRefused` if
+        """How `version` of `record` (None: the current one) may be read. Raises a `ReadError` if
         it may not."""
         entry = queries.record(self._state, record)
         if entry is not None and version is not None:
@@ -193,7 +193,7 @@ class Permissions:
         Raises `Denied` if there are records and none may be read, `Erased`, `Unknown`.
         """
         groups = {(each.category, each.author): each for each in self.groups(owner)}
-        if groups and not any(each.permit or each.singly for each in groups.values()):
+        if groups and not any(each.permit or each.per_record for each in groups.values()):
             raise _refusal_of(groups.values())
         plans = []
         for record, entry in self._records(owner):
@@ -221,11 +221,11 @@ class Permissions:
                 return None
             basis = _cited(group.decision)
             return ReadPlan(record, None, entry, group.author, group.category, basis, at_once=True)
-        if not group.singly:
+        if not group.per_record:
             return None
         try:
             return self.plan(record)
-        except ReadRefused:
+        except ReadError:
             return None
 
     # Decisions.
@@ -269,12 +269,12 @@ def _cited(decision: Decision | None) -> Basis | None:
     return Basis(decision.basis, decision.cited)
 
 
-def _refusal_of(groups: Collection[Group]) -> ReadRefused:
+def _refusal_of(groups: Collection[Group]) -> ReadError:
     """The most informative refusal for the groups: a denial that names consents."""
     decisions = [each.decision for each in groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))
     return _refused_by(decisions[0])
 
 
-def _refused_by(decision: Decision) -> ReadRefused:
+def _refused_by(decision: Decision) -> ReadError:
     return Erased() if decision.why == "scope.erased" else Denied(decision)

@@ -13,8 +13,8 @@ from typing import Final, TypeVar
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
-from gateway.errors import NO_QUORUM, ReadRefused, TooLarge, Unavailable
-from gateway.keys.awaited_keys import RELEASE_S, AwaitedKeys, WantedKey
+from gateway.errors import NO_QUORUM, ReadError, TooLarge, Unavailable
+from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
 from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, name_of
@@ -74,7 +74,7 @@ class _Permitted:
     logged: Logged | None
 
 
-_Outcome = Opened | ReadRefused
+_Outcome = Opened | ReadError
 
 
 class AuditedReader:
@@ -86,13 +86,13 @@ class AuditedReader:
         keyring: Keyring,
         local_log: LocalLog,
         *,
-        release_s: float = RELEASE_S,
+        grant_timeout_s: float = GRANT_TIMEOUT_S,
         commit_s: float = COMMIT_S,
     ) -> None:
         self._submitter = submitter
         self._backend = submitter.backend
         self._local_log = local_log
-        self._awaited_keys = AwaitedKeys(submitter, keyring, release_s)
+        self._awaited_keys = AwaitedKeys(submitter, keyring, grant_timeout_s)
         self.access_logger = AccessLogger(submitter, commit_s)
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         local_log.follow(self._known())
@@ -173,11 +173,11 @@ class AuditedReader:
             requester, lambda permissions: permissions.plan(record, version)
         )
         (permitted,) = await self._log(requester, [plan])
-        if isinstance(permitted, ReadRefused):
+        if isinstance(permitted, ReadError):
             raise permitted
         name = name_of(record, permitted.plan.entry)
         (key,) = (await self._awaited_keys.keys([_wanted(permitted)])).values()
-        if isinstance(key, ReadRefused):
+        if isinstance(key, ReadError):
             raise key
         sealed = Sealed(record, permitted.plan.entry, key)
         access, transaction = _place(permitted.logged)
@@ -201,7 +201,7 @@ class AuditedReader:
         return await self._backend.in_thread(work)
 
     async def _carry_out(
-        self, requester: Requester, plans: Sequence[ReadPlan | ReadRefused]
+        self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> tuple[_Outcome, ...]:
         """Logs, then opens the planned reads."""
         logged = await self._log(requester, plans)
@@ -210,15 +210,14 @@ class AuditedReader:
         )
         return await self._backend.in_thread(
             lambda: tuple(
-                each if isinstance(each, ReadRefused) else self._opened(each, keys)
-                for each in logged
+                each if isinstance(each, ReadError) else self._opened(each, keys) for each in logged
             )
         )
 
-    def _fitting(self, plans: Sequence[ReadPlan | ReadRefused]) -> list[ReadPlan | ReadRefused]:
+    def _fitting(self, plans: Sequence[ReadPlan | ReadError]) -> list[ReadPlan | ReadError]:
         """Refuses what exceeds the limit of one read before anything is logged."""
         room = WHOLE_BYTES_MAX
-        fitting: list[ReadPlan | ReadRefused] = []
+        fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
             size = self._contents.size(plan.entry) if isinstance(plan, ReadPlan) else 0
             if size > room:  # it takes no room: one huge record must not hide those after it
@@ -229,26 +228,26 @@ class AuditedReader:
         return fitting
 
     def _opened(
-        self, permitted: _Permitted, keys: dict[CategoryName, CategoryKey | ReadRefused]
+        self, permitted: _Permitted, keys: dict[CategoryName, CategoryKey | ReadError]
     ) -> _Outcome:
         plan = permitted.plan
         name = name_of(plan.record, plan.entry)
         key = keys[name]
-        if isinstance(key, ReadRefused):
+        if isinstance(key, ReadError):
             return key
         try:
             content = self._contents.open(Sealed(plan.record, plan.entry, key))
-        except ReadRefused as refusal:
+        except ReadError as refusal:
             return refusal
         return Opened(plan.record, plan.entry, name, content, *_place(permitted.logged))
 
     # Logging, which comes before opening.
 
     async def _log(
-        self, requester: Requester, plans: Sequence[ReadPlan | ReadRefused]
-    ) -> list[_Permitted | ReadRefused]:
+        self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
+    ) -> list[_Permitted | ReadError]:
         """Each plan with its log entry, or the reason why it must not be opened."""
-        outcomes: list[ReadPlan | _Permitted | ReadRefused] = [
+        outcomes: list[ReadPlan | _Permitted | ReadError] = [
             _Permitted(plan, None) if isinstance(plan, ReadPlan) and plan.basis is None else plan
             for plan in plans
         ]
@@ -280,7 +279,7 @@ class AuditedReader:
         except InvalidMessage as invalid:
             cause = "the ledger refuses log entries of this organization's service"
             return dict.fromkeys(plans, Unavailable(invalid.code, cause))
-        settled: dict[ReadPlan, ReadPlan | _Permitted | ReadRefused] = {}
+        settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         for (_, covered), outcome in zip(claims, outcomes, strict=True):
             if not isinstance(outcome, Rejected):
                 settled |= {plan: _Permitted(plan, outcome) for plan in covered}
@@ -288,7 +287,7 @@ class AuditedReader:
 
     async def _decided_anew(
         self, requester: Requester, plans: Sequence[ReadPlan]
-    ) -> list[ReadPlan | ReadRefused]:
+    ) -> list[ReadPlan | ReadError]:
         if not plans:
             return []
         return await self._evaluate(
@@ -303,7 +302,7 @@ class AuditedReader:
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadRefused]":
         """Without a quorum: writes the accesses that may be deferred, and whose keys are available,
         to the local log."""
-        settled: dict[ReadPlan, ReadPlan | _Permitted | ReadRefused] = {}
+        settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         no_quorum = Unavailable(NO_QUORUM, "too few members are connected to log the access")
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
@@ -353,10 +352,10 @@ def _wanted(permitted: _Permitted) -> WantedKey:
 
 def _plan_or_refusal(
     permissions: Permissions, record: bytes, version: int | None
-) -> ReadPlan | ReadRefused:
+) -> ReadPlan | ReadError:
     try:
         return permissions.plan(record, version)
-    except ReadRefused as refusal:
+    except ReadError as refusal:
         return refusal
 
 
@@ -412,7 +411,7 @@ def _place(logged: Logged | None) -> tuple[bytes | None, bytes | None]:
 def _all_opened(outcomes: Sequence[_Outcome]) -> tuple[Opened, ...]:
     opened: list[Opened] = []
     for each in outcomes:
-        if isinstance(each, ReadRefused):
+        if isinstance(each, ReadError):
             raise each
         opened.append(each)
     return tuple(opened)

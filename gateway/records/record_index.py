@@ -24,7 +24,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.database import Rows, cursors
-from gateway.errors import ReadRefused, Unavailable
+from gateway.errors import ReadError, Unavailable
 from gateway.fhir.index.index import Earlier, Index, Known
 from gateway.fhir.index.search import SEARCH_S_MAX
 from gateway.fhir.model.demographics import demographics_of
@@ -65,7 +65,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class CatalogueItem:
+class IndexItem:
     """A version of a record in plaintext, with its category and author. `resource` is None if it
     is not a FHIR resource: the catalogue remembers that, so that it is not opened again."""
 
@@ -77,10 +77,10 @@ class CatalogueItem:
     resource: dict[str, Value] | None
 
 
-def catalogue_item(record: bytes, entry: RecordEntry, content: bytes) -> CatalogueItem:
+def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
     """The item for the opened `content`."""
     assert entry.content is not None, "what was opened has a content"
-    return CatalogueItem(
+    return IndexItem(
         record,
         entry.version,
         entry.content.category,
@@ -101,7 +101,7 @@ def _resource(content: bytes) -> dict[str, Value] | None:
     return resource if isinstance(name, str) and _TYPE.fullmatch(name) else None
 
 
-class Catalogue:
+class RecordIndex:
     """One per gateway. Methods that are not coroutines block, so call them in a thread, and raise
     `DatabaseProblem`."""
 
@@ -205,7 +205,7 @@ class Catalogue:
     # Updates.
 
     def add(
-        self, items: Sequence[CatalogueItem], outdated: Sequence[bytes] = (), height: int = 0
+        self, items: Sequence[IndexItem], outdated: Sequence[bytes] = (), height: int = 0
     ) -> None:
         """Adds those of `items` that are still current, and withdraws what the index has of earlier
         versions of the records in `outdated`; in one transaction, durable at return.
@@ -233,16 +233,16 @@ class Catalogue:
             if height:
                 cursors.advance(rows, CURSOR, height)
 
-    def _entry(self, state: DecodedState, item: CatalogueItem) -> bytes | None:
+    def _entry(self, state: DecodedState, item: IndexItem) -> bytes | None:
         if item.resource is None:
             return None
         entry = extract(item.resource, self._time_zone)
         return ENTRY.encode(_about_owner(state, entry, owner_of(item.record)))
 
-    def _keep_person(self, item: CatalogueItem) -> None:
+    def _keep_person(self, item: IndexItem) -> None:
         person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
         if person is not None or item.version > 1:
-            self._vault.keep_person(item.record, item.version, item.category, item.author, person)
+            self._vault.store_person(item.record, item.version, item.category, item.author, person)
 
     def _replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
         """`_outdate`, except for updates that this gateway is about to index and acknowledge:
@@ -344,7 +344,7 @@ class Catalogue:
     def _open_and_add(
         self, records: Sequence[tuple[bytes, RecordEntry]], outdated: Sequence[bytes], height: int
     ) -> None:
-        items: list[CatalogueItem] = []
+        items: list[IndexItem] = []
         size, key_of = 0, cache(self._key)
         for record, entry in records:
             if size >= BATCH_BYTES:
@@ -357,10 +357,10 @@ class Catalogue:
                 content = self._contents.open(Sealed(record, entry, key))
             except Unavailable as later:
                 raise Busy(later.code, later.cause) from None
-            except ReadRefused as refusal:
+            except ReadError as refusal:
                 _LOG.info("a record is not indexed: %s", refusal.code)
                 continue
-            items.append(catalogue_item(record, entry, content))
+            items.append(index_item(record, entry, content))
             size += len(content)
         self.add(items, outdated, height)
 
@@ -390,7 +390,7 @@ class Catalogue:
         return queries.organization_of_owner(state, owner_of(record)) is not None
 
 
-def _is_current(state: DecodedState, item: CatalogueItem) -> bool:
+def _is_current(state: DecodedState, item: IndexItem) -> bool:
     """False for what was replaced or erased after it was opened: nothing would remove it later."""
     entry = queries.record(state, item.record)
     return (
@@ -421,7 +421,7 @@ def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
     return replace(entry, references=references)
 
 
-def _listing(state: DecodedState, item: CatalogueItem, entry: bytes | None) -> Listing:
+def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> Listing:
     owner = owner_of(item.record)
     public = owner == item.author and queries.organization_of_owner(state, owner) is not None
     # Every member reads organizations' own records without a log entry: none is about a patient.

@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from gateway.follower import FollowedBlock
-from gateway.records.record_index import CURSOR, Catalogue
+from gateway.records.record_index import CURSOR, RecordIndex
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordAmend, RecordPut, RecordRetract
 from node.backend import Backend
 
-AT_ONCE_RECORDS: Final = 64
+BATCH_RECORDS: Final = 64
 """Records of a block that are indexed without a pause."""
 LAG_S: Final = 0.05
 """How long to wait before a new block is indexed: nobody waits for records written another way."""
@@ -29,19 +29,19 @@ SHARE: Final = 20
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
 
-class CatalogueUpdater:
+class RecordIndexUpdater:
     """A `gateway.follower.BlockConsumer` and `BatchConsumer`."""
 
     name = CURSOR
-    batch_actions = AT_ONCE_RECORDS
+    batch_actions = BATCH_RECORDS
     kinds: frozenset[type[Action]] = frozenset({RecordPut, RecordAmend, RecordRetract})
 
     def __init__(
-        self, catalogue: Catalogue, backend: Backend, member: str, awaited: Callable[[], int]
+        self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
         """`member` is our organization. Blocks up to the height that is `awaited` by requests are
         indexed without pauses."""
-        self._catalogue = catalogue
+        self._record_index = record_index
         self._backend = backend
         self._member = member
         self._organizations: dict[bytes, str] = {}
@@ -60,11 +60,11 @@ class CatalogueUpdater:
             if self._may_concern_us(sender, change)
         ]
         loop = asyncio.get_running_loop()
-        for start in range(0, len(records), AT_ONCE_RECORDS):
-            part = records[start : start + AT_ONCE_RECORDS]
+        for start in range(0, len(records), BATCH_RECORDS):
+            part = records[start : start + BATCH_RECORDS]
             started_s = loop.time()
-            await self._catalogue.index(part, block.height - 1)
-            if len(records) > AT_ONCE_RECORDS and block.height > self._awaited():
+            await self._record_index.index(part, block.height - 1)
+            if len(records) > BATCH_RECORDS and block.height > self._awaited():
                 await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
 
     def _may_concern_us(self, sender: bytes, change: Change) -> bool:

@@ -60,7 +60,7 @@ class View:
         """See `Search.owners`."""
         return self._search().owners(query, limit)
 
-    def is_organizations(self, owner: bytes) -> bool:
+    def is_organization(self, owner: bytes) -> bool:
         """True if `owner` is an organization, and so what it owns is about no patient."""
         return queries.organization_of_owner(self.state, owner) is not None
 
@@ -87,7 +87,7 @@ class View:
             if record not in known or known[record].version != version
         )
 
-    def type_seen(self, record: bytes) -> str | None:
+    def visible_type(self, record: bytes) -> str | None:
         """The type of a record; None if its current version is not in the catalogue or the
         requester may not see it."""
         entry = queries.record(self.state, record)

@@ -33,7 +33,7 @@ from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STAFF_FILE: Final = "staff.toml"
-STAFF_SHELF: Final = "staff names"
+STAFF_NAMESPACE: Final = "staff names"
 STAFF_BYTES_MAX: Final = 4 << 20
 NAME_LENGTH_MAX: Final = 200
 PROXIES_MAX: Final = 16

@@ -81,17 +81,19 @@ SCHEMA: Final = Schema(
     ),
 )
 
-CONCERNED: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = MappingProxyType(
-    {
-        ConsentGrant: lambda it: (owner_of(it.consent),),
-        ConsentRevoke: lambda it: (owner_of(it.consent),),
-        EmergencyOpen: lambda it: (owner_of(it.emergency),),
-        EmergencyClose: lambda it: (owner_of(it.emergency),),
-        ErasureApprove: lambda it: (owner_of(it.erasure),),
-        PatientMerge: lambda it: (it.patient, it.into),
-        PatientSeparate: lambda it: (it.patient, it.other),
-        RecordMove: lambda it: (owner_of(it.record),),
-    }
+AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = (
+    MappingProxyType(
+        {
+            ConsentGrant: lambda it: (owner_of(it.consent),),
+            ConsentRevoke: lambda it: (owner_of(it.consent),),
+            EmergencyOpen: lambda it: (owner_of(it.emergency),),
+            EmergencyClose: lambda it: (owner_of(it.emergency),),
+            ErasureApprove: lambda it: (owner_of(it.erasure),),
+            PatientMerge: lambda it: (it.patient, it.into),
+            PatientSeparate: lambda it: (it.patient, it.other),
+            RecordMove: lambda it: (owner_of(it.record),),
+        }
+    )
 )
 """The actions that change what staff may see of a patient, and the patients whom each concerns."""
 
@@ -200,7 +202,7 @@ class Visibility:
         self._regroup = regroup
         self._outdate = outdate
         self._blocks = BlockReader(
-            self._backend, frozenset({*CONCERNED, RecordAmend, RecordRetract})
+            self._backend, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
         )
         self.height = 0
         """The patients whom the blocks up to here concern are updated, or listed in `due`. Threads
@@ -368,7 +370,7 @@ class Visibility:
                     each for each in actions if isinstance(each, RecordAmend | RecordRetract)
                 )
                 self._outdate(rows, [each.record for each in changes])
-                actions = [each for each in actions if type(each) in CONCERNED]
+                actions = [each for each in actions if type(each) in AFFECTED_PATIENTS]
                 if _note(rows, state, actions) or checkpoint:
                     cursors.advance(rows, self.name, last)
                     self._stored = last
@@ -464,7 +466,7 @@ class Visibility:
 
 def _note(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
     """Makes the patients whom `actions` concern due; False if none of them is in the index."""
-    named = {patient for each in actions for patient in CONCERNED[type(each)](each)}
+    named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
     indexed = [
         each
         for each in sorted({each for patient in named for each in same_person(state, patient)})

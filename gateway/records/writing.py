@@ -30,7 +30,7 @@ from node.backend import Committed
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """The ledger's refusals if the chain has moved on since the keys were chosen."""
-OPENED_AT_ONCE_MAX: Final = 256
+TRANSACTION_CATEGORIES_MAX: Final = 256
 """Categories that one transaction opens."""
 
 T = TypeVar("T")
@@ -304,7 +304,7 @@ class RecordWriter:
                 else:
                     closed.setdefault(each.owner, (each, found))
             limits = self._submitter.parameters()
-            most = min(OPENED_AT_ONCE_MAX, limits.actions_max, limits.attachments_max)
+            most = min(TRANSACTION_CATEGORIES_MAX, limits.actions_max, limits.attachments_max)
             return dict(islice(closed.values(), most))
 
         if await in_thread(look):

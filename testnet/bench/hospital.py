@@ -1,6 +1,6 @@
 """An invented hospital's catalogue, in an encrypted SQLite database.
 
-Resources go through `Catalogue.add` and searches through `Catalogue.view`, as in a node, and the
+Resources go through `RecordIndex.add` and searches through `RecordIndex.view`, as in a node, and the
 ledger's own function decides the permissions. Only the chain is left out: the few entries of the
 state that these read are made up for each batch.
 """
@@ -20,7 +20,7 @@ from gateway.database.engines import open_database
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.permissions import Requester
-from gateway.records.record_index import Catalogue, CatalogueItem
+from gateway.records.record_index import IndexItem, RecordIndex
 from gateway.submitter import Submitter
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import (
@@ -57,13 +57,13 @@ def written_ms(number: int) -> int:
     return _START_MS + 1_000 * number
 
 
-def records_of(number: int) -> list[CatalogueItem]:
+def records_of(number: int) -> list[IndexItem]:
     """The `PATIENT_RESOURCES` of a patient. Another hospital wrote those of every tenth."""
     random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
     records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
     author = organization_owner(_THEIRS if number % 10 == 9 else _OURS)
     return [
-        CatalogueItem(record, 1, _CATEGORY, author, written_ms(number), resource)
+        IndexItem(record, 1, _CATEGORY, author, written_ms(number), resource)
         for record, resource in zip(records, _resources(number, records, random), strict=True)
     ]
 
@@ -140,12 +140,12 @@ class Hospital:
         )
         submitter = cast("Submitter", without_chain)
         self._vault = Vault(open_database(folder, b"k" * 32), submitter.owner)
-        self.catalogue = Catalogue(submitter, self._vault, Keyring(submitter, self._vault))
+        self.record_index = RecordIndex(submitter, self._vault, Keyring(submitter, self._vault))
 
     def admit(self, numbers: range) -> None:
         """Adds the records of these patients, in one transaction."""
         self._state = _State(self._staff)
-        items: list[CatalogueItem] = []
+        items: list[IndexItem] = []
         content = RecordContent(_CATEGORY, 0, bytes(32), bytes(32))
         for number in numbers:
             own = records_of(number)
@@ -156,7 +156,7 @@ class Hospital:
             if number % 20 == 9:
                 self._consent(pseudonym(number))
             items += own
-        self.catalogue.add(items)
+        self.record_index.add(items)
 
     def _consent(self, patient: bytes) -> None:
         grantee = organization_owner(_OURS)

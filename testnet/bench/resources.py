@@ -131,7 +131,7 @@ def _search(hospital: Hospital, url: str) -> tuple[float, str]:
     resource_type, _, text = url.partition("?")
     started_s = time.process_time()
     try:
-        with hospital.catalogue.view(READER) as view:
+        with hospital.record_index.view(READER) as view:
             page = view.find(parse_query(resource_type, decode_pairs(text), NOW_MS))
         found = f"{page.at_least:,}{'+' if page.total is None else ''}"
     except TooCostly:

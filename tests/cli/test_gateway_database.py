@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gateway.backup import SHELVES
+from gateway.backup import NAMESPACES
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.vault import Vault, open_vault
 from node.operator.directory import Directory
@@ -40,11 +40,11 @@ def node(tmp_path: Path, terminal: Terminal) -> Path:
     save_organization(tmp_path / "keys", made, None, os.urandom)
     configure(tmp_path, None)
     with opened(tmp_path) as vault:
-        vault.keep_keys(key_of())
+        vault.store_write_keys(key_of())
         keep_patient(vault, "a|1")
-        for shelf in SHELVES:
+        for namespace in NAMESPACES:
             for name in (b"changed", b"lost"):
-                EncryptedMap(vault.database, shelf).put(name, b"canary")
+                EncryptedMap(vault.database, namespace).put(name, b"canary")
         assert terminal.run("gateway", "backup", tmp_path / "backup", "--dir", tmp_path).code == 0
     shutil.rmtree(tmp_path / "gateway")
     return tmp_path
@@ -57,11 +57,11 @@ def test_a_restore_adds_what_is_missing_and_nothing_of_patients(
     url = url_of(engine, node)
     configure(node, url)
     with opened(node, url) as vault:
-        maps = [EncryptedMap(vault.database, shelf) for shelf in SHELVES]
+        maps = [EncryptedMap(vault.database, namespace) for namespace in NAMESPACES]
         for each in maps:
             each.put(b"changed", b"newer")
         said = terminal.run("gateway", "restore", node / "backup", "--dir", node, "--json")
-        assert json.loads(said.out) == dict.fromkeys(SHELVES, 1)
+        assert json.loads(said.out) == dict.fromkeys(NAMESPACES, 1)
         for each in maps:
             assert each.items() == [(b"changed", b"newer"), (b"lost", b"canary")]
         assert all_rows(vault) == []

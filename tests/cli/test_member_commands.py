@@ -762,7 +762,7 @@ def test_status_has_a_line_for_each_action_that_a_gateway_could_not_process(
     place = {"consumer": "rotation", "height": 7, "transaction": 0, "action": 3}
     timeless = {"consumer": "expiry", "height": 8, "transaction": None, "action": None}
     first = [each | {"error": "ValueError", "attempts": 2} for each in (place, timeless)]
-    gateway = {"attendants": {"rotation": 9}, "failures": {"count": 5, "first": first}}
+    gateway = {"consumers": {"rotation": 9}, "failures": {"count": 5, "first": first}}
     monkeypatch.setattr(cli.command_node, "status", lambda: known | {"gateway": gateway})
     lines = [each.strip() for each in cli.output("status", "--as", "hospital-a").splitlines()]
     at = lines.index("rotation at height 7, transaction 0, action 3: ValueError, attempts: 2")

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cli.keys.cosign import take_part
 from client.errors import WalletError
 from client.wallets.cosigning import Draft
-from client.wallets.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import card, new_wallet, save_wallet
 from ledger.schema.recovery import PatientActivate
 from node.operator.errors import OperatorError
@@ -100,11 +100,11 @@ def test_a_sheet_restores_a_wallet_that_opens_the_record(cli: PatientCommands, h
 def test_a_sheet_forgives_case_and_look_alikes_and_notices_typing_errors() -> None:
     wallet = new_wallet("proxy", None, random.Random(1).randbytes)
     code = sheet_code(wallet).replace(" ", "")
-    assert wallet_of_sheet(code.replace("O", "0").replace("I", "1").lower()) == wallet
+    assert wallet_from_sheet(code.replace("O", "0").replace("I", "1").lower()) == wallet
     mistyped = [code[:at] + "AB"[each == "A"] + code[at + 1 :] for at, each in enumerate(code)]
     for each in (*mistyped, "", "ä", code[:-8], code + "AAAA"):
         with pytest.raises(WalletError):
-            wallet_of_sheet(each)
+            wallet_from_sheet(each)
 
 
 async def test_a_draft_with_another_encryption_key_is_not_signed() -> None:

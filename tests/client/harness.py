@@ -202,7 +202,7 @@ class Node:
                 )
             case "GET", ["time"]:
                 return web.json_response({"height": 1, "timestamp_ms": self.ledger.tip_ms})
-            case "POST", ["gateway", "patients", "recognise"] if self.recognise is not None:
+            case "POST", ["gateway", "patients", "recognize"] if self.recognise is not None:
                 known = self.recognise()
                 return web.json_response({"patient": None if known is None else known.hex()})
             case "POST", ["transactions"]:

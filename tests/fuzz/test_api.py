@@ -328,7 +328,7 @@ def person_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
     """Of the operations that merge and separate patients."""
     (owner,), (other,) = visit.known["owner"], visit.known["other"]
     bodies = {
-        "recognisePatient": {"resourceType": "Patient"},
+        "recognizePatient": {"resourceType": "Patient"},
         "mergePatients": {"patient": other, "into": owner},
         "separatePatients": {"patient": owner, "other": None, "records": []},
     }

@@ -10,7 +10,7 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.wallets.wallet import Wallet
 from gateway.failures import Failures
 from gateway.follower import BlockConsumer, Follower
-from gateway.keys.key_release import KeyReleaser
+from gateway.keys.key_grants import KeyGranter
 from gateway.keys.rotation import KeyRotator
 from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
@@ -30,7 +30,7 @@ class Consumers:
     harness: Harness
     hospital: Hospital
     failures: Failures = field(init=False)
-    key_releaser: KeyReleaser = field(init=False)
+    key_releaser: KeyGranter = field(init=False)
     key_rotator: KeyRotator = field(init=False)
     eraser: Eraser = field(init=False)
     writer: RecordWriter = field(init=False)
@@ -43,7 +43,7 @@ class Consumers:
             self.hospital.keyring,
         )
         self.failures = failures_of(self.hospital)
-        self.key_releaser = KeyReleaser(submitter, keyring)
+        self.key_releaser = KeyGranter(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
         self.eraser = Eraser(self.harness.solo, submitter, [vault.forget], vault.database)
         wallets = DemoWallets(

@@ -135,7 +135,7 @@ class Harness:
         self.general: CategoryKey | None = None
 
     def hospital(
-        self, member: str, release_s: float = SOON_S, commit_s: float = SOON_S
+        self, member: str, grant_timeout_s: float = SOON_S, commit_s: float = SOON_S
     ) -> Hospital:
         """Opens the gateway of `member`, with the files of its previous run."""
         staff = self.hospitals.staff[member]
@@ -148,7 +148,9 @@ class Harness:
         self.vaults.append(vault)
         keyring = Keyring(submitter, vault)
         log = LocalLog(folder, vault.derive(b"local log"))
-        reader = AuditedReader(submitter, keyring, log, release_s=release_s, commit_s=commit_s)
+        reader = AuditedReader(
+            submitter, keyring, log, grant_timeout_s=grant_timeout_s, commit_s=commit_s
+        )
         return Hospital(folder, submitter, vault, keyring, log, reader, staff["clinician"])
 
     def close(self) -> None:
@@ -190,7 +192,7 @@ class Harness:
         assert (await self.finish(builder)).ok
         self.general = key
         if keep:
-            self.a.vault.keep_keys(key)
+            self.a.vault.store_write_keys(key)
         return records
 
     async def put(
@@ -210,7 +212,7 @@ class Harness:
         readers = (recipient(self.anna), hospital.submitter.recipient)
         key = builder.open_category(self.anna.principal, readers, category)
         assert (await self.finish(builder)).ok
-        hospital.vault.keep_keys(key)
+        hospital.vault.store_write_keys(key)
         return key
 
     async def open_summary(self) -> CategoryKey:

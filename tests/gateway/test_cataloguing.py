@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from typing import cast
 
 from gateway.follower import FollowedAction, FollowedBlock
-from gateway.records.record_index import Catalogue
-from gateway.records.record_index_follower import CatalogueUpdater
+from gateway.records.record_index import RecordIndex
+from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger.ids import new_record_id, organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
 from tests.gateway.harness import Harness, Hospital
 
 
-class RecordingCatalogue:
+class RecordingIndex:
     """A catalogue that records what it is asked to index."""
 
     def __init__(self) -> None:
@@ -40,10 +40,10 @@ async def test_what_others_write_of_patients_is_left_alone_until_they_change_it(
     block = FollowedBlock(
         7, 7_000, (*sent(harness.a, ours), *sent(harness.b, theirs, directory, retracted))
     )
-    catalogue = RecordingCatalogue()
-    consumer = CatalogueUpdater(
-        cast("Catalogue", catalogue), harness.solo, harness.a.submitter.member, lambda: 0
+    record_index = RecordingIndex()
+    consumer = RecordIndexUpdater(
+        cast("RecordIndex", record_index), harness.solo, harness.a.submitter.member, lambda: 0
     )
     assert consumer.wants(block)
     await consumer.consume(block)
-    assert catalogue.records == [ours.record, directory.record, theirs.record]
+    assert record_index.records == [ours.record, directory.record, theirs.record]

@@ -57,7 +57,7 @@ def consumers_of(gateway: Gateway) -> list[BlockConsumer]:
 
 
 async def settled(harness: Harness, gateway: Gateway) -> None:
-    await soon(lambda: set(gateway.document()["attendants"].values()) == {harness.height()}, 60)
+    await soon(lambda: set(gateway.document()["consumers"].values()) == {harness.height()}, 60)
 
 
 async def test_each_consumer_sets_aside_what_fails_and_retries_it(

@@ -8,7 +8,7 @@ import pytest
 from client.wallets.wallet import recipient
 from gateway.fhir.model.demographics import Demographics
 from gateway.follower import Follower
-from gateway.gateway import ErasingOnly
+from gateway.gateway import ErasureService
 from gateway.records import erasure as module
 from ledger import queries
 from ledger.access import patient_queries
@@ -95,7 +95,7 @@ async def test_a_patient_is_gone_from_disk_and_vault_and_that_is_attested(
     consent = await harness.grant()
     person = Demographics(("urn:mrn|1",), (), (), "", "")
     name = harness.general.name
-    harness.a.vault.keep_person(record, 1, name.category, name.author, person)
+    harness.a.vault.store_person(record, 1, name.category, name.author, person)
     async with consumers.following():
         await log(harness, harness.b, consent, records=[record])
         await soon(
@@ -116,7 +116,7 @@ async def test_a_patient_is_gone_from_disk_and_vault_and_that_is_attested(
         with pytest.raises(AttachmentErased):
             harness.solo.attachments.read(digest)
         assert is_gone(harness, raw)
-    assert harness.a.vault.patients_numbered("urn:mrn|1") == ()
+    assert harness.a.vault.patients_with_number("urn:mrn|1") == ()
     assert harness.a.vault.category_key(name) is None
     assert harness.a.vault.entry(record) is None
 
@@ -128,10 +128,10 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     name = harness.general.name
     for each in (record, other):
         person = Demographics((), (), (), "", "")
-        harness.a.vault.keep_person(each, 1, name.category, name.author, person)
+        harness.a.vault.store_person(each, 1, name.category, name.author, person)
     (gone,) = ciphertexts(harness, record).values()
     cleaned: list[tuple[bytes, bytes | None, bytes | None]] = []
-    consumers.eraser.also(lambda *scope: cleaned.append(scope))
+    consumers.eraser.add_forget_hook(lambda *scope: cleaned.append(scope))
     async with consumers.following():
         erasure = await ask(harness, record=record)
         await approve(harness, erasure)
@@ -219,7 +219,7 @@ async def test_a_node_without_a_gateway_deletes_and_attests_nothing(harness: Har
     folder.mkdir()
     before = harness.height()
     for _ in range(2):
-        erasing = ErasingOnly(folder, harness.solo)
+        erasing = ErasureService(folder, harness.solo)
         task = asyncio.create_task(erasing.run())
         await soon(lambda: harness.solo.attachments.erased(digest))
         task.cancel()

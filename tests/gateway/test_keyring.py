@@ -56,7 +56,7 @@ async def test_a_release_in_answer_to_an_access_is_found(harness: Harness) -> No
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     await harness.grant()
-    hospital = harness.hospital("hospital-b", release_s=0.01)
+    hospital = harness.hospital("hospital-b", grant_timeout_s=0.01)
     await hospital.reader.outcomes(hospital.requester(), [record])
     (access,) = _access_ids(harness)
     assert await harness.b.keyring.find(harness.general.name) is None

@@ -12,7 +12,7 @@ from gateway.database import Database, Rows, Schema, cursors
 from gateway.follower import FollowedAction, FollowedBlock
 from gateway.records import permitted_periods, visibility
 from gateway.records.permissions import Requester
-from gateway.records.visibility import CONCERNED, ID_SHIFT, RETRY_MS, Visibility
+from gateway.records.visibility import AFFECTED_PATIENTS, ID_SHIFT, RETRY_MS, Visibility
 from ledger.access.decision import Target, decide_for_staff, target_of
 from ledger.actions import Action
 from ledger.execute import Execution
@@ -93,7 +93,7 @@ class Hospital(Harness):
             FollowedAction(0, 0, b"", action)
             for each, result in zip(transactions, done.results, strict=True)
             for action in each.actions
-            if result.ok and type(action) in CONCERNED
+            if result.ok and type(action) in AFFECTED_PATIENTS
         )
         self.blocks[self.height] = FollowedBlock(self.height, self.timestamp_ms, actions)
         return done
@@ -354,7 +354,9 @@ def test_exactly_the_actions_that_change_a_decision_are_followed() -> None:
         harness.enact(step)
         *earlier, kind = map(type, step.actions)
         tried.add(kind)
-        if grounds(harness.state) != before and CONCERNED.keys().isdisjoint(earlier):
+        if grounds(harness.state) != before and AFFECTED_PATIENTS.keys().isdisjoint(earlier):
             changing.add(kind)
     assert tried == set(get_args(Action))
-    assert changing == set(CONCERNED), "gateway.records.visibility.CONCERNED has to list them"
+    assert changing == set(AFFECTED_PATIENTS), (
+        "gateway.records.visibility.CONCERNED has to list them"
+    )

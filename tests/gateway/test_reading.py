@@ -144,7 +144,7 @@ async def test_while_the_authors_node_is_silent_the_reader_is_told_what_it_waits
 ) -> None:
     (record,) = await harness.register(TEXT)
     await harness.grant()
-    hospital = harness.hospital("hospital-b", release_s=0.05)
+    hospital = harness.hospital("hospital-b", grant_timeout_s=0.05)
     with pytest.raises(Unavailable) as waiting:
         await hospital.reader.open(hospital.requester(), [record])
     assert waiting.value.code == "key.not_released"
@@ -184,7 +184,7 @@ async def test_a_patients_own_report_waits_for_the_patient(harness: Harness) -> 
     report = builder.put(b"dizzy", key)
     assert (await harness.finish(builder)).ok
     await harness.grant()
-    hospital = harness.hospital("hospital-b", release_s=0.05)
+    hospital = harness.hospital("hospital-b", grant_timeout_s=0.05)
     with pytest.raises(Unavailable) as waiting:
         await hospital.reader.open(hospital.requester(), [report])
     assert waiting.value.cause == "waiting for the patient to release the key"
@@ -334,7 +334,7 @@ async def test_a_consent_for_a_data_period_opens_records_one_by_one(harness: Har
     )
     requester = harness.b.requester()
     (group,) = await harness.b.reader.groups(requester, harness.anna.principal)
-    assert (group.permit, group.singly) == (False, True)
+    assert (group.permit, group.per_record) == (False, True)
     opened = tuple((await harness.b.reader.open_groups(requester, harness.anna.principal)).values())
     assert [each.content for each in opened] == [b"late"]
     assert harness.accesses()[0].records == (late,)
@@ -554,7 +554,7 @@ async def test_no_clinical_text_in_the_vault_in_logs_or_in_what_is_shown(
     (record,) = await harness.register(canary)
     person = Demographics(("canary number",), (), ("canary name",), "", "")
     name = harness.name(record)
-    harness.a.vault.keep_person(record, 1, name.category, name.author, person)
+    harness.a.vault.store_person(record, 1, name.category, name.author, person)
     known = harness.a.vault.entry(record)
     (opened,) = await harness.a.reader.open(harness.a.requester(), [record])
     harness.solo.is_ready = False

@@ -89,7 +89,7 @@ async def test_without_a_quorum_an_open_emergency_shows_an_escrowed_summary_only
     requester = harness.b.requester("ETREAT")
     with pytest.raises(Unavailable):
         await harness.b.reader.open(requester, [summary])
-    harness.b.vault.keep_keys(key)
+    harness.b.vault.store_write_keys(key)
     (opened,) = await harness.b.reader.open(requester, [summary])
     assert opened.content == b"allergic to penicillin"
     known = patient_queries.local_log(harness.solo.store.state, "hospital-b")

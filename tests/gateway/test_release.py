@@ -57,7 +57,7 @@ async def test_records_get_the_epochs_of_their_versions_and_no_other(consumers: 
     keys = [harness.general]
     for _ in range(3):
         keys.append(await harness.rotate(keys[-1]))
-        harness.a.vault.keep_keys(keys[-1])
+        harness.a.vault.store_write_keys(keys[-1])
     record = await harness.put(TEXT, keys[3])
     builder = harness.a.submitter.builder()
     builder.amend(old, 2, TEXT, keys[3])
@@ -79,7 +79,7 @@ async def test_a_category_gets_the_current_epoch_and_those_that_hold_records(
     keys = [harness.general]
     for each in range(3):
         keys.append(await harness.rotate(keys[-1]))
-        harness.a.vault.keep_keys(keys[-1])
+        harness.a.vault.store_write_keys(keys[-1])
         if each == 0:
             await harness.put(TEXT, keys[-1])
     consent = await harness.grant()

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import closing
 from threading import Event
 
-from gateway.fair_executor import CALLER_THREADS_MAX, THREADS, Turns
+from gateway.fair_executor import CALLER_THREADS_MAX, THREADS, FairExecutor
 from tests.gateway.following import soon
 from tests.gateway.harness import SOON_S
 
@@ -16,7 +16,7 @@ async def test_a_caller_gets_no_more_threads_by_asking_often_or_hanging_up() -> 
         started.append(None)
         released.wait()
 
-    with closing(Turns()) as turns:
+    with closing(FairExecutor()) as turns:
         greedy = [asyncio.create_task(turns.run(b"greedy", slow)) for _ in range(3 * THREADS)]
         try:
             await soon(lambda: len(started) >= CALLER_THREADS_MAX)

@@ -50,13 +50,13 @@ def keep_patient(
 ) -> bytes:
     """Stores a Patient with a record number; returns its record."""
     person = Demographics((number,), (), ("ames-canary",), "1970-01-01", "female")
-    vault.keep_person(owner + category, version, category, author, person)
+    vault.store_person(owner + category, version, category, author, person)
     return owner + category
 
 
 def numbered(vault: Vault, number: str) -> list[bytes]:
     """Who has `number`."""
-    return [owner_of(record) for record, _ in vault.patients_numbered(number)]
+    return [owner_of(record) for record, _ in vault.patients_with_number(number)]
 
 
 def all_rows(vault: Vault) -> list[tuple]:
@@ -66,7 +66,7 @@ def all_rows(vault: Vault) -> list[tuple]:
 
 def test_everything_is_there_again_after_a_restart(engine: str, tmp_path: Path) -> None:
     with closing(Vault(new_database(engine, tmp_path), OURS)) as vault:
-        vault.keep_keys(key_of(), key_of(epoch=1), key_of(BERT))
+        vault.store_write_keys(key_of(), key_of(epoch=1), key_of(BERT))
         keep_patient(vault, "a|1")
     with closing(Vault(new_database(engine, tmp_path), OURS)) as again:
         assert again.category_key(key_of(epoch=1).name) == key_of(epoch=1)
@@ -76,25 +76,25 @@ def test_everything_is_there_again_after_a_restart(engine: str, tmp_path: Path) 
 
 
 def test_the_current_key_is_our_newest_of_the_category_that_came_first(vault: Vault) -> None:
-    vault.keep_keys(key_of(category=emergency_summary(ANNA)), key_of(author=OTHERS, epoch=9))
+    vault.store_write_keys(key_of(category=emergency_summary(ANNA)), key_of(author=OTHERS, epoch=9))
     assert vault.current_key(ANNA) is None
-    vault.keep_keys(key_of(epoch=1), key_of(), key_of(category=IMAGING, epoch=5))
+    vault.store_write_keys(key_of(epoch=1), key_of(), key_of(category=IMAGING, epoch=5))
     assert vault.current_key(ANNA) == key_of(epoch=1)
 
 
 def test_a_key_that_was_found_to_read_does_not_tell_where_we_write(vault: Vault) -> None:
-    vault.keep_found(key_of(category=IMAGING))
+    vault.store_recovered_keys(key_of(category=IMAGING))
     assert vault.current_key(ANNA) is None
-    vault.keep_keys(key_of())
+    vault.store_write_keys(key_of())
     assert vault.current_key(ANNA) == key_of()
-    vault.keep_keys(key_of(category=IMAGING))
-    vault.keep_found(key_of(category=IMAGING))
+    vault.store_write_keys(key_of(category=IMAGING))
+    vault.store_recovered_keys(key_of(category=IMAGING))
     vault.forget(ANNA, category=GENERAL)
     assert vault.current_key(ANNA) == key_of(category=IMAGING)
 
 
 def test_a_rebuilt_vault_knows_the_general_category_by_the_patient(vault: Vault) -> None:
-    vault.keep_found(key_of(category=IMAGING), key_of())
+    vault.store_recovered_keys(key_of(category=IMAGING), key_of())
     keep_patient(vault, "a|1", category=emergency_summary(ANNA))
     keep_patient(vault, "a|1", category=IMAGING, author=OTHERS)
     keep_patient(vault, "a|1")
@@ -104,15 +104,15 @@ def test_a_rebuilt_vault_knows_the_general_category_by_the_patient(vault: Vault)
 def test_a_number_follows_the_highest_version_of_the_patient_record(vault: Vault) -> None:
     keep_patient(vault, "a|1")
     anna = keep_patient(vault, "a|3", version=2)
-    assert (vault.shared_numbers(), vault.alike()) == ((), ())
+    assert (vault.shared_numbers(), vault.similar_patients()) == ((), ())
     bert = keep_patient(vault, "a|3", BERT, version=2)
     keep_patient(vault, "a|2", BERT)
     keep_patient(vault, "a|3", OTHERS, author=OTHERS)
     assert (numbered(vault, "a|1"), numbered(vault, "a|2")) == ([], [])
     assert numbered(vault, "a|3") == [ANNA, BERT], "what others wrote proves nothing"
     assert vault.shared_numbers() == ("a|3",)
-    assert [set(each) for each in vault.alike()] == [{anna, bert}]
-    vault.keep_person(anna, 3, GENERAL, OURS, None)
+    assert [set(each) for each in vault.similar_patients()] == [{anna, bert}]
+    vault.store_person(anna, 3, GENERAL, OURS, None)
     assert numbered(vault, "a|3") == [BERT]
 
 
@@ -129,18 +129,18 @@ def test_changed_rows_do_not_give_a_number_to_another_patient(vault: Vault) -> N
 def test_threads_keep_at_once_and_lose_nothing(vault: Vault) -> None:
     keys = [key_of(epoch=epoch) for epoch in range(12)]
     with ThreadPoolExecutor(4) as threads:
-        list(threads.map(vault.keep_keys, keys))
+        list(threads.map(vault.store_write_keys, keys))
     assert [vault.category_key(key.name) for key in keys] == keys
 
 
 def test_forgetting_leaves_the_rest(vault: Vault) -> None:
-    vault.keep_keys(key_of(BERT))
+    vault.store_write_keys(key_of(BERT))
     keep_patient(vault, "a|2", BERT)
     of_bert = all_rows(vault)
-    vault.keep_keys(key_of())
+    vault.store_write_keys(key_of())
     keep_patient(vault, "a|1")
     general = all_rows(vault)
-    vault.keep_keys(key_of(category=IMAGING))
+    vault.store_write_keys(key_of(category=IMAGING))
     keys = all_rows(vault)
     vault.forget(ANNA, record=keep_patient(vault, "a|1", category=IMAGING))
     assert all_rows(vault) == keys
@@ -153,7 +153,7 @@ def test_forgetting_leaves_the_rest(vault: Vault) -> None:
 
 
 def test_the_rows_show_nothing(vault: Vault) -> None:
-    vault.keep_keys(key_of())
+    vault.store_write_keys(key_of())
     record = keep_patient(vault, "canary number")
     stored = b"".join(each for row in all_rows(vault) for each in row if not isinstance(each, int))
     for secret in (b"canary", b"1970-", ANNA, GENERAL, key_of().secret, KEY, OURS):
@@ -163,7 +163,7 @@ def test_the_rows_show_nothing(vault: Vault) -> None:
 
 def test_the_files_show_nothing(tmp_path: Path) -> None:
     with closing(new_database("sqlite", tmp_path)) as database:
-        for step in (lambda: Vault(database, OURS).keep_keys(key_of()), database.purge):
+        for step in (lambda: Vault(database, OURS).store_write_keys(key_of()), database.purge):
             step()
             for path in tmp_path.iterdir():
                 assert b"category_key" not in path.read_bytes()
@@ -189,7 +189,7 @@ def test_the_vaults_key_lies_under_the_nodes_passphrase(tmp_path: Path) -> None:
     save_organization(keys, made, None, rng)
     passphrase = (keys / "passphrase").read_bytes().strip()
     vault = open_vault(tmp_path, passphrase, OURS, rng)
-    vault.keep_keys(key_of())
+    vault.store_write_keys(key_of())
     vault.close()
     key = open_vault_key(keys, passphrase, rng, may_make=False)
     assert key not in (keys / VAULT_KEY).read_bytes()

@@ -232,9 +232,9 @@ GROWING = {
         "AccessLogger._waiting": "accesses to log",
         "AccessLogger._places": "accesses to log",
     },
-    "gateway/records/record_index.py": {"Catalogue._being_written": CHAIN},
+    "gateway/records/record_index.py": {"RecordIndex._being_written": CHAIN},
     "gateway/records/record_index_view.py": {"View._known": CALL},
-    "gateway/records/record_index_follower.py": {"CatalogueUpdater._organizations": CHAIN},
+    "gateway/records/record_index_follower.py": {"RecordIndexUpdater._organizations": CHAIN},
     "gateway/records/erasure.py": {"Eraser._forget": OWN},
     "gateway/records/local_log.py": {
         "LocalLog._lines": "local log",

@@ -11,7 +11,7 @@ from chain.document import to_document
 from client.errors import Tampered
 from client.reading import RecordReader
 from client.wallets.cosigning import fingerprint
-from client.wallets.recovery_sheet import sheet_code, wallet_of_sheet
+from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.schema.person import PatientMerge
 from tests.web.checks import check, loaded
@@ -80,7 +80,7 @@ def read_sheet(devices: Devices, phone: Page) -> Wallet:
     """The keys on the phone's sheet; the test fails if any browser has sent them, or does."""
     press(phone, "Show my recovery sheet")
     code = phone.locator(".sheet-code").inner_text()
-    wallet = wallet_of_sheet(code)
+    wallet = wallet_from_sheet(code)
     devices.guard(wallet)
     devices.secrets += [code.encode(), code.replace(" ", "")[:120].encode()]
     return wallet

@@ -9,7 +9,7 @@ from aiohttp import web
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
 from client.fhir_json import Value
 from gateway.epcis.http import tokens
-from gateway.epcis.http.exchange import JSON_TYPES, Exchange, answer
+from gateway.epcis.http.context import JSON_TYPES, RequestContext, answer
 from gateway.epcis.http.limits import DOCUMENT_BYTES_MAX
 from gateway.epcis.http.lists import per_page
 from gateway.epcis.model.documents import single_event
@@ -27,67 +27,65 @@ _NAME: Final = struct.Struct(">QQ")
 """The id of a job as the numbers in a page token."""
 
 
-async def capture(exchange: Exchange) -> web.Response:
+async def capture(context: RequestContext) -> web.Response:
     """`POST /capture`: creates a job, which continues after the response."""
-    behaviour, options = exchange.behaviour(), exchange.capture_options()
-    raw = await _body(exchange)
+    behaviour, options = context.behaviour(), context.capture_options()
+    raw = await _body(context)
     try:
-        job = await exchange.gateway.supply.captures.accept(
-            exchange.caller, raw, behaviour, options
-        )
+        job = await context.gateway.supply.captures.accept(context.caller, raw, behaviour, options)
     except EpcisProblem as refusal:
         if refusal.status == 413:
             refusal.headers.update(LIMIT_HEADERS)
         raise
-    location = f"{exchange.base}/capture/{job.id.hex()}"
+    location = f"{context.base}/capture/{job.id.hex()}"
     headers = {"Location": location, "GS1-Capture-Error-Behaviour": behaviour, **LIMIT_HEADERS}
-    return answer(exchange, job.document(), 202, headers)
+    return answer(context, job.document(), 202, headers)
 
 
-async def jobs(exchange: Exchange) -> web.Response:
+async def jobs(context: RequestContext) -> web.Response:
     """`GET /capture`: the caller's own jobs, the newest first."""
-    page = per_page(exchange)
-    store, after = exchange.gateway.supply.jobs, _after(exchange)
-    rest = await exchange.in_thread(lambda: store.page(exchange.caller, after, page + 1))
+    page = per_page(context)
+    store, after = context.gateway.supply.jobs, _after(context)
+    rest = await context.in_thread(lambda: store.page(context.caller, after, page + 1))
     more = rest[page - 1 : page + 1]
     last = more[0] if len(more) == 2 else None
     place = None if last is None else (last.created_ms, *_NAME.unpack(last.id))
-    headers = tokens.next_link(exchange, place)
+    headers = tokens.next_link(context, place)
     documents: list[Value] = [each.document() for each in rest[:page]]
-    return answer(exchange, documents, headers=headers)
+    return answer(context, documents, headers=headers)
 
 
-async def job(exchange: Exchange) -> web.Response:
+async def job(context: RequestContext) -> web.Response:
     """`GET /capture/{captureID}`."""
-    text: str = exchange.call.arguments["captureID"]
+    text: str = context.call.arguments["captureID"]
     try:
         name = bytes.fromhex(text)
     except ValueError:
         name = b""
     if len(name) != JOB_ID_BYTES or name.hex() != text:
         raise no_such("capture_job", "path.captureID")
-    store = exchange.gateway.supply.jobs
-    found = await exchange.in_thread(lambda: store.get(exchange.caller, name))
+    store = context.gateway.supply.jobs
+    found = await context.in_thread(lambda: store.get(context.caller, name))
     if found is None:
         raise no_such("capture_job", "path.captureID")
     headers = {"GS1-Capture-Error-Behaviour": found.behaviour}
-    return answer(exchange, found.document(), headers=headers)
+    return answer(context, found.document(), headers=headers)
 
 
-async def capture_event(exchange: Exchange) -> web.Response:
+async def capture_event(context: RequestContext) -> web.Response:
     """`POST /events`: captures one event; responds when it is on the chain, with the event as it
     was sent."""
-    options = exchange.capture_options()
-    raw = await _body(exchange)
-    captured = await exchange.gateway.supply.captures.capture(raw, options)
-    location = f"{exchange.base}/events/{quote(captured.id, safe='')}"
+    options = context.capture_options()
+    raw = await _body(context)
+    captured = await context.gateway.supply.captures.capture(raw, options)
+    location = f"{context.base}/events/{quote(captured.id, safe='')}"
     headers = {"Location": location, "GS1-EPC-Format": "Never_Translates"}
-    return answer(exchange, single_event(captured), 201, headers)
+    return answer(context, single_event(captured), 201, headers)
 
 
-async def _body(exchange: Exchange) -> bytes:
+async def _body(context: RequestContext) -> bytes:
     try:
-        return await read_bounded(exchange.request, JSON_TYPES, DOCUMENT_BYTES_MAX)
+        return await read_bounded(context.request, JSON_TYPES, DOCUMENT_BYTES_MAX)
     except Problem as refusal:
         if refusal.status == 413:
             refusal.headers.update(LIMIT_HEADERS)
@@ -95,9 +93,9 @@ async def _body(exchange: Exchange) -> bytes:
         raise
 
 
-def _after(exchange: Exchange) -> tuple[int, bytes] | None:
-    text = dict(exchange.query).get("nextPageToken")
+def _after(context: RequestContext) -> tuple[int, bytes] | None:
+    text = dict(context.query).get("nextPageToken")
     if text is None:
         return None
-    created_ms, *name = tokens.read(exchange, text, 3)
+    created_ms, *name = tokens.read(context, text, 3)
     return created_ms, _NAME.pack(*name)

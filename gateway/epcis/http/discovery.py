@@ -6,7 +6,7 @@ from typing import Final
 from aiohttp import web
 
 from gateway.epcis.http.captures import LIMIT_HEADERS
-from gateway.epcis.http.exchange import VERSION, VERSION_HEADERS, Exchange
+from gateway.epcis.http.context import VERSION, VERSION_HEADERS, RequestContext
 from gateway.epcis.http.lists import Work
 
 _SUPPORTED: Final = {
@@ -28,8 +28,8 @@ def options(path: str, methods: Sequence[str]) -> Work:
     if path in {"", "/", "/capture"}:
         headers |= _CAPTURE
 
-    async def respond(exchange: Exchange) -> web.Response:
-        vendor = {"GS1-Vendor-Version": f"medlock-{exchange.call.backend.version}"}
+    async def respond(context: RequestContext) -> web.Response:
+        vendor = {"GS1-Vendor-Version": f"medlock-{context.call.backend.version}"}
         return web.Response(status=204, headers=headers | vendor)
 
     return respond

@@ -6,7 +6,7 @@ from dataclasses import replace
 from aiohttp import web
 
 from gateway.epcis.http import tokens
-from gateway.epcis.http.exchange import Exchange, answer
+from gateway.epcis.http.context import RequestContext, answer
 from gateway.epcis.http.lists import TopLevel, Work, check_nothing_asked, known, per_page
 from gateway.epcis.model.criteria import OneOf
 from gateway.epcis.model.documents import SIMPLE_EVENT_QUERY, Shown, query_document
@@ -14,84 +14,86 @@ from gateway.epcis.model.names import thing
 from gateway.epcis.model.problem import no_such, parameter_problem
 from gateway.epcis.model.query import Query, from_url
 from gateway.epcis.service.event_index import Position
-from gateway.epcis.service.events import LOOKED_AT_MAX
+from gateway.epcis.service.events import SCANNED_EVENTS_MAX
 
 
-async def search(exchange: Exchange) -> web.Response:
+async def search(context: RequestContext) -> web.Response:
     """`GET /events`."""
-    query = await exchange.in_thread(lambda: from_url(exchange.query, exchange.query_context))
-    return await found(exchange, query)
+    query = await context.in_thread(lambda: from_url(context.query, context.query_context))
+    return await found(context, query)
 
 
 def below(top: TopLevel) -> Work:
     """`GET /bizSteps/{bizStep}/events` and the other top-level lists."""
 
-    async def respond(exchange: Exchange) -> web.Response:
-        query = await exchange.in_thread(lambda: from_url(exchange.query, exchange.query_context))
+    async def respond(context: RequestContext) -> web.Response:
+        query = await context.in_thread(lambda: from_url(context.query, context.query_context))
         if top.parameter == "eventType" and any(
             isinstance(each, OneOf) and each.facets == top.facets for each in query.criteria
         ):
             raise parameter_problem(
                 "epcis.event_type_twice", "the path names the type of event already", "query"
             )
-        return await found(exchange, query.narrowed(await known(exchange, top)))
+        return await found(context, query.narrowed(await known(context, top)))
 
     return respond
 
 
-async def one(exchange: Exchange) -> web.Response:
+async def one(context: RequestContext) -> web.Response:
     """`GET /events/{eventID}`: the event, and declarations that it was wrong."""
-    check_nothing_asked(exchange)
-    name = thing(exchange.call.arguments["eventID"])
+    check_nothing_asked(context)
+    name = thing(context.call.arguments["eventID"])
     query = Query((OneOf(("eventID",), frozenset({name})),))
-    events = exchange.gateway.supply.events
-    page = await events.page(exchange.caller, query, None, None, query.per_page)
+    events = context.gateway.supply.events
+    page = await events.page(context.caller, query, None, None, query.per_page)
     if not page.events:
         raise no_such("event", "path.eventID")
-    document = query_document(page.events, exchange.now_ms, exchange.epc_format)
-    return answer(exchange, document)
+    document = query_document(page.events, context.now_ms, context.epc_format)
+    return answer(context, document)
 
 
-def paged(query: Query, exchange: Exchange) -> Query:
+def paged(query: Query, context: RequestContext) -> Query:
     """A named query with the page that the URL asks for."""
-    token = dict(exchange.query).get("nextPageToken")
-    return replace(query, per_page=per_page(exchange), token=token)
+    token = dict(context.query).get("nextPageToken")
+    return replace(query, per_page=per_page(context), token=token)
 
 
-async def found(exchange: Exchange, query: Query, name: str = SIMPLE_EVENT_QUERY) -> web.Response:
+async def found(
+    context: RequestContext, query: Query, name: str = SIMPLE_EVENT_QUERY
+) -> web.Response:
     """A page of the results of `query`, called `name`."""
-    events = exchange.gateway.supply.events
+    events = context.gateway.supply.events
     if query.refuse_above is not None and query.token is None:
-        await events.check_count(exchange.caller, query, query.refuse_above)
+        await events.check_count(context.caller, query, query.refuse_above)
     if query.order_by not in {None, "eventTime", "recordTime"}:
-        return await _ordered(exchange, query, name)
+        return await _ordered(context, query, name)
     if query.token is None:
-        place = _Place.first(await exchange.in_thread(exchange.gateway.supply.index.bound), query)
+        place = _Place.first(await context.in_thread(context.gateway.supply.index.bound), query)
     else:
-        place = _Place.of(tokens.read(exchange, query.token, 4))
+        place = _Place.of(tokens.read(context, query.token, 4))
     wanted = query.per_page if place.left is None else min(query.per_page, place.left)
-    page = await events.page(exchange.caller, query, place.position, place.bound, wanted)
+    page = await events.page(context.caller, query, place.position, place.bound, wanted)
     following = None if page.next is None else place.after(page.next, len(page.events))
-    return _page(exchange, page.events, name, None if following is None else following.numbers())
+    return _page(context, page.events, name, None if following is None else following.numbers())
 
 
-async def _ordered(exchange: Exchange, query: Query, name: str) -> web.Response:
+async def _ordered(context: RequestContext, query: Query, name: str) -> web.Response:
     """In the order of a user-defined field: every page needs all results."""
     skipped = 0
     if query.token is not None:
-        (skipped,) = tokens.read(exchange, query.token, 1)
-    most = query.limit or LOOKED_AT_MAX
-    everything = await exchange.gateway.supply.events.ordered(exchange.caller, query, most)
+        (skipped,) = tokens.read(context, query.token, 1)
+    most = query.limit or SCANNED_EVENTS_MAX
+    everything = await context.gateway.supply.events.ordered(context.caller, query, most)
     end = skipped + query.per_page
     following = (end,) if len(everything) > end else None
-    return _page(exchange, everything[skipped:end], name, following)
+    return _page(context, everything[skipped:end], name, following)
 
 
 def _page(
-    exchange: Exchange, shown: tuple[Shown, ...], name: str, following: tokens.Numbers | None
+    context: RequestContext, shown: tuple[Shown, ...], name: str, following: tokens.Numbers | None
 ) -> web.Response:
-    document = query_document(shown, exchange.now_ms, exchange.epc_format, query=name)
-    return answer(exchange, document, headers=tokens.next_link(exchange, following))
+    document = query_document(shown, context.now_ms, context.epc_format, query=name)
+    return answer(context, document, headers=tokens.next_link(context, following))
 
 
 class _Place:

@@ -10,7 +10,7 @@ from chain.errors import InvalidMessage
 from client.epcis.events import EventType
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
 from gateway.epcis.http import tokens
-from gateway.epcis.http.exchange import Exchange, answer
+from gateway.epcis.http.context import RequestContext, answer
 from gateway.epcis.http.limits import PAGE_DEFAULT, PAGE_MAX
 from gateway.epcis.model import names
 from gateway.epcis.model.criteria import OneOf
@@ -18,7 +18,7 @@ from gateway.epcis.model.documents import collection, spelled
 from gateway.epcis.model.facets import ANY_EPC, VOCABULARIES
 from gateway.epcis.model.problem import no_such, parameter_problem
 
-Work = Callable[[Exchange], Awaitable[web.StreamResponse]]
+Work = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 RESOURCES: Final = (
     "capture",
     "events",
@@ -60,85 +60,83 @@ TOP_LEVEL: Final = (
 )
 
 
-async def discovery(exchange: Exchange) -> web.Response:
+async def discovery(context: RequestContext) -> web.Response:
     """`GET /`: the resources of the interface."""
-    return answer(exchange, collection(RESOURCES))
+    return answer(context, collection(RESOURCES))
 
 
 def listing(top: TopLevel) -> Work:
     """`GET /bizSteps` and the other top-level lists."""
 
-    async def respond(exchange: Exchange) -> web.Response:
-        page, after = per_page(exchange), 0
-        if (text := dict(exchange.query).get("nextPageToken")) is not None:
-            (after,) = tokens.read(exchange, text, 1)
-        index, (facet,) = exchange.gateway.supply.index, top.facets
-        found = await exchange.gateway.search_turns.run(
-            exchange.caller, lambda: index.listed(facet, top.standard, after, page + 1)
+    async def respond(context: RequestContext) -> web.Response:
+        page, after = per_page(context), 0
+        if (text := dict(context.query).get("nextPageToken")) is not None:
+            (after,) = tokens.read(context, text, 1)
+        index, (facet,) = context.gateway.supply.index, top.facets
+        found = await context.gateway.search_executor.run(
+            context.caller, lambda: index.listed(facet, top.standard, after, page + 1)
         )
-        return _listed(exchange, found[:page], (after + page,) if len(found) > page else None)
+        return _listed(context, found[:page], (after + page,) if len(found) > page else None)
 
     return respond
 
 
 def _listed(
-    exchange: Exchange, found: Sequence[str], following: tokens.Numbers | None
+    context: RequestContext, found: Sequence[str], following: tokens.Numbers | None
 ) -> web.Response:
     """A page of a list, in the format and with the prefixes that the client asks for."""
     shown, used = list[str](), dict[str, str]()
     for each in found:
-        text, prefix = names.shortened(
-            spelled(each, exchange.epc_format), exchange.declared_prefixes
-        )
+        text, prefix = names.shortened(spelled(each, context.epc_format), context.declared_prefixes)
         shown.append(text)
         if prefix is not None:
-            used[prefix] = exchange.declared_prefixes[prefix]
-    headers = tokens.next_link(exchange, following)
-    return answer(exchange, collection(shown, used), headers=headers)
+            used[prefix] = context.declared_prefixes[prefix]
+    headers = tokens.next_link(context, following)
+    return answer(context, collection(shown, used), headers=headers)
 
 
-async def epcs(exchange: Exchange) -> web.Response:
+async def epcs(context: RequestContext) -> web.Response:
     """`GET /epcs`: every item in any event, once."""
-    page, after = per_page(exchange), (0, 0)
-    if (text := dict(exchange.query).get("nextPageToken")) is not None:
-        number, skipped = tokens.read(exchange, text, 2)
+    page, after = per_page(context), (0, 0)
+    if (text := dict(context.query).get("nextPageToken")) is not None:
+        number, skipped = tokens.read(context, text, 2)
         after = (number, skipped)
-    found = await exchange.gateway.supply.events.epcs(exchange.caller, after, page)
-    return _listed(exchange, found.names, found.next)
+    found = await context.gateway.supply.events.epcs(context.caller, after, page)
+    return _listed(context, found.names, found.next)
 
 
 def member(top: TopLevel) -> Work:
     """`GET /bizSteps/{bizStep}`: the resources below a member, always on one page."""
 
-    async def respond(exchange: Exchange) -> web.Response:
-        per_page(exchange)
-        if (text := dict(exchange.query).get("nextPageToken")) is not None:
-            tokens.read(exchange, text, 1)
-        await known(exchange, top)
-        return answer(exchange, collection(["events"]))
+    async def respond(context: RequestContext) -> web.Response:
+        per_page(context)
+        if (text := dict(context.query).get("nextPageToken")) is not None:
+            tokens.read(context, text, 1)
+        await known(context, top)
+        return answer(context, collection(["events"]))
 
     return respond
 
 
-async def known(exchange: Exchange, top: TopLevel) -> OneOf:
+async def known(context: RequestContext, top: TopLevel) -> OneOf:
     """The criterion for events with this member of `top`; 404 if it is neither a standard one nor
     in any event."""
-    name = canonical_name(exchange, top)
-    index = exchange.gateway.supply.index
-    if name not in top.standard and not await exchange.in_thread(
+    name = canonical_name(context, top)
+    index = context.gateway.supply.index
+    if name not in top.standard and not await context.in_thread(
         lambda: index.known(top.facets, [name])
     ):
         raise no_such(top.parameter, f"path.{top.parameter}")
     return OneOf(top.facets, frozenset({name}))
 
 
-def canonical_name(exchange: Exchange, top: TopLevel) -> str:
+def canonical_name(context: RequestContext, top: TopLevel) -> str:
     """The member in the path, by its name in the index."""
-    text: str = exchange.call.arguments[top.parameter]
-    expanded = names.expanded(text, exchange.prefixes)
+    text: str = context.call.arguments[top.parameter]
+    expanded = names.expanded(text, context.prefixes)
     if top.has_things:
         try:
-            found = names.asked_identifier(expanded, exchange.query_context.this_year)
+            found = names.asked_identifier(expanded, context.query_context.this_year)
         except InvalidMessage:
             return expanded
         if found.is_class and top.parameter == "epc":
@@ -149,14 +147,14 @@ def canonical_name(exchange: Exchange, top: TopLevel) -> str:
                 "ask for a lot or a product with /events?MATCH_epcClass=",
             )
         return found.text
-    return names.word(VOCABULARIES.get(top.facets[0]), text, exchange.prefixes)
+    return names.word(VOCABULARIES.get(top.facets[0]), text, context.prefixes)
 
 
-def per_page(exchange: Exchange) -> int:
+def per_page(context: RequestContext) -> int:
     """The requested page size; `EpcisProblem` (400) for any parameter that is not about paging."""
     seen: set[str] = set()
     page = PAGE_DEFAULT
-    for index, (name, text) in enumerate(exchange.query):
+    for index, (name, text) in enumerate(context.query):
         if name not in {"perPage", "nextPageToken"}:
             raise parameter_problem(
                 "epcis.unknown_parameter",
@@ -177,9 +175,9 @@ def per_page(exchange: Exchange) -> int:
     return page
 
 
-def check_nothing_asked(exchange: Exchange) -> None:
+def check_nothing_asked(context: RequestContext) -> None:
     """`EpcisProblem` (400) if there is any parameter."""
-    if exchange.query:
+    if context.query:
         raise parameter_problem(
             "epcis.unknown_parameter", "this resource does not take the parameter", "query[0]"
         )

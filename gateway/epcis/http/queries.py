@@ -6,103 +6,103 @@ from aiohttp import web
 
 from client.fhir_json import Value
 from gateway.epcis.http import events, sockets, tokens
-from gateway.epcis.http.exchange import Exchange, answer
+from gateway.epcis.http.context import RequestContext, answer
 from gateway.epcis.http.lists import check_nothing_asked, per_page
 from gateway.epcis.model.problem import EpcisProblem
 from gateway.epcis.service.stored_queries import SUBSCRIPTION_ID_BYTES, Subscription
 from node.api.auth.access import Scope
 
 
-async def listed(exchange: Exchange) -> web.Response:
+async def listed(context: RequestContext) -> web.Response:
     """`GET /queries`."""
-    return _page(exchange, [each.shown() for each in exchange.gateway.supply.queries.all()])
+    return _page(context, [each.shown() for each in context.gateway.supply.queries.all()])
 
 
-async def create(exchange: Exchange) -> web.Response:
+async def create(context: RequestContext) -> web.Response:
     """`POST /queries`."""
-    document = await exchange.document()
-    query = await exchange.gateway.supply.queries.create(exchange.caller, document)
-    location = f"{exchange.base}/queries/{query.name}"
-    return answer(exchange, query.shown(), 201, {"Location": location})
+    document = await context.document()
+    query = await context.gateway.supply.queries.create(context.caller, document)
+    location = f"{context.base}/queries/{query.name}"
+    return answer(context, query.shown(), 201, {"Location": location})
 
 
-async def one(exchange: Exchange) -> web.Response:
+async def one(context: RequestContext) -> web.Response:
     """`GET /queries/{queryName}`."""
-    check_nothing_asked(exchange)
-    query = exchange.gateway.supply.queries.get(_name(exchange))
-    return answer(exchange, query.shown())
+    check_nothing_asked(context)
+    query = context.gateway.supply.queries.get(_name(context))
+    return answer(context, query.shown())
 
 
-async def delete(exchange: Exchange) -> web.Response:
+async def delete(context: RequestContext) -> web.Response:
     """`DELETE /queries/{queryName}`: for the caller who created it, and the node's operators."""
-    query = exchange.gateway.supply.queries.get(_name(exchange))
-    _check_owner(exchange, query.caller)
-    await exchange.gateway.supply.subscriptions.delete_query(query.name)
+    query = context.gateway.supply.queries.get(_name(context))
+    _check_owner(context, query.caller)
+    await context.gateway.supply.subscriptions.delete_query(query.name)
     return web.Response(status=204)
 
 
-async def found(exchange: Exchange) -> web.StreamResponse:
+async def found(context: RequestContext) -> web.StreamResponse:
     """`GET /queries/{queryName}/events`: a page, or, over a WebSocket, new events as they
     arrive."""
-    name = _name(exchange)
-    if exchange.request.headers.get("Upgrade", "").lower() == "websocket":
-        return await sockets.subscribe(exchange, name)
-    sockets.check_none_asked(exchange.query)
-    query = await exchange.in_thread(lambda: exchange.gateway.supply.queries.understood(name))
-    return await events.found(exchange, events.paged(query, exchange), name)
+    name = _name(context)
+    if context.request.headers.get("Upgrade", "").lower() == "websocket":
+        return await sockets.subscribe(context, name)
+    sockets.check_none_asked(context.query)
+    query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
+    return await events.found(context, events.paged(query, context), name)
 
 
-async def subscribe(exchange: Exchange) -> web.Response:
+async def subscribe(context: RequestContext) -> web.Response:
     """`POST /queries/{queryName}/subscriptions`."""
-    document = await exchange.document()
-    subscriptions = exchange.gateway.supply.subscriptions
+    document = await context.document()
+    subscriptions = context.gateway.supply.subscriptions
     subscription = await subscriptions.create(
-        exchange.caller, _name(exchange), document, exchange.epc_format
+        context.caller, _name(context), document, context.epc_format
     )
-    location = f"{exchange.base}/queries/{subscription.query}/subscriptions/{subscription.id.hex()}"
-    return answer(exchange, subscriptions.shown(subscription), 201, {"Location": location})
+    location = f"{context.base}/queries/{subscription.query}/subscriptions/{subscription.id.hex()}"
+    return answer(context, subscriptions.shown(subscription), 201, {"Location": location})
 
 
-async def subscriptions(exchange: Exchange) -> web.Response:
+async def subscriptions(context: RequestContext) -> web.Response:
     """`GET /queries/{queryName}/subscriptions`."""
-    query = exchange.gateway.supply.queries.get(_name(exchange))
-    kept = exchange.gateway.supply.subscriptions
-    return _page(exchange, [kept.shown(each) for each in kept.of_query(query.name)])
+    query = context.gateway.supply.queries.get(_name(context))
+    kept = context.gateway.supply.subscriptions
+    return _page(context, [kept.shown(each) for each in kept.of_query(query.name)])
 
 
-async def subscription(exchange: Exchange) -> web.Response:
+async def subscription(context: RequestContext) -> web.Response:
     """`GET /queries/{queryName}/subscriptions/{subscriptionID}`."""
-    check_nothing_asked(exchange)
-    kept = exchange.gateway.supply.subscriptions
-    return answer(exchange, kept.shown(_subscription(exchange)))
+    check_nothing_asked(context)
+    kept = context.gateway.supply.subscriptions
+    return answer(context, kept.shown(_subscription(context)))
 
 
-async def unsubscribe(exchange: Exchange) -> web.Response:
+async def unsubscribe(context: RequestContext) -> web.Response:
     """`DELETE /queries/{queryName}/subscriptions/{subscriptionID}`."""
-    wanted = _subscription(exchange)
-    _check_owner(exchange, wanted.caller)
-    await exchange.gateway.supply.subscriptions.delete(wanted)
+    wanted = _subscription(context)
+    _check_owner(context, wanted.caller)
+    await context.gateway.supply.subscriptions.delete(wanted)
     return web.Response(status=204)
 
 
-def _name(exchange: Exchange) -> str:
-    name: str = exchange.call.arguments["queryName"]
+def _name(context: RequestContext) -> str:
+    name: str = context.call.arguments["queryName"]
     return name
 
 
-def _subscription(exchange: Exchange) -> Subscription:
-    text: str = exchange.call.arguments["subscriptionID"]
+def _subscription(context: RequestContext) -> Subscription:
+    text: str = context.call.arguments["subscriptionID"]
     try:
         name = bytes.fromhex(text)
     except ValueError:
         name = b""
     if len(name) != SUBSCRIPTION_ID_BYTES or name.hex() != text:
         name = b""
-    return exchange.gateway.supply.subscriptions.get(_name(exchange), name)
+    return context.gateway.supply.subscriptions.get(_name(context), name)
 
 
-def _check_owner(exchange: Exchange, owner: bytes) -> None:
-    if exchange.caller != owner and not exchange.call.may(Scope.NODE_OPERATE):
+def _check_owner(context: RequestContext, owner: bytes) -> None:
+    if context.caller != owner and not context.call.may(Scope.NODE_OPERATE):
         raise EpcisProblem(
             403,
             "SecurityException",
@@ -112,10 +112,10 @@ def _check_owner(exchange: Exchange, owner: bytes) -> None:
         )
 
 
-def _page(exchange: Exchange, everything: Sequence[dict[str, Value]]) -> web.Response:
-    page, after = per_page(exchange), 0
-    if (text := dict(exchange.query).get("nextPageToken")) is not None:
-        (after,) = tokens.read(exchange, text, 1)
+def _page(context: RequestContext, everything: Sequence[dict[str, Value]]) -> web.Response:
+    page, after = per_page(context), 0
+    if (text := dict(context.query).get("nextPageToken")) is not None:
+        (after,) = tokens.read(context, text, 1)
     place = (after + page,) if len(everything) > after + page else None
     shown = list[Value](everything[after : after + page])
-    return answer(exchange, shown, headers=tokens.next_link(exchange, place))
+    return answer(context, shown, headers=tokens.next_link(context, place))

@@ -6,7 +6,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from gateway.epcis.http import captures, discovery, events, lists, queries, tokens
-from gateway.epcis.http.exchange import BASE, JSON_TYPES, Exchange, served
+from gateway.epcis.http.context import BASE, JSON_TYPES, RequestContext, served
 from gateway.epcis.http.lists import TOP_LEVEL, TopLevel
 from gateway.epcis.model.problem import EpcisProblem
 from ledger.codes import REJECTIONS
@@ -14,7 +14,7 @@ from node.api.auth.access import Access, Scope, scoped
 from node.api.server.parameters import Parameter
 from node.api.server.routing import Media, ResponseSpec, Route
 
-Work = Callable[[Exchange], Awaitable[web.StreamResponse]]
+Work = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 REFUSALS: Final = (400, 404, 405, 406, 409, 413, 414, 422, 503)
 """The body is always a problem document."""
 _CAPTURE: Final = scoped(Scope.EPCIS_CAPTURE)
@@ -71,12 +71,12 @@ _SAID: Final = {
 
 
 def _unless_suspended(work: Work) -> Work:
-    async def checked(exchange: Exchange) -> web.StreamResponse:
-        if await exchange.gateway.supply.events.is_suspended():
+    async def checked(context: RequestContext) -> web.StreamResponse:
+        if await context.gateway.supply.events.is_suspended():
             code = "organization.suspended"
             cause = "the other members have suspended this organization"
             raise EpcisProblem(403, "SecurityException", code, cause, fix=REJECTIONS[code].fix)
-        return await work(exchange)
+        return await work(context)
 
     return checked
 

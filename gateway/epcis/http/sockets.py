@@ -13,7 +13,7 @@ from typing import Final
 from aiohttp import WSCloseCode, web
 
 from client.fhir_json import canonical
-from gateway.epcis.http.exchange import Exchange
+from gateway.epcis.http.context import RequestContext
 from gateway.epcis.model.documents import query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.query import Query
@@ -69,21 +69,21 @@ def controls_of(pairs: list[tuple[str, str]]) -> Controls:
     return Controls(schedule, asked.get("reportIfEmpty") == "true", initial_ms)
 
 
-async def subscribe(exchange: Exchange, name: str) -> web.StreamResponse:
+async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
     """Runs until the client disconnects, the query is deleted, the token expires or the node
     stops."""
-    controls = controls_of(exchange.query)
-    query = await exchange.in_thread(lambda: exchange.gateway.supply.queries.understood(name))
-    api = exchange.call.api
-    with api.streams.taken(exchange.call.authenticated.party, EVENT_STREAMS_CALLER_MAX):
+    controls = controls_of(context.query)
+    query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
+    api = context.call.api
+    with api.streams.taken(context.call.authenticated.party, EVENT_STREAMS_CALLER_MAX):
         socket = web.WebSocketResponse(
             heartbeat=EVENT_BEAT_S, max_msg_size=MESSAGE_BYTES_MAX, compress=False
         )
-        await socket.prepare(exchange.request)
+        await socket.prepare(context.request)
         jobs = [
-            asyncio.ensure_future(_send(exchange, socket, name, query, controls)),
+            asyncio.ensure_future(_send(context, socket, name, query, controls)),
             asyncio.ensure_future(_listen(socket)),
-            asyncio.ensure_future(_watch(exchange, name)),
+            asyncio.ensure_future(_watch(context, name)),
             asyncio.ensure_future(api.closing.wait()),
         ]
         try:
@@ -102,27 +102,31 @@ async def subscribe(exchange: Exchange, name: str) -> web.StreamResponse:
 
 
 async def _send(
-    exchange: Exchange, socket: web.WebSocketResponse, name: str, query: Query, controls: Controls
+    context: RequestContext,
+    socket: web.WebSocketResponse,
+    name: str,
+    query: Query,
+    controls: Controls,
 ) -> None:
-    supply, clock = exchange.gateway.supply, exchange.gateway.submitter.clock
+    supply, clock = context.gateway.supply, context.gateway.submitter.clock
     sent = supply.indexer.progress.settled
     if controls.initial_ms is not None:
         query, sent = query.since(controls.initial_ms), 0
     due_ms = clock.wall_ms()
     while True:
         if controls.schedule is None:
-            await supply.indexer.settled_beyond(sent)
+            await supply.indexer.wait_until_settled_past(sent)
         else:
             following = controls.schedule.after(due_ms)
             if following is None:
                 return
             due_ms = following
             await until(clock, due_ms)
-        sent = await _send_new(exchange, socket, name, query, sent, controls)
+        sent = await _send_new(context, socket, name, query, sent, controls)
 
 
 async def _send_new(
-    exchange: Exchange,
+    context: RequestContext,
     socket: web.WebSocketResponse,
     name: str,
     query: Query,
@@ -131,14 +135,16 @@ async def _send_new(
 ) -> int:
     """Sends everything after the event `sent`; returns the number of the last event that was
     searched."""
-    supply = exchange.gateway.supply
+    supply = context.gateway.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:
-        page = await supply.events.news(exchange.caller, query, sent, bound, SENT_EVENTS_MAX)
+        page = await supply.events.next_for_subscriber(
+            context.caller, query, sent, bound, SENT_EVENTS_MAX
+        )
         sent = bound if page.next is None else page.next.number
         report = controls.schedule is not None and controls.report_if_empty
         if page.events or (empty and page.next is None and report):
-            document = query_document(page.events, exchange.now_ms, exchange.epc_format, query=name)
+            document = query_document(page.events, context.now_ms, context.epc_format, query=name)
             async with asyncio.timeout(CHUNK_S_MAX):
                 await socket.send_str(canonical(document).decode())
             empty = False
@@ -152,11 +158,11 @@ async def _listen(socket: web.WebSocketResponse) -> None:
         continue
 
 
-async def _watch(exchange: Exchange, name: str) -> None:
+async def _watch(context: RequestContext, name: str) -> None:
     """Runs until the query is deleted; raises `Problem` if the caller is not allowed to subscribe
     any more."""
-    queries = exchange.gateway.supply.queries
+    queries = context.gateway.supply.queries
     wanted = queries.find(name)
     while queries.find(name) is wanted:
         await asyncio.sleep(WAIT_S_MAX)
-        await exchange.call.recheck_access()
+        await context.call.recheck_access()

@@ -62,7 +62,7 @@ def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD
 def asked_word(vocabulary: Vocabulary, text: str, prefixes: Prefixes) -> str:
     """As `word`. Raises `InvalidMessage` for what is in no event: neither a word of the standard,
     nor a URI outside of its namespaces."""
-    return vocabulary.normalise(expanded(vocabulary.normalise(text), prefixes))
+    return vocabulary.normalize(expanded(vocabulary.normalize(text), prefixes))
 
 
 def expanded(text: str, prefixes: Prefixes) -> str:

@@ -15,7 +15,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from client.committed_events import comparable, compared
-from client.epcis.sameness import event_identity
+from client.epcis.identity import event_identity
 from client.event_capture import CapturedEvent
 from gateway.database.retry import patiently
 from gateway.epcis.model.documents import Shown
@@ -25,7 +25,7 @@ from gateway.epcis.service.event_documents import Committed, Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.job_store import JobStore
-from gateway.epcis.service.jobs import JOB_ID_BYTES, Behaviour, EventToDo, Job, JobError
+from gateway.epcis.service.jobs import JOB_ID_BYTES, Behaviour, Job, JobError, PendingEvent
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from ledger.codes import REJECTIONS
@@ -125,7 +125,7 @@ class Captures:
 
     def _read(
         self, raw: bytes, behaviour: Behaviour, options: CaptureOptions
-    ) -> tuple[EventToDo, ...]:
+    ) -> tuple[PendingEvent, ...]:
         events = self._composer.read(raw, options)
         if behaviour == "rollback":
             self._composer.check_fits(events)
@@ -170,7 +170,7 @@ class Captures:
                 errors.append(error)
         return errors
 
-    async def _capture_with_retries(self, events: Sequence[EventToDo]) -> JobError | None:
+    async def _capture_with_retries(self, events: Sequence[PendingEvent]) -> JobError | None:
         """Retries with increasing pauses until the events are captured or refused."""
         pause_s = RETRY_S_MIN
         while True:
@@ -187,7 +187,7 @@ class Captures:
 
     # Committing events.
 
-    async def _captured(self, events: Sequence[EventToDo]) -> None:
+    async def _captured(self, events: Sequence[PendingEvent]) -> None:
         """Ensures that all of `events` are on the chain; commits the missing ones in one
         transaction."""
         fresh = await self._fresh(events)
@@ -204,7 +204,7 @@ class Captures:
             else:
                 return
 
-    async def _write(self, events: Sequence[EventToDo]) -> None:
+    async def _write(self, events: Sequence[PendingEvent]) -> None:
         destinations = await self._destinations(events)
         corrected = await self._corrected(events)
 
@@ -217,7 +217,7 @@ class Captures:
         sender, binding = self._submitter.wallet.principal, self._composer.binding
         await self._indexer.add([Committed(sender, each.key, binding) for each in written.outcome])
 
-    async def _corrected(self, events: Sequence[EventToDo]) -> dict[EventToDo, bytes]:
+    async def _corrected(self, events: Sequence[PendingEvent]) -> dict[PendingEvent, bytes]:
         """For each error declaration that only its parties can open, the ledger's key of the wrong
         event: that depends on the epoch in which it was captured."""
 
@@ -234,11 +234,11 @@ class Captures:
                         found[event] = each.entry.event
         return found
 
-    async def _destinations(self, events: Sequence[EventToDo]) -> list[Destination]:
+    async def _destinations(self, events: Sequence[PendingEvent]) -> list[Destination]:
         """Where the documents of `events` are written."""
         return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
 
-    async def _fresh(self, events: Sequence[EventToDo]) -> list[EventToDo]:
+    async def _fresh(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
         """The events that are not on the chain yet. Raises what `_find` raises."""
         destinations = await self._destinations(events)
         return [
@@ -247,7 +247,7 @@ class Captures:
             if await self._find(each, destination) is None
         ]
 
-    async def _find(self, event: EventToDo, destination: Destination) -> Opened | None:
+    async def _find(self, event: PendingEvent, destination: Destination) -> Opened | None:
         """The event on the chain, if the organization has captured it already; `destination` is
         where its document belongs.
 
@@ -257,7 +257,7 @@ class Captures:
         existing = await self._events.existing(event.id, key)
         return await self._backend.in_thread(lambda: self._same(event, existing))
 
-    def _same(self, event: EventToDo, existing: Sequence[Opened]) -> Opened | None:
+    def _same(self, event: PendingEvent, existing: Sequence[Opened]) -> Opened | None:
         ours = [each for each in existing if each.entry.organization == self._submitter.member]
         if not ours:
             return None
@@ -281,7 +281,7 @@ def _size(job: Job) -> int:
     return max(job.size, JOB_BYTES_MIN)
 
 
-def _exists(event: EventToDo, differs: str) -> EpcisProblem:
+def _exists(event: PendingEvent, differs: str) -> EpcisProblem:
     status, exception = of_rejection(EVENT_EXISTS)
     return EpcisProblem(
         status,
@@ -294,7 +294,7 @@ def _exists(event: EventToDo, differs: str) -> EpcisProblem:
 
 
 def error_of(
-    refusal: Rejected | InvalidMessage | EpcisProblem, events: Sequence[EventToDo]
+    refusal: Rejected | InvalidMessage | EpcisProblem, events: Sequence[PendingEvent]
 ) -> JobError:
     """Why events were not captured, as the job records it."""
     index, field = _event_at(refusal.field, events)
@@ -322,7 +322,7 @@ _UNEXPECTED: Final = JobError(
 )
 
 
-def _event_at(field: str, events: Sequence[EventToDo]) -> tuple[int | None, str]:
+def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, str]:
     """Which event the field is in, and the field."""
     found = re.match(r"/epcisBody/eventList/(\d+)", field)
     if found is not None:
@@ -331,7 +331,7 @@ def _event_at(field: str, events: Sequence[EventToDo]) -> tuple[int | None, str]
 
 
 def _renumbered(
-    refusal: Rejected | InvalidMessage, events: Sequence[EventToDo]
+    refusal: Rejected | InvalidMessage, events: Sequence[PendingEvent]
 ) -> Rejected | InvalidMessage:
     """The same refusal with a pointer into the document instead of the transaction."""
     found = _ACTION.match(refusal.field)

@@ -17,7 +17,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event
 from client.epcis.facts import capture_of, parties_named, products_named
 from client.epcis.faults import Fault, InvalidDocument
-from client.epcis.sameness import event_identity, is_same
+from client.epcis.identity import event_identity, is_same
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
 from client.event_capture import (
     CapturedEvent,
@@ -30,7 +30,7 @@ from client.event_capture import (
 )
 from client.fhir_json import canonical
 from gateway.epcis.model.problem import EpcisProblem
-from gateway.epcis.service.jobs import DOCUMENTS_BYTES_MAX, EVENTS_MAX, EventToDo
+from gateway.epcis.service.jobs import DOCUMENTS_BYTES_MAX, EVENTS_MAX, PendingEvent
 from gateway.epcis.service.product_keys import ProductKeys
 from gateway.records.writing import Destination
 from gateway.submitter import Submitter
@@ -64,7 +64,7 @@ class Composer:
 
     def read(
         self, raw: bytes, options: CaptureOptions, *, single: bool = False
-    ) -> tuple[EventToDo, ...]:
+    ) -> tuple[PendingEvent, ...]:
         """The distinct events in `raw` with their ids, to be captured with `options`.
 
         Raises `EpcisProblem`: 400 with every fault and its pointer, 413.
@@ -76,7 +76,7 @@ class Composer:
             raise invalid((Fault("epcis.no_event", "/epcisBody/eventList", "at least one event"),))
         if len(events) > EVENTS_MAX:
             raise too_many(EVENTS_MAX)
-        found: dict[tuple[str, bytes], EventToDo] = {}
+        found: dict[tuple[str, bytes], PendingEvent] = {}
         size = 0
         for index, event in enumerate(events):
             event_id, document = standalone(event)
@@ -85,12 +85,12 @@ class Composer:
                 raise _too_large_together()
             tags = None if options.patient is None else self._tags(options.patient, event_id)
             declaration = canonical(event.raw.get("errorDeclaration"))
-            each = EventToDo(index, event_id, document, tags, options.visibility)
+            each = PendingEvent(index, event_id, document, tags, options.visibility)
             if not is_same(found.setdefault((event_id, declaration), each).document, document):
                 raise invalid((_repeated(index),))
         return tuple(found.values())
 
-    def check_fits(self, events: Sequence[EventToDo]) -> None:
+    def check_fits(self, events: Sequence[PendingEvent]) -> None:
         """Raises `EpcisProblem` (413) if one of `events` is too large for the ledger, or if they do
         not fit into one transaction, and what `facts` raises."""
         if len(events) > TRANSACTION_EVENTS_MAX:
@@ -111,7 +111,7 @@ class Composer:
                 fix="send fewer at once, or with GS1-Capture-Error-Behaviour: proceed",
             )
 
-    def _weight(self, event: EventToDo) -> int:
+    def _weight(self, event: PendingEvent) -> int:
         try:
             return weight_of(self.facts(event, _NO_KEY, _NO_CONTENT))
         except InvalidMessage as refusal:
@@ -120,22 +120,22 @@ class Composer:
             # The job reports it, like refusals by the ledger.
             return 0
 
-    def destination(self, event: EventToDo) -> Destination:
+    def destination(self, event: PendingEvent) -> Destination:
         """Where the document of `event` is written."""
         owner = self._submitter.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
         (parsed,) = _parsed(event.document)
         state = self._submitter.backend.store.state
-        makers = makers_of(state, parsed)
+        makers = manufacturers_of(state, parsed)
         readers = readers_of(parsed, self._submitter.member, parties_of(state, parsed), makers)
         return Destination(owner, readers_category(event.visibility, readers), readers)
 
     def add(
         self,
         builder: TransactionBuilder,
-        events: Sequence[tuple[EventToDo, CategoryKey]],
-        corrected: Mapping[EventToDo, bytes],
+        events: Sequence[tuple[PendingEvent, CategoryKey]],
+        corrected: Mapping[PendingEvent, bytes],
     ) -> list[CapturedEvent]:
         """Adds the capture of `events` to the transaction of `builder`, with each document sealed
         under its key; `corrected` has `EventToCapture.corrects` of error declarations. Raises
@@ -143,7 +143,9 @@ class Composer:
         captured = []
         for index, (each, key) in enumerate(events):
 
-            def facts(named: bytes, content: EventContent, each: EventToDo = each) -> SupplyCapture:
+            def facts(
+                named: bytes, content: EventContent, each: PendingEvent = each
+            ) -> SupplyCapture:
                 return self.facts(each, named, content)
 
             try:
@@ -154,7 +156,7 @@ class Composer:
                 raise InvalidMessage(refusal.code, field, refusal.cause) from None
         return captured
 
-    def facts(self, event: EventToDo, named: bytes, content: EventContent) -> SupplyCapture:
+    def facts(self, event: PendingEvent, named: bytes, content: EventContent) -> SupplyCapture:
         """The action that tells the ledger about the event. Raises `EpcisProblem` (422) if the
         event names packs with hidden serial numbers and the organization does not have the key."""
         (parsed,) = _parsed(event.document)
@@ -174,7 +176,7 @@ class Composer:
             hidden=hidden,
         )
 
-    def recapture(self, event: EventToDo) -> Recapture:
+    def recapture(self, event: PendingEvent) -> Recapture:
         """What decides whether the event is captured already."""
         return Recapture(event_identity(event.document), self.binding, event.tags)
 
@@ -190,7 +192,7 @@ def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
     return {gln: entry.organization for gln, entry in found.items() if entry is not None}
 
 
-def makers_of(state: StateReader, event: Event) -> Mapping[str, str]:
+def manufacturers_of(state: StateReader, event: Event) -> Mapping[str, str]:
     """The manufacturers of the products in `event`, as far as the ledger knows them."""
     view = decoded(state)
     found = {gtin: view.read(product_key(gtin), PRODUCT) for gtin in products_named(event)}
@@ -241,7 +243,7 @@ def invalid(faults: Sequence[Fault]) -> EpcisProblem:
     )
 
 
-def _too_large(event: EventToDo, detail: str) -> EpcisProblem:
+def _too_large(event: PendingEvent, detail: str) -> EpcisProblem:
     return EpcisProblem(
         413,
         "CaptureLimitExceededException",

@@ -11,7 +11,7 @@ from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.epcis.model.documents import Shown
-from gateway.errors import ReadRefused, Unavailable
+from gateway.errors import ReadError, Unavailable
 from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents
 from gateway.submitter import Submitter
@@ -116,7 +116,7 @@ class EventDocuments:
             event = parse(raw)
         except Unavailable:
             return Missing(number)
-        except (ReadRefused, InvalidMessage) as refusal:
+        except (ReadError, InvalidMessage) as refusal:
             _LOG.info("an event cannot be read: %s", refusal.code)
             return None
         if isinstance(event, dict) and isinstance(event.get("type"), str):

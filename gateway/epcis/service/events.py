@@ -22,14 +22,14 @@ from gateway.epcis.model.problem import EpcisProblem
 from gateway.epcis.model.query import Query
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Opened
 from gateway.epcis.service.event_index import Candidate, EventIndex, Position
-from gateway.fair_executor import Turns
+from gateway.fair_executor import FairExecutor
 from gateway.submitter import Submitter
 from ledger.authority import is_organization_suspended
 from ledger.state import decoded
 from node.backend import Busy
 
-OPENED_AT_ONCE: Final = 64
-LOOKED_AT_MAX: Final = 10_000
+OPEN_BATCH_EVENTS: Final = 64
+SCANNED_EVENTS_MAX: Final = 10_000
 """Events that one request opens at most."""
 RETRY_S: Final = 1.0
 
@@ -46,9 +46,13 @@ class Events:
     is the turn of `caller`."""
 
     def __init__(
-        self, submitter: Submitter, documents: EventDocuments, index: EventIndex, turns: Turns
+        self,
+        submitter: Submitter,
+        documents: EventDocuments,
+        index: EventIndex,
+        executor: FairExecutor,
     ) -> None:
-        self._turns = turns
+        self._executor = executor
         self._submitter = submitter
         self._backend = submitter.backend
         self._documents = documents
@@ -74,7 +78,7 @@ class Events:
 
         def look() -> list[int]:
             wanted = Query((OneOf(("eventID",), frozenset({thing(event_id)})),))
-            found = self._index.find(wanted, None, None, LOOKED_AT_MAX, timed=False)
+            found = self._index.find(wanted, None, None, SCANNED_EVENTS_MAX, timed=False)
             return [each.position.number for each in found] + self._documents.numbers(behind)
 
         numbers = await self._backend.in_thread(look)
@@ -99,12 +103,12 @@ class Events:
         found: list[Shown] = []
         last = position
         # Most candidates match, so the first few usually fill the page.
-        few = min(max(events_max + 1, OPENED_AT_ONCE), LOOKED_AT_MAX)
-        for most in (few, LOOKED_AT_MAX - few):
+        few = min(max(events_max + 1, OPEN_BATCH_EVENTS), SCANNED_EVENTS_MAX)
+        for most in (few, SCANNED_EVENTS_MAX - few):
             find = partial(self._index.find, query, position, bound, most + 1, timed=not complete)
-            candidates = await self._turns.run(caller, find)
-            for start in range(0, min(len(candidates), most), OPENED_AT_ONCE):
-                part = candidates[start : min(start + OPENED_AT_ONCE, most)]
+            candidates = await self._executor.run(caller, find)
+            for start in range(0, min(len(candidates), most), OPEN_BATCH_EVENTS):
+                part = candidates[start : min(start + OPEN_BATCH_EVENTS, most)]
                 for candidate, opened in await self._wanted(query, part, complete=complete):
                     if len(found) == events_max:
                         return Page(tuple(found), last)
@@ -115,14 +119,14 @@ class Events:
                 return Page(tuple(found), None)
         return Page(tuple(found), position)
 
-    async def news(
+    async def next_for_subscriber(
         self, caller: bytes, query: Query, sent: int, bound: int, events_max: int
     ) -> Page:
         """A subscriber's next page after the event `sent`, in the order of the chain. Skips
         nothing: it waits for the database, for events that this node has to fetch again, and for
         the end of a suspension."""
         # A stretch of the chain bounds the work: a time limit could fail at every attempt.
-        end = min(bound, sent + LOOKED_AT_MAX)
+        end = min(bound, sent + SCANNED_EVENTS_MAX)
         query = replace(query, order_by=None)
         # A caller's own requests do not queue behind their subscriptions.
         turn = b"subscriber " + caller
@@ -147,11 +151,11 @@ class Events:
         assert query.order_by is not None, "the caller looked"
         facet = query.order_by
         candidates = await self._find(caller, query, None)
-        if len(candidates) > LOOKED_AT_MAX:
+        if len(candidates) > SCANNED_EVENTS_MAX:
             raise too_complex()
         found: list[tuple[Facets, Shown]] = []
-        for start in range(0, len(candidates), OPENED_AT_ONCE):
-            part = candidates[start : start + OPENED_AT_ONCE]
+        for start in range(0, len(candidates), OPEN_BATCH_EVENTS):
+            part = candidates[start : start + OPEN_BATCH_EVENTS]
             for candidate, opened in await self._wanted(query, part):
                 facets = facets_of(opened.event)
                 found.append((facets, opened.shown(differs=candidate.differs)))
@@ -180,8 +184,8 @@ class Events:
         candidates = await self._find(caller, Query(()), Position(0, number - 1))
         numbers = [each.position.number for each in candidates]
         found: list[str] = []
-        for start in range(0, min(len(numbers), LOOKED_AT_MAX), OPENED_AT_ONCE):
-            part = numbers[start : min(start + OPENED_AT_ONCE, LOOKED_AT_MAX)]
+        for start in range(0, min(len(numbers), SCANNED_EVENTS_MAX), OPEN_BATCH_EVENTS):
+            part = numbers[start : min(start + OPEN_BATCH_EVENTS, SCANNED_EVENTS_MAX)]
             for each in await self.open(part):
                 new = await self._backend.in_thread(partial(self._first_here, each))
                 for at, written in enumerate(new):
@@ -190,8 +194,8 @@ class Events:
                     if len(found) == names_max:
                         return EpcPage(tuple(found), (each.number, at))
                     found.append(written)
-        if len(numbers) > LOOKED_AT_MAX:
-            return EpcPage(tuple(found), (numbers[LOOKED_AT_MAX], 0))
+        if len(numbers) > SCANNED_EVENTS_MAX:
+            return EpcPage(tuple(found), (numbers[SCANNED_EVENTS_MAX], 0))
         return EpcPage(tuple(found), None)
 
     def _first_here(self, opened: Opened) -> list[str]:
@@ -202,8 +206,8 @@ class Events:
     async def _find(
         self, caller: bytes, query: Query, position: Position | None
     ) -> list[Candidate]:
-        find = partial(self._index.find, query, position, None, LOOKED_AT_MAX + 1)
-        return await self._turns.run(caller, find)
+        find = partial(self._index.find, query, position, None, SCANNED_EVENTS_MAX + 1)
+        return await self._executor.run(caller, find)
 
     async def _wanted(
         self, query: Query, candidates: Sequence[Candidate], *, complete: bool = False
@@ -241,7 +245,7 @@ class EpcPage(NamedTuple):
 
 
 def too_complex(
-    why: str = f"more than {LOOKED_AT_MAX} events would have to be opened to answer this",
+    why: str = f"more than {SCANNED_EVENTS_MAX} events would have to be opened to answer this",
 ) -> EpcisProblem:
     """Answering the query would take too long."""
     return EpcisProblem(

@@ -24,7 +24,7 @@ from node.backend import Backend, Busy
 from node.containment import failing, in_short
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-EVENTS_AT_ONCE: Final = 256
+BATCH_EVENTS: Final = 256
 RETRY_S: Final = 1.0
 
 Differs = Callable[[bytes, EventEntry, CategoryKey], bool]
@@ -76,7 +76,7 @@ class EventIndexer:
             await self._add(part, seen=())
         return self.progress.indexed
 
-    async def settled_beyond(self, number: int) -> int:
+    async def wait_until_settled_past(self, number: int) -> int:
         """`progress.settled`, once it is above `number`."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
@@ -95,7 +95,7 @@ class EventIndexer:
     async def _retry(self) -> None:
         await self.load()
         awaited, after = self._index.awaited, 0
-        while part := await self._backend.in_thread(partial(awaited, after, EVENTS_AT_ONCE)):
+        while part := await self._backend.in_thread(partial(awaited, after, BATCH_EVENTS)):
             await self._add_absent(part, seen=part)
             after = part[-1]
 
@@ -143,8 +143,8 @@ class EventIndexer:
 
 
 def _parts(after: int, last: int) -> Iterable[range]:
-    for first in range(after + 1, last + 1, EVENTS_AT_ONCE):
-        yield range(first, min(first + EVENTS_AT_ONCE, last + 1))
+    for first in range(after + 1, last + 1, BATCH_EVENTS):
+        yield range(first, min(first + BATCH_EVENTS, last + 1))
 
 
 def _committed(block: FollowedBlock) -> list[Committed]:

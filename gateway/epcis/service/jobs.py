@@ -27,7 +27,7 @@ Behaviour = Literal["rollback", "proceed"]
 JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 
 
-class EventToDo(Redacted, frozen=True):
+class PendingEvent(Redacted, frozen=True):
     """An event of a job: `document` is its JSON with its context and its id; `index` is its
     position in what was sent; `tags` are for a dispense: those of the patient under each of the
     organization's keys, the newest first; `visibility` determines who can open it."""
@@ -77,7 +77,7 @@ class Job(Redacted, frozen=True):
     created_ms: Milliseconds
     finished_ms: Milliseconds | None
     behaviour: Behaviour
-    to_do: Annotated[tuple[EventToDo, ...], Meta(max_length=EVENTS_MAX)]
+    to_do: Annotated[tuple[PendingEvent, ...], Meta(max_length=EVENTS_MAX)]
     captured: Unsigned
     errors: Annotated[tuple[JobError, ...], Meta(max_length=ERRORS_MAX)]
 

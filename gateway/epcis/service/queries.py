@@ -102,7 +102,7 @@ class Queries:
         """The query of that name; None if there is none."""
         return self._queries.get(name)
 
-    def understood(self, name: str) -> Query:
+    def parsed(self, name: str) -> Query:
         """The parsed query of that name."""
         return self.get(name).query(self.this_year())
 

@@ -48,7 +48,7 @@ SENT_EVENTS_MAX: Final = 100
 """Events in one request to a receiver."""
 CONNECTIONS_MAX: Final = 32
 """To all receivers together, with a fair share for each subscriber."""
-ANSWER_S_MAX: Final = 10.0
+RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 1.0
 RETRY_S_MAX: Final = 600.0
 WAIT_S_MAX: Final = 1.0
@@ -246,7 +246,7 @@ class Subscriptions:
         """Delivers events until cancelled."""
         session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX),
-            timeout=aiohttp.ClientTimeout(total=ANSWER_S_MAX),
+            timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             trust_env=False,
         )
@@ -262,7 +262,7 @@ class Subscriptions:
         due_ms = self._submitter.clock.wall_ms()
         while name in self._kept:
             if schedule is None:
-                await self._indexer.settled_beyond(self._kept[name].sent)
+                await self._indexer.wait_until_settled_past(self._kept[name].sent)
             else:
                 following = schedule.after(due_ms)
                 if following is None:
@@ -285,7 +285,7 @@ class Subscriptions:
                 return
             wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
             bound = self._indexer.progress.settled
-            page = await self._events.news(
+            page = await self._events.next_for_subscriber(
                 subscription.caller, wanted, subscription.sent, bound, most
             )
             report = empty and page.next is None and subscription.report_if_empty
@@ -365,7 +365,7 @@ class Subscriptions:
         except InvalidMessage:
             return "epcis.target", "the target is not allowed by this node's configuration"
         except TimeoutError:
-            return "epcis.receiver_slow", f"no answer within {ANSWER_S_MAX:g} s"
+            return "epcis.receiver_slow", f"no answer within {RESPONSE_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError, ValueError):
             return "epcis.receiver_unreachable", "no connection, or it was lost"
 

@@ -23,7 +23,7 @@ from gateway.epcis.service.job_store import JobStore
 from gateway.epcis.service.product_keys import ProductKeys
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.subscriptions import Subscriptions
-from gateway.fair_executor import Turns
+from gateway.fair_executor import FairExecutor
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
@@ -31,8 +31,8 @@ from gateway.submitter import Submitter
 from ledger.schema.goods import EventEntry
 from limits.usage import Usage
 
-QUERIES_SHELF: Final = "queries"
-SUBSCRIPTIONS_SHELF: Final = "subscriptions"
+QUERIES_NAMESPACE: Final = "queries"
+SUBSCRIPTIONS_NAMESPACE: Final = "subscriptions"
 _TOKENS_KEY: Final = b"epcis tokens"
 
 
@@ -59,7 +59,7 @@ class Supply:
         vault: Vault,
         keyring: Keyring,
         writer: RecordWriter,
-        turns: Turns,
+        executor: FairExecutor,
         settings: EpcisSettings,
     ) -> None:
         self._submitter = submitter
@@ -68,18 +68,18 @@ class Supply:
         self.token_key = vault.derive(_TOKENS_KEY)
         database, documents = vault.database, EventDocuments(submitter, keyring)
         self.index = EventIndex(database)
-        self.events = Events(submitter, documents, self.index, turns)
+        self.events = Events(submitter, documents, self.index, executor)
         self.indexer = EventIndexer(submitter.backend, documents, self.index, self._differs)
         composer = Composer(submitter, self.products, binding=settings.binding)
         self.jobs = JobStore(database)
         self.captures = Captures(submitter, writer, self.events, composer, self.jobs, self.indexer)
-        self.queries = Queries(submitter, EncryptedMap(database, QUERIES_SHELF))
+        self.queries = Queries(submitter, EncryptedMap(database, QUERIES_NAMESPACE))
         self.subscriptions = Subscriptions(
             submitter,
             self.events,
             self.indexer,
             self.queries,
-            EncryptedMap(database, SUBSCRIPTIONS_SHELF),
+            EncryptedMap(database, SUBSCRIPTIONS_NAMESPACE),
             hosts=settings.hosts,
         )
         self._loading = asyncio.Lock()

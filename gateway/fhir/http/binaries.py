@@ -35,7 +35,7 @@ from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.meta import with_server_elements, without_server_elements
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.references import relative
-from gateway.records.record_index import CatalogueItem
+from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
 from ledger.ids import new_record_id
 from node.api.server.bodies import too_slow
@@ -90,7 +90,7 @@ async def _create_resource(exchange: Exchange) -> web.Response:
     bare = without_server_elements(resource)
     record = new_record_id(owner, exchange.gateway.submitter.random(16))
     content = canonical(bare)
-    async with exchange.gateway.catalogue.being_written([record]):
+    async with exchange.gateway.record_index.being_written([record]):
         written = await exchange.gateway.writer.write(
             [destination], lambda draft: draft.put(destination, content, record)
         )
@@ -137,7 +137,7 @@ async def _create_raw(exchange: Exchange, media_type: str) -> web.Response:
             raise Busy("category.rotated", "the key was rotated meanwhile: send it again")
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
-    async with exchange.gateway.catalogue.being_written([record]):
+    async with exchange.gateway.record_index.being_written([record]):
         written = await exchange.gateway.writer.write([destination], compose, timeout_s=COMMIT_S)
         described: Resource = {"contentType": media_type, **rest}
         return await _created(exchange, record, written.committed.height, key, described)
@@ -267,8 +267,8 @@ async def _created(
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name
-    learnt = CatalogueItem(record, 1, name.category, name.author, at_ms, shown)
-    await exchange.in_thread(lambda: exchange.gateway.catalogue.add([learnt]))
+    learnt = IndexItem(record, 1, name.category, name.author, at_ms, shown)
+    await exchange.in_thread(lambda: exchange.gateway.record_index.add([learnt]))
     fhir_id = record_id(record)
     headers = {
         **version_headers(1, at_ms),

@@ -33,7 +33,7 @@ from gateway.fhir.model.planning import (
     lookups,
     plan,
 )
-from gateway.records.record_index import CatalogueItem
+from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
 from ledger import queries
 from ledger.access.decision import target_of
@@ -98,12 +98,12 @@ class Composer:
         async with AsyncExitStack() as held:
             if conditions or names:
                 # The second of two concurrent conditional creates has to find what the first made.
-                await held.enter_async_context(self._gateway.catalogue.conditional)
+                await held.enter_async_context(self._gateway.record_index.conditional)
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
             )
             if conditions or names or self._patients.people:
-                await self._gateway.readiness.resumed()
+                await self._gateway.index_status.wait_until_resumed()
             found = await matching(self._exchange, conditions)
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
             done = await self._without_effect(changes)
@@ -187,7 +187,7 @@ class Composer:
             return False
         if external.version is not None and int(external.version) > entry.version:
             return False
-        return self._gateway.catalogue.type_of(record) in {None, external.type}
+        return self._gateway.record_index.type_of(record) in {None, external.type}
 
     def _changes(
         self, state: DecodedState, steps: tuple[Step, ...]
@@ -291,7 +291,7 @@ class Composer:
                 "no resource of this type has this id",
                 step.entry.request_expression("url"),
             )
-        if self._gateway.catalogue.type_of(record) not in {None, step.type}:
+        if self._gateway.record_index.type_of(record) not in {None, step.type}:
             raise problem(
                 404,
                 "resource.unknown",
@@ -312,7 +312,7 @@ class Composer:
         owner = to_pseudonym(step.id)
         if owner is None or step.type != "Patient":
             return to_record(step.id)
-        with self._gateway.catalogue.view(self._exchange.requester) as view:
+        with self._gateway.record_index.view(self._exchange.requester) as view:
             found = view.everything(owner, None, ("Patient",))
         return found[0] if found else None
 
@@ -336,7 +336,7 @@ class Composer:
             for _, request in drafts:
                 draft.builder.add(request)
 
-        async with gateway.catalogue.being_written([each.record for each in changes]):
+        async with gateway.record_index.being_written([each.record for each in changes]):
             written = await gateway.writer.write(destinations, compose, patients=self._patients.new)
             updated_ms = await self._exchange.in_thread(
                 lambda: _time_of(self._exchange, written.committed.height)
@@ -358,25 +358,25 @@ class Composer:
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
-            gateway.catalogue.add(self._learnt(changes, updated_ms), deleted)
+            gateway.record_index.add(self._learnt(changes, updated_ms), deleted)
         except (Busy, OSError) as failure:
-            gateway.readiness.missed()
+            gateway.index_status.note_missed_write()
             _LOG.error(
                 "a write was committed, and will be indexed when the database works again",
                 extra={"exception": type(failure).__name__},
             )
 
-    def _learnt(self, changes: Sequence[_Change], updated_ms: int) -> list[CatalogueItem]:
+    def _learnt(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
         written = [each for each in changes if each.step.action != "delete"]
         with self._exchange.call.backend.store.snapshot() as state:
             targets = {each.record: target_of(DecodedState(state), each.record) for each in written}
-        learnt: list[CatalogueItem] = []
+        learnt: list[IndexItem] = []
         for each in written:
             target, resource = targets[each.record], each.step.resource
             assert target is not None, "it was committed"
             assert resource is not None, "it has a content"
             learnt.append(
-                CatalogueItem(
+                IndexItem(
                     each.record,
                     each.version,
                     target.category,

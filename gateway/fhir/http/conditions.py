@@ -25,12 +25,12 @@ async def matching(
 
     def look() -> dict[Lookup, tuple[str, ...]]:
         queries = {each: _query(exchange, each) for each in conditions}
-        with exchange.gateway.catalogue.view(exchange.requester) as view:
+        with exchange.gateway.record_index.view(exchange.requester) as view:
             return {each: _matches(exchange, view, query) for each, query in queries.items()}
 
     # Other conditional writes wait for this one, so it must not wait behind its caller's searches.
     turn = b"conditions " + exchange.requester.principal
-    return await exchange.gateway.search_turns.run(turn, look, share=1) if conditions else {}
+    return await exchange.gateway.search_executor.run(turn, look, share=1) if conditions else {}
 
 
 def _query(exchange: Exchange, lookup: Lookup) -> Query:

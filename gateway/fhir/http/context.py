@@ -92,13 +92,13 @@ class Exchange:
 
     async def in_turn(self, work: Callable[[], T]) -> T:
         """Runs `work`, which searches, in a thread when it is the caller's turn."""
-        return await self.gateway.search_turns.run(self.requester.principal, work)
+        return await self.gateway.search_executor.run(self.requester.principal, work)
 
     @contextmanager
     def view(self) -> Iterator[View]:
-        """`Catalogue.view` for an answer that lists resources, and so has to say if it is
+        """`RecordIndex.view` for an answer that lists resources, and so has to say if it is
         incomplete. Blocks."""
-        with self.gateway.catalogue.view(self.requester) as view:
+        with self.gateway.record_index.view(self.requester) as view:
             self.left_out.undecided |= view.row_filter.incomplete
             yield view
 

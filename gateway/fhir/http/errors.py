@@ -17,7 +17,7 @@ from gateway.database import TooCostly
 from gateway.errors import (
     Denied,
     Erased,
-    ReadRefused,
+    ReadError,
     Retracted,
     TooLarge,
     Unavailable,
@@ -77,7 +77,7 @@ def of(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
             return _with_expression(of_invalid(error))
         case Rejected():
             return _with_expression(of_rejected(error))
-        case ReadRefused():
+        case ReadError():
             return _of_read(error)
         case NoQuorum():
             return _unavailable(error.code, error.cause)
@@ -87,7 +87,7 @@ def of(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
             return _of_problem(problems.of(error))
 
 
-def _of_read(error: ReadRefused) -> FhirProblem:
+def _of_read(error: ReadError) -> FhirProblem:
     match error:
         case Denied():
             return denied(error.decision)
@@ -99,7 +99,7 @@ def _of_read(error: ReadRefused) -> FhirProblem:
     return problem(status, error.code, text, "http.id", code=code, fix=fix)
 
 
-_READS: Final[Mapping[type[ReadRefused], tuple[int, IssueType, str, str]]] = MappingProxyType(
+_READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = MappingProxyType(
     {
         Erased: (410, "deleted", "it is erased", ""),
         Retracted: (410, "deleted", "it was entered in error, and is deleted", ""),

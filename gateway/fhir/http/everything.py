@@ -126,7 +126,7 @@ def _records(exchange: Exchange, asked: _Parameters) -> tuple[bytes, ...]:
             for owner in same_person(view.state, asked.owner)
             for record in view.everything(owner, asked.since_ms, asked.types)
         ]
-        seen = tuple(each for each in found if _may_read(exchange, view.type_seen(each)))
+        seen = tuple(each for each in found if _may_read(exchange, view.visible_type(each)))
         if asked.outside:
             outside = set(_outside(exchange, view, asked))
             seen = tuple(each for each in seen if each not in outside)

@@ -24,7 +24,7 @@ from gateway.fhir.model.search.index import Found, Position
 from gateway.fhir.model.search.parameters import ID
 from gateway.fhir.model.search.query import Query
 from gateway.records.reading import Opened
-from gateway.records.record_index import BATCH_RECORDS_MAX, catalogue_item
+from gateway.records.record_index import BATCH_RECORDS_MAX, index_item
 from ledger.access.decision import Decision
 from ledger.identity.persons import same_person
 from ledger.ids import owner_of
@@ -111,10 +111,10 @@ async def open_missing(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
     Raises `Denied` if there are records and the requester may see none of them; `Unknown`,
     `Erased`.
     """
-    catalogue = exchange.gateway.catalogue
+    record_index = exchange.gateway.record_index
 
     def lacking() -> tuple[bytes, ...]:
-        with catalogue.view(exchange.requester) as view:
+        with record_index.view(exchange.requester) as view:
             return view.missing(owner)
 
     return await open_and_index(exchange, await exchange.in_turn(lacking))
@@ -139,16 +139,16 @@ async def open_and_index(exchange: Exchange, records: Sequence[bytes]) -> dict[b
 
 async def index_opened(exchange: Exchange, opened: Sequence[Opened]) -> bool:
     """Adds opened records to the catalogue; False if it has all of these versions already."""
-    catalogue = exchange.gateway.catalogue
+    record_index = exchange.gateway.record_index
 
     def work(part: Sequence[Opened]) -> bool:
-        known = catalogue.known([each.record for each in part])
+        known = record_index.known([each.record for each in part])
         items = [
-            catalogue_item(each.record, each.entry, each.content)
+            index_item(each.record, each.entry, each.content)
             for each in part
             if each.record not in known or known[each.record].version != each.entry.version
         ]
-        catalogue.add(items)
+        record_index.add(items)
         return bool(items)
 
     # In parts, so that writes get the database and the threads in between.
@@ -190,7 +190,7 @@ async def _opened_for(
             continue
     lacking = [record for record in scope.records if record not in opened]
     if lacking:
-        known = await exchange.in_thread(lambda: exchange.gateway.catalogue.known(scope.records))
+        known = await exchange.in_thread(lambda: exchange.gateway.record_index.known(scope.records))
         lacking = [each for each in lacking if each not in known or not known[each].searchable]
     opened |= await open_and_index(exchange, lacking)
     return opened, tuple(denials)
@@ -199,7 +199,7 @@ async def _opened_for(
 def _found(exchange: Exchange, query: Query, position: Position | None) -> Found:
     with exchange.view() as view:
         found = patient_searches.find(exchange, view, query, position)
-        known = exchange.gateway.catalogue.known(found.included)
+        known = exchange.gateway.record_index.known(found.included)
     # Included resources have to be of types that the token permits to read.
     kept = tuple(each for each in found.included if exchange.may("r", known[each].type))
     return replace(found, included=kept)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.fhir_json import Number, Value
-from gateway.errors import ReadRefused, TooLarge, Unavailable, Unreadable
+from gateway.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.http import errors, patient_searches
 from gateway.fhir.http.context import Exchange, Resource
 from gateway.fhir.http.inputs import Inputs
@@ -91,7 +91,7 @@ async def of_resource(exchange: Exchange) -> Resource:
         last = await reader.open_version(exchange.requester, record, last_whole)
         await opened_resource(exchange, resource_type, last)
     for each in outcomes.values():
-        if isinstance(each, ReadRefused):
+        if isinstance(each, ReadError):
             raise each
         await opened_resource(exchange, resource_type, each)
     following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
@@ -127,9 +127,7 @@ async def of_many(exchange: Exchange) -> Resource:
     return {**bundle, "link": inputs.links(following)}
 
 
-async def _opened(
-    exchange: Exchange, page: Sequence[Version]
-) -> dict[Version, Opened | ReadRefused]:
+async def _opened(exchange: Exchange, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
     whole = [each for each in page if not each.deleted]
     asked = [(each.record, each.version) for each in whole]
     return dict(
@@ -144,7 +142,7 @@ def _time(state: StateReader, record: bytes, version: int) -> int:
 
 
 def _bundle(
-    exchange: Exchange, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadRefused]
+    exchange: Exchange, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadError]
 ) -> Resource:
     entries: list[Value] = [
         entry for each in page if (entry := _entry(exchange, each, outcomes.get(each)))
@@ -163,7 +161,7 @@ def _bundle(
 
 
 def _entry(
-    exchange: Exchange, version: Version, outcome: Opened | ReadRefused | None
+    exchange: Exchange, version: Version, outcome: Opened | ReadError | None
 ) -> Resource | None:
     """None if the caller may not see this version. One that does not open has the reason in
     `response.outcome`, so that it neither hides the others nor goes unnoticed."""

@@ -61,7 +61,7 @@ def _named(
                 if include.target not in {"", kind} or not exchange.may("r", kind):
                     continue
                 record = _record(view, kind, fhir_id)
-                if record is not None and view.type_seen(record) == kind:
+                if record is not None and view.visible_type(record) == kind:
                     yield record
 
 

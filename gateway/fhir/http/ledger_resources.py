@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
-from gateway.errors import Denied, Erased, ReadRefused
+from gateway.errors import Denied, Erased, ReadError
 from gateway.fhir.http.context import Exchange, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.finding import Page, index_opened, open_missing, scope_of
@@ -166,7 +166,7 @@ class _ResourceBuilder:
         return of_version(record, entry, resource_type, party, signer, receipt)
 
     def _type_of(self, record: bytes) -> str | None:
-        return None if self._view is None else self._view.type_seen(record)
+        return None if self._view is None else self._view.visible_type(record)
 
 
 # Reading.
@@ -178,7 +178,7 @@ async def read(exchange: Exchange, resource_type: str, fhir_id: str) -> LedgerRe
         return await _read_provenance(exchange, fhir_id)
 
     def look() -> Resource | None:
-        with exchange.gateway.catalogue.view(exchange.requester) as view:
+        with exchange.gateway.record_index.view(exchange.requester) as view:
             builder = _ResourceBuilder(exchange, view.state, view)
             for each in _named(builder, view.state, resource_type, fhir_id):
                 return each.resource
@@ -296,7 +296,7 @@ async def find(exchange: Exchange, query: Query, position: Position | None) -> L
         return await _find_provenance(exchange, query, position)
 
     def look() -> LedgerFound:
-        with exchange.gateway.catalogue.view(exchange.requester) as view:
+        with exchange.gateway.record_index.view(exchange.requester) as view:
             if query.type == "Consent":
                 check_names_patient(exchange, view, query)
             builder = _ResourceBuilder(exchange, view.state, view)
@@ -483,12 +483,12 @@ async def _type_for(exchange: Exchange, record: bytes) -> str:
     decision = await exchange.gateway.reader.decision(exchange.requester, record)
     if decision is not None and not decision.permit:
         raise Erased if decision.why == "scope.erased" else Denied(decision)
-    catalogue = exchange.gateway.catalogue
-    known = await exchange.in_thread(lambda: catalogue.type_of(record))
+    record_index = exchange.gateway.record_index
+    known = await exchange.in_thread(lambda: record_index.type_of(record))
     if known is not None:
         return known
     await index_opened(exchange, await exchange.gateway.reader.open(exchange.requester, [record]))
-    found = await exchange.in_thread(lambda: catalogue.type_of(record))
+    found = await exchange.in_thread(lambda: record_index.type_of(record))
     if found is None:
         raise unknown()
     return found
@@ -554,14 +554,14 @@ async def _targets(exchange: Exchange, query: Query) -> list[bytes]:
     for owner in owners:
         try:
             await open_missing(exchange, owner)
-        except ReadRefused:
+        except ReadError:
             continue
         named += await exchange.in_turn(lambda owner=owner: _seen_of(exchange, owner))  # type: ignore[misc]
     return list(dict.fromkeys(named))
 
 
 def _seen_of(exchange: Exchange, owner: bytes) -> tuple[bytes, ...]:
-    with exchange.gateway.catalogue.view(exchange.requester) as view:
+    with exchange.gateway.record_index.view(exchange.requester) as view:
         return view.everything(owner, None, ())
 
 
@@ -569,10 +569,10 @@ def _provenances(exchange: Exchange, records: Sequence[bytes]) -> list[_Candidat
     """For those of `records` that the requester may see and that are in the catalogue; without
     receipts, which are only created for the results on a page."""
     found: list[_Candidate] = []
-    with exchange.gateway.catalogue.view(exchange.requester) as view:
+    with exchange.gateway.record_index.view(exchange.requester) as view:
         builder = _ResourceBuilder(exchange, view.state, view)
         for record in records:
-            resource_type = view.type_seen(record)
+            resource_type = view.visible_type(record)
             if resource_type is None:
                 continue
             for entry in queries.record_versions(view.state, record, LEDGER_SCAN_MAX):

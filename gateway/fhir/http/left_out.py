@@ -7,7 +7,7 @@ a patient's records, and neither may pass for "there is nothing".
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from gateway.errors import ReadRefused, TooLarge, Unavailable, Unreadable
+from gateway.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.http import errors
 from gateway.fhir.model.outcome import Issue
 from gateway.records.reading import Opened
@@ -18,12 +18,12 @@ class LeftOut:
 
     def __init__(self) -> None:
         self.undecided = False
-        self._refusals: dict[bytes, ReadRefused] = {}
+        self._refusals: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
         return record in self._refusals
 
-    def sift(self, outcomes: Iterable[tuple[bytes, Opened | ReadRefused]]) -> dict[bytes, Opened]:
+    def sift(self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]) -> dict[bytes, Opened]:
         """Returns the records that opened, and notes those that should have."""
         opened = {}
         for record, outcome in outcomes:

@@ -39,7 +39,7 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
     else `fhir_id` itself. Blocks."""
     if not is_own(fhir_id):
         return fhir_id
-    records = gateway.catalogue.ending_in(_suffix(gateway, resource_type, fhir_id))
+    records = gateway.record_index.ending_in(_suffix(gateway, resource_type, fhir_id))
     return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
 
 

@@ -115,7 +115,7 @@ class PatientEntries:
         numbers = self._gateway.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]
         try:
-            patient = self._gateway.known_patients.recognise(person, before)
+            patient = self._gateway.known_patients.recognize(person, before)
         except AnotherPerson as other:
             raise _conflict(entry, other, *_KNOWN_NUMBER) from None
         if patient is None:
@@ -149,7 +149,7 @@ class PatientEntries:
         request = step.entry.request
         assert request is not None, "a step has a request"
         try:
-            self._gateway.known_patients.check_same(
+            self._gateway.known_patients.check_matches_record(
                 record, person, correcting=request.if_match is not None
             )
         except AnotherPerson as other:
@@ -163,7 +163,7 @@ class PatientEntries:
         if person is None or record is None:
             return
         try:
-            self._gateway.known_patients.check_same(record, person)
+            self._gateway.known_patients.check_matches_record(record, person)
         except AnotherPerson as other:
             raise _conflict(step.entry, other, *_FOUND_ANOTHER) from None
 

@@ -81,7 +81,7 @@ def find(exchange: Exchange, view: View, query: Query, position: Position | None
     kept = tuple(
         each
         for each in found.included
-        if owner_of(each) in about or view.is_organizations(owner_of(each))
+        if owner_of(each) in about or view.is_organization(owner_of(each))
     )
     return replace(found, included=kept)
 

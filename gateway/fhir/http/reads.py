@@ -129,7 +129,7 @@ async def resolved_id(exchange: Exchange, resource_type: str, fhir_id: str) -> s
     """See `own_ids.ledger_id`."""
     if not is_own(fhir_id):
         return fhir_id
-    await exchange.gateway.readiness.whole()
+    await exchange.gateway.index_status.wait_until_complete()
     return await exchange.in_thread(lambda: ledger_id(exchange.gateway, resource_type, fhir_id))
 
 
@@ -138,7 +138,7 @@ async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> 
 
     Raises `FhirProblem` (404) if the id is not that of a record, or the record has another type.
     """
-    catalogue = exchange.gateway.catalogue
+    record_index = exchange.gateway.record_index
     fhir_id = await resolved_id(exchange, resource_type, fhir_id)
     record = to_record(fhir_id)
     if record is None:
@@ -147,7 +147,7 @@ async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> 
             raise unknown()
         return await patient_record(exchange, owner)
     try:
-        known = await exchange.in_thread(lambda: catalogue.type_of(record))
+        known = await exchange.in_thread(lambda: record_index.type_of(record))
     except DatabaseProblem:
         known = None  # As for a record that is not indexed: opening it tells its type.
     if known is not None and known != resource_type:
@@ -160,10 +160,10 @@ async def patient_record(exchange: Exchange, owner: bytes) -> bytes:
     `finding.open_missing`."""
     exchange = exchange.afresh()
     await open_missing(exchange, owner)
-    catalogue = exchange.gateway.catalogue
+    record_index = exchange.gateway.record_index
 
     def look() -> tuple[bytes, ...]:
-        with catalogue.view(exchange.requester) as view:
+        with record_index.view(exchange.requester) as view:
             return view.everything(owner, None, ("Patient",))
 
     found = await exchange.in_turn(look)

@@ -136,7 +136,7 @@ class _Planning:
         self.check_overlaps()
         self.refuse()
         arriving = [each for each in self.created() if _is_patient(each)]
-        self.recognise(arriving)
+        self.recognize(arriving)
         owners = self.owners(arriving)
         ids = self.assigned(owners)
         self.publish(ids)
@@ -254,7 +254,7 @@ class _Planning:
             if self.actions[entry.index][0] == "create":
                 yield entry
 
-    def recognise(self, arriving: Sequence[Entry]) -> None:
+    def recognize(self, arriving: Sequence[Entry]) -> None:
         """Turns the create of a Patient who is here already into an update of that resource."""
         planned = set(self.actions.values())
         for entry in arriving:

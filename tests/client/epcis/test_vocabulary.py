@@ -35,7 +35,7 @@ def test_every_word_in_every_spelling(vocabulary: Vocabulary, urn: str, web: str
             f"http://ref.gs1.org/cbv/{web}-{word}",
             f"cbv:{web}-{word}",
         )
-        assert {vocabulary.normalise(spelling) for spelling in spellings} == {word}
+        assert {vocabulary.normalize(spelling) for spelling in spellings} == {word}
         assert vocabulary.web_uri(word) == spellings[2]
 
 
@@ -43,7 +43,7 @@ def test_every_word_in_every_spelling(vocabulary: Vocabulary, urn: str, web: str
 def test_words_of_the_web_vocabulary(vocabulary: Vocabulary) -> None:
     for word in vocabulary.words:
         for start in ("", "gs1:", "https://gs1.org/voc/", "https://ref.gs1.org/voc/"):
-            assert vocabulary.normalise(start + word) == word
+            assert vocabulary.normalize(start + word) == word
 
 
 def test_the_standard_has_so_many_words() -> None:
@@ -53,7 +53,7 @@ def test_the_standard_has_so_many_words() -> None:
 
 @pytest.mark.parametrize("text", ["https://acme.example/step/tasting", "ex:tasting", "urn:acme:s"])
 def test_a_users_own_words_stay(text: str) -> None:
-    assert BIZ_STEPS.normalise(text) == text == BIZ_STEPS.web_uri(text)
+    assert BIZ_STEPS.normalize(text) == text == BIZ_STEPS.web_uri(text)
 
 
 @pytest.mark.parametrize(
@@ -71,5 +71,5 @@ def test_a_users_own_words_stay(text: str) -> None:
 )
 def test_other_words_are_refused(text: str, code: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
-        BIZ_STEPS.normalise(text, "/bizStep")
+        BIZ_STEPS.normalize(text, "/bizStep")
     assert (caught.value.code, caught.value.field) == (code, "/bizStep")

@@ -110,7 +110,7 @@ async def test_slow_receivers_of_one_caller_delay_no_delivery_to_another(
 ) -> None:
     """They never answer, and hold their connections meanwhile."""
     monkeypatch.setattr(subscriptions, "CONNECTIONS_MAX", LIMIT)
-    monkeypatch.setattr(subscriptions, "ANSWER_S_MAX", 3_600.0)
+    monkeypatch.setattr(subscriptions, "RESPONSE_TIMEOUT_S", 3_600.0)
     held = 0
 
     async def never(_: web.Request) -> web.StreamResponse:

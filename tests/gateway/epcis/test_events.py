@@ -72,7 +72,7 @@ async def test_a_suspended_member_gets_events_only_after_its_return(
     monkeypatch.setattr(theirs, "is_suspended", asked)
     monkeypatch.setattr(events, "RETRY_S", 0.01)
     async with asyncio.TaskGroup() as tasks:
-        subscriber = tasks.create_task(theirs.news(b"caller", Query(()), 0, 1, 10))
+        subscriber = tasks.create_task(theirs.next_for_subscriber(b"caller", Query(()), 0, 1, 10))
         await soon(lambda: subscriber.done() or asked.await_count > 1)
         assert not subscriber.done()
         await vote(harness, OrganizationReinstate("hospital-b"))

@@ -90,7 +90,7 @@ async def test_a_start_opens_no_event_unless_the_database_is_lost(
 async def test_an_unconfirmed_delivery_is_repeated_after_a_restart_and_a_rebuild(
     harness: Harness, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(events, "LOOKED_AT_MAX", 2)
+    monkeypatch.setattr(events, "SCANNED_EVENTS_MAX", 2)
     tried = asyncio.Event()
 
     async def fail(_: web.Request) -> web.Response:

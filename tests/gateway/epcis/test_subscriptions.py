@@ -16,7 +16,7 @@ from aiohttp import web
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service import subscriptions as sending
 from gateway.epcis.service.stored_queries import SUBSCRIPTION
-from gateway.epcis.service.supply import SUBSCRIPTIONS_SHELF, EpcisSettings
+from gateway.epcis.service.supply import SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Harness,
@@ -295,7 +295,7 @@ async def test_a_schedule(harness: Harness, receiver: Receiver) -> None:
 
 
 def has_stored_a_delivery(node: Hospital) -> bool:
-    ((_, raw),) = EncryptedMap(node.gateway.database, SUBSCRIPTIONS_SHELF).items()
+    ((_, raw),) = EncryptedMap(node.gateway.database, SUBSCRIPTIONS_NAMESPACE).items()
     return SUBSCRIPTION.decode(raw).notified_ms is not None
 
 

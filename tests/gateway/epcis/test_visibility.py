@@ -72,7 +72,7 @@ class Market:
             (number for number in range(1, 100) if self.entry(number) is not None), default=0
         )
         if number:
-            assert await events_there.settled_beyond(number - 1) >= number
+            assert await events_there.wait_until_settled_past(number - 1) >= number
         assert attended
 
     def entry(self, number: int) -> Any:

@@ -213,9 +213,7 @@ class Harness:
         assert tip is not None
         async with asyncio.timeout(120):
             for hospital in (self.a, self.b):
-                while set(hospital.gateway.document()["attendants"].values()) != {
-                    tip.header.height
-                }:
+                while set(hospital.gateway.document()["consumers"].values()) != {tip.header.height}:
                     await asyncio.sleep(0.005)
                     tip = self.solo.store.tip()
                     assert tip is not None

@@ -73,7 +73,7 @@ async def test_what_is_erased_is_gone_from_every_answer(harness: Harness) -> Non
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
     everything = await harness.a.get(f"/Patient/{pseudonym.hex()}/$everything")
     assert everything.status in {404, 410}
-    assert len(harness.a.gateway.catalogue) == 0
+    assert len(harness.a.gateway.record_index) == 0
     late = await harness.a.post("/Observation", observation(f"Patient/{pseudonym.hex()}"))
     assert late.status == 410, late.body
 

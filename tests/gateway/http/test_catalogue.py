@@ -16,7 +16,7 @@ from gateway.fair_executor import THREADS
 from gateway.fhir.index.matches import Matches
 from gateway.records import record_index
 from gateway.records.contents import name_of
-from gateway.records.record_index_follower import CatalogueUpdater
+from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger import queries
 from ledger.access import patient_queries
 from node.backend import Busy
@@ -57,7 +57,7 @@ async def test_an_endless_search_is_stopped(
 async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(
     harness: Harness,
 ) -> None:
-    released, turns = Event(), harness.a.gateway.search_turns
+    released, turns = Event(), harness.a.gateway.search_executor
     caller = harness.a.staff["service"].principal
     slow = [asyncio.create_task(turns.run(caller, released.wait)) for _ in range(THREADS)]
     try:
@@ -74,7 +74,7 @@ async def test_a_replaced_version_counts_in_no_search_while_the_index_lags(
 ) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
-    monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
+    monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
 
     async def counted() -> Any:
         return (await harness.b.get("/Observation?_summary=count", who="service")).document["total"]
@@ -101,7 +101,7 @@ async def test_no_content_stops_the_index(harness: Harness) -> None:
         b'{"resourceType":"Observation","valueQuantity":{"value":1e9999}}',
     )
     await harness.settled()
-    known = await asyncio.to_thread(harness.a.gateway.catalogue.known, records)
+    known = await asyncio.to_thread(harness.a.gateway.record_index.known, records)
     assert [known[each].type for each in records] == [""] * 4 + ["Observation"] * 2
     for query, total in (("value-string=%00", 1), ("_id=%00", 0), ("code:text=%00", 0)):
         reply = await harness.a.get(f"/Observation?{query}&_summary=count", who="service")
@@ -112,9 +112,9 @@ async def test_rows_and_cursor_change_together(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, _ = await harness.liz()
-    monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
+    monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
-    records, ours = await put_directly(harness, pseudonym, content), harness.a.gateway.catalogue
+    records, ours = await put_directly(harness, pseudonym, content), harness.a.gateway.record_index
 
     def stored() -> tuple[list[bytes], bool]:
         return list(ours.known(records)), ours.cursor(record_index.CURSOR) == 1_000
@@ -136,8 +136,8 @@ async def test_a_record_whose_key_is_not_fetched_yet_is_not_skipped(
 ) -> None:
     pseudonym, _ = await harness.liz()
     await harness.settled()
-    monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
-    records, ours = await put_directly(harness, pseudonym, b"{}"), harness.a.gateway.catalogue
+    monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
+    records, ours = await put_directly(harness, pseudonym, b"{}"), harness.a.gateway.record_index
     await harness.settled()
     await asyncio.to_thread(harness.a.gateway.vault.forget, pseudonym)
     state = harness.solo.store.state
@@ -156,8 +156,8 @@ async def test_large_records_are_not_all_in_memory_at_once(
 ) -> None:
     pseudonym, _ = await harness.liz()
     await harness.settled()
-    add = Mock(wraps=harness.a.gateway.catalogue.add)
-    monkeypatch.setattr(harness.a.gateway.catalogue, "add", add)
+    add = Mock(wraps=harness.a.gateway.record_index.add)
+    monkeypatch.setattr(harness.a.gateway.record_index, "add", add)
     monkeypatch.setattr(record_index, "BATCH_BYTES", 2_000)
     await put_directly(harness, pseudonym, *[bytes(1_000)] * 5)
     await harness.settled()

@@ -17,7 +17,7 @@ from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.keys import standby
 from gateway.records import index_status
-from gateway.records.record_index_follower import CatalogueUpdater
+from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
@@ -172,13 +172,13 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
     assert list(map(len, before)) == [1, 1]
     await harness.a.stop()
     shutil.rmtree(tmp_path / "hospital-a" / "gateway")
-    consume, may_index = CatalogueUpdater.consume, asyncio.Event()
+    consume, may_index = RecordIndexUpdater.consume, asyncio.Event()
 
-    async def held(updater: CatalogueUpdater, block: follower.FollowedBlock) -> None:
+    async def held(updater: RecordIndexUpdater, block: follower.FollowedBlock) -> None:
         await may_index.wait()
         await consume(updater, block)
 
-    monkeypatch.setattr(CatalogueUpdater, "consume", held)
+    monkeypatch.setattr(RecordIndexUpdater, "consume", held)
     monkeypatch.setattr(index_status, "WAIT_S", 0.1)
     async with again(harness, tmp_path) as harness.a:
         assert (await harness.a.get("/Patient?given=Anna")).reason == "gateway.behind"
@@ -198,14 +198,14 @@ async def test_a_node_that_lost_its_chain_too_answers_from_no_partial_index(
     await EpcisClient(harness.a).captured(event(1))
     await harness.a.stop()
     shutil.rmtree(tmp_path / "hospital-a" / "gateway")
-    for consumer in (CatalogueUpdater, EventIndexer):
+    for consumer in (RecordIndexUpdater, EventIndexer):
         monkeypatch.setattr(consumer, "consume", lambda *_: asyncio.Event().wait())
     async with AsyncExitStack() as running:
         with monkeypatch.context() as fetching:
             fetching.setattr(type(harness.solo), "can_commit", lambda _: False)
-            fetching.setattr(index_status.Readiness, "_tip_height", lambda _: 0)
+            fetching.setattr(index_status.IndexStatus, "_tip_height", lambda _: 0)
             harness.a = await running.enter_async_context(again(harness, tmp_path))
-            await harness.a.gateway.readiness.current()
+            await harness.a.gateway.index_status.wait_until_current()
         monkeypatch.setattr(index_status, "WAIT_S", 0.1)
         for reply in (
             await harness.a.get("/Patient?given=Anna"),

@@ -62,7 +62,7 @@ async def test_no_function_runs_for_each_pair_of_entries(
 async def test_categories_are_opened_and_attachments_announced_together(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(writing, "OPENED_AT_ONCE_MAX", 15)
+    monkeypatch.setattr(writing, "TRANSACTION_CATEGORIES_MAX", 15)
     reply = await harness.a.post(
         "", transaction(*(patient("Many", str(each)) for each in range(20)))
     )

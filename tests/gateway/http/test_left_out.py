@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from client.wallets.wallet import recipient
 from gateway.records import reading
-from gateway.records.record_index_follower import CatalogueUpdater
+from gateway.records.record_index_follower import RecordIndexUpdater
 from tests.gateway.http.harness import Harness, Reply, observation
 
 LISTS = (
@@ -45,7 +45,7 @@ async def test_the_others_are_listed_with_a_warning(
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
     if fault == "too large":
         # Nothing indexes it, as with a record of another hospital.
-        monkeypatch.setattr(CatalogueUpdater, "wants", lambda *_: False)
+        monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
         monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 10_000)
         content += b" " * 10_000
     first = builder.put(content, wrong if fault == "another key" else key, pseudonym + bytes(16))

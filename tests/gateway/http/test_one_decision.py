@@ -63,7 +63,7 @@ LISTING = {"readTypeHistory", "readSystemHistory"}
 """These name no patient, so they are for services only."""
 NOT_READING = {
     *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
-    *("deleteResource", "recognisePatient", "listDuplicates", "mergePatients", "separatePatients"),
+    *("deleteResource", "recognizePatient", "listDuplicates", "mergePatients", "separatePatients"),
     *("readNote", "readReference", "getFhirSmartConfiguration"),
     *("updateResourceByCondition", "deleteResourceByCondition"),
     *("patchResource", "patchResourceByCondition"),

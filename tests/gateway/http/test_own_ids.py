@@ -18,7 +18,7 @@ async def test_an_own_id_names_one_resource_in_urls_references_and_searches(
     assert made.document["subject"] == {"reference": f"Patient/{fhir_id}"}
     headers = {"Content-Type": "x/y", "X-Security-Context": "Patient/Liz.1"}
     assert (await harness.a.ask("POST", "/Binary", data=b"x", headers=headers)).status == 201
-    await harness.a.gateway.catalogue.rebuild()
+    await harness.a.gateway.record_index.rebuild()
     assert (await harness.a.get("/Observation/Liz.1")).document == made.document
     for url in (
         "/Patient?_id=Liz.1",

@@ -152,7 +152,7 @@ async def test_a_number_follows_its_patient(harness: Harness) -> None:
 async def test_staffs_software_asks_who_somebody_is(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    url = harness.a.runner.url + "/v1/gateway/patients/recognise"
+    url = harness.a.runner.url + "/v1/gateway/patients/recognize"
     known = pseudonym(await post(harness, person("Ames", "7")))
     caplog.set_level("INFO", "medlock.gateway")
     assert (await harness.a.post(url, person("Ames", "7"))).document == {"patient": known}

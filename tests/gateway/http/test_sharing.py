@@ -133,12 +133,12 @@ async def test_organizations_own_records_are_everybodys(harness: Harness) -> Non
 async def test_the_catalogue_outlives_a_restart_and_can_be_made_again(harness: Harness) -> None:
     await harness.a.post("", transaction({"resourceType": "Organization", "name": "A Clinic"}))
     await harness.liz()
-    catalogue = harness.a.gateway.catalogue
-    count = len(catalogue)
+    record_index = harness.a.gateway.record_index
+    count = len(record_index)
     assert count == 3
-    assert await catalogue.rebuild() == count
+    assert await record_index.rebuild() == count
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 1
-    fresh = type(catalogue)(
+    fresh = type(record_index)(
         harness.a.gateway.submitter, harness.a.gateway.vault, harness.a.gateway.keyring
     )
     assert len(fresh) == count

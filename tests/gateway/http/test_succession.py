@@ -77,7 +77,7 @@ def is_accepted(harness: Harness, proposal: bytes) -> bool:
 async def settled(*there: Hospital) -> None:
     async with asyncio.timeout(30):
         while any(  # noqa: ASYNC110 - nothing announces that a consumer has moved
-            set(each.gateway.document()["attendants"].values())
+            set(each.gateway.document()["consumers"].values())
             != {each.solo.store.tip().header.height}
             for each in there
         ):
@@ -222,7 +222,7 @@ async def test_without_a_successor_a_reader_is_told_that_only_the_patient_has_th
     liz, path = await patient_of_b(harness)
     await b_leaves(harness, None)
     await permit(harness, liz, A)
-    harness.a.gateway.reader._awaited_keys._release_s = 0.01
+    harness.a.gateway.reader._awaited_keys._grant_timeout_s = 0.01
     refused = await harness.a.get(path)
     assert refused.reason == "key.not_released"
     assert b"has left without a successor" in refused.body

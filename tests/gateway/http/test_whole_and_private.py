@@ -81,15 +81,15 @@ async def test_a_resource_is_found_while_it_is_updated(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     liz = (await harness.a.post("/Patient", patient("Liz"))).document
-    catalogue, totals = harness.a.gateway.catalogue, []
-    add = catalogue.add
+    record_index, totals = harness.a.gateway.record_index, []
+    add = record_index.add
 
     def search_first(*arguments: Any) -> None:
-        with catalogue.view(Requester(harness.a.staff["service"].principal, "TREAT")) as view:
+        with record_index.view(Requester(harness.a.staff["service"].principal, "TREAT")) as view:
             totals.append(view.find(Query("Patient", ())).total)
         add(*arguments)
 
-    monkeypatch.setattr(catalogue, "add", search_first)
+    monkeypatch.setattr(record_index, "add", search_first)
     assert (await harness.a.put(f"/Patient/{liz['id']}", liz | {"active": True})).status == 200
     assert set(totals) == {1}
 

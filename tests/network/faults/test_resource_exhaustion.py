@@ -103,7 +103,7 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
     await network.commit(FULL)
 
     async def has_its_tables() -> bool:
-        heights = (await network.ask(FULL))["gateway"]["attendants"]
+        heights = (await network.ask(FULL))["gateway"]["consumers"]
         return min(heights.values(), default=0) > 0
 
     await until(has_its_tables)  # Else the gateway takes room while the ballast is written.

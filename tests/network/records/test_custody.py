@@ -176,7 +176,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
         assert gone.value.status == HTTPStatus.NOT_FOUND
     gateway = (await network.ask(A))["gateway"]
     assert gateway["deferred"] == {"waiting": 0, "problem": None}
-    assert {"release", "rotation", "erasure"} <= set(gateway["attendants"])
+    assert {"release", "rotation", "erasure"} <= set(gateway["consumers"])
 
 
 def everything_of(directory: Path) -> bytes:

@@ -278,7 +278,7 @@ async def everybody_answers(network: Testnet) -> None:
         return all(
             height >= max(heights)
             for document in documents
-            for height in document["gateway"]["attendants"].values()
+            for height in document["gateway"]["consumers"].values()
         )
 
     await until(followed)

@@ -10,7 +10,7 @@ from aiohttp import web
 from chain.errors import Rejected
 from client.fhir_json import Number, Value, canonical
 from gateway.database import TooCostly
-from gateway.epcis.http.exchange import VERSION_HEADERS
+from gateway.epcis.http.context import VERSION_HEADERS
 from gateway.epcis.model.problem import EpcisException, EpcisProblem, of_rejection
 from gateway.epcis.service.event_index import QUERY_S_MAX
 from gateway.epcis.service.events import too_complex

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from client.epcis.sameness import event_identity
+from client.epcis.identity import event_identity
 from client.fhir_json import canonical
 from tests.client.epcis.event_harness import CONTEXT
 

@@ -26,12 +26,12 @@ from ledger.schema.consent import ACCESS, AccessLog, access_key
 from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-TRANSACTION_RELEASES_MAX: Final = 64
+TRANSACTION_GRANTS_MAX: Final = 64
 ATTEMPTS_MAX: Final = 3
 """How often refused releases are computed again from the current state."""
 
 
-class DueRelease(NamedTuple):
+class PendingGrant(NamedTuple):
     """A key to release because of the committed `access`; its author is we, or `predecessor`."""
 
     access: bytes
@@ -40,7 +40,7 @@ class DueRelease(NamedTuple):
     predecessor: str | None
 
 
-class KeyReleaser:
+class KeyGranter:
     """A `gateway.follower.BlockConsumer`. Handles other organizations' accesses to what our
     organization wrote."""
 
@@ -94,15 +94,15 @@ class KeyReleaser:
                     count,
                 )
 
-    async def _due(self, accesses: Sequence[bytes]) -> list[DueRelease]:
+    async def _due(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
         return await self._submitter.backend.in_thread(lambda: self._look(accesses))
 
-    def _look(self, accesses: Sequence[bytes]) -> list[DueRelease]:
+    def _look(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
             # A release is for an organization, not for one of its readers.
-            found: dict[tuple[CategoryName, bytes], DueRelease] = {}
+            found: dict[tuple[CategoryName, bytes], PendingGrant] = {}
             inherited = self._inheritance.authors(state)
             for each in accesses:
                 for due in self._needed(state, each, inherited, at_ms):
@@ -111,7 +111,7 @@ class KeyReleaser:
 
     def _needed(
         self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
-    ) -> Iterator[DueRelease]:
+    ) -> Iterator[PendingGrant]:
         entry = state.read(access_key(access), ACCESS)
         assert entry is not None, "a committed access stands in the state"
         patient = owner_of(access)
@@ -127,16 +127,16 @@ class KeyReleaser:
                 reader = _recipient(state, reader_of(entry), entry.organization)
                 for epoch in epochs:
                     name = CategoryName(patient, content.category, content.author, epoch)
-                    yield DueRelease(access, name, reader, predecessor)
+                    yield PendingGrant(access, name, reader, predecessor)
 
-    async def _release_all(self, due: Sequence[DueRelease]) -> bool:
+    async def _release_all(self, due: Sequence[PendingGrant]) -> bool:
         """False if the ledger refused some of it."""
         done = True
-        for start in range(0, len(due), TRANSACTION_RELEASES_MAX):
-            done &= await self._release(due[start : start + TRANSACTION_RELEASES_MAX])
+        for start in range(0, len(due), TRANSACTION_GRANTS_MAX):
+            done &= await self._release(due[start : start + TRANSACTION_GRANTS_MAX])
         return done
 
-    async def _release(self, due: Sequence[DueRelease]) -> bool:
+    async def _release(self, due: Sequence[PendingGrant]) -> bool:
         keys = await asyncio.gather(*(self._key(each.name, each.predecessor) for each in due))
         held = [(each, key) for each, key in zip(due, keys, strict=True) if key is not None]
         if not held:

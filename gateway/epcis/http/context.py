@@ -63,7 +63,7 @@ _VERSION: Final = re.compile(r"(\d{1,4})(?:\.(\d{1,4}))?(?:\.\d{1,4})?\Z")
 
 
 @dataclass(frozen=True, slots=True)
-class Exchange:
+class RequestContext:
     """A request whose headers have been checked."""
 
     call: Call
@@ -151,7 +151,7 @@ class Exchange:
 
 
 def served(
-    work: Callable[[Exchange], Awaitable[web.StreamResponse]],
+    work: Callable[[RequestContext], Awaitable[web.StreamResponse]],
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
     """Turns `work` into a route that checks formats and versions first."""
 
@@ -171,14 +171,14 @@ def served(
         gateway = gateway_of(call)
         await gateway.supply.load()
         if request.method == "GET":
-            await gateway.events_readiness.whole()
-        return await work(Exchange(call, gateway, *negotiated))
+            await gateway.event_index_status.wait_until_complete()
+        return await work(RequestContext(call, gateway, *negotiated))
 
     return respond
 
 
 def answer(
-    exchange: Exchange,
+    context: RequestContext,
     document: Value,
     status: int = 200,
     headers: Mapping[str, str] | None = None,
@@ -189,9 +189,9 @@ def answer(
         body=canonical(document),
         headers={
             **VERSION_HEADERS,
-            "GS1-EPC-Format": exchange.epc_format,
+            "GS1-EPC-Format": context.epc_format,
             **(headers or {}),
-            "Content-Type": _media_type(exchange.request),
+            "Content-Type": _media_type(context.request),
         },
     )
 
