@@ -264,7 +264,7 @@ class AuditedReader:
 
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
-    ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadRefused]":
+    ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
         """The outcome of each plan; those that the ledger rejected are missing."""
         claims = _claims(requester, plans)
         if not self._backend.can_commit():
@@ -299,7 +299,7 @@ class AuditedReader:
 
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
-    ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadRefused]":
+    ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
         """Without a quorum: writes the accesses that may be deferred, and whose keys are available,
         to the local log."""
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
