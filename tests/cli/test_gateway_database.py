@@ -15,7 +15,7 @@ from gateway.keys.vault import Vault, open_vault
 from node.operator.directory import Directory
 from node.operator.keys import find_passphrase, new_organization, save_organization
 from tests.cli.terminal import Terminal
-from tests.gateway.test_vault import OURS, all_rows, keep_patient, key_of
+from tests.gateway.keys.test_vault import OURS, all_rows, keep_patient, key_of
 from tests.support.databases import url_of
 
 

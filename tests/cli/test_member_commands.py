@@ -25,7 +25,7 @@ from tests.cli.member_commands import (
     settings,
 )
 from tests.cli.terminal import Terminal
-from tests.gateway.odd_blocks import set_encryption_key
+from tests.gateway.unusual_blocks import set_encryption_key
 
 SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "story"
 CANARY = "CANARY she asked about her mother"

@@ -63,7 +63,7 @@ ELSEWHERE: Final = {
     # With a second device: tests/node/api/test_cosigning.py.
     *("openCosigning", "getCosigning", "cancelCosigning"),
     *("postCosigningCard", "postCosigningDraft", "postCosigningSignature"),
-    # After a recall with a note, and a dispensing: tests/gateway/epcis/test_staff_routes.py.
+    # After a recall with a note, and a dispensing: tests/gateway/epcis/http/test_staff_routes.py.
     *("findRecallPatients", "readRecallNote"),
 }
 """Operations that succeed only as steps of an exchange, which other tests play."""

@@ -21,7 +21,7 @@ from node import containment
 from node.api.routes.events import _events_of, _Heard
 from tests.gateway.following import epochs, log, soon
 from tests.gateway.harness import Harness
-from tests.gateway.odd_blocks import odd_values, set_encryption_key, slipped_in
+from tests.gateway.unusual_blocks import odd_values, set_encryption_key, slipped_in
 from tests.node.test_containment import Damaged
 
 TEXT = b'{"resourceType":"Condition"}'

@@ -13,7 +13,7 @@ from ledger.schema.consent import ConsentGrant
 from node.backend import Busy
 from tests.gateway.following import failures_of, soon
 from tests.gateway.harness import Harness
-from tests.gateway.test_follow import Listener, following
+from tests.gateway.test_follower import Listener, following
 
 
 async def loaded(harness: Harness) -> Failures:

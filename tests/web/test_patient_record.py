@@ -16,7 +16,7 @@ from client.crypto.sealing import new_private_key
 from client.wallets.card_code import card_code
 from client.wallets.wallet import card, recipient
 from testnet.links import link
-from tests.client.test_content import AuthorsOwnPlaintext, chunks
+from tests.client.crypto.test_content import AuthorsOwnPlaintext, chunks
 from tests.web.checks import check, loaded, pages_kept
 from tests.web.harness import Consortium, Devices
 from tests.web.patients import Patient, go, press, shows

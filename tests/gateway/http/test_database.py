@@ -33,7 +33,7 @@ from tests.gateway.http.harness import (
     served,
     transaction,
 )
-from tests.gateway.test_erasing import attested, on_disk
+from tests.gateway.records.test_erasure import attested, on_disk
 from tests.support.databases import leave_unencrypted
 
 WAIT_S = 60

@@ -14,8 +14,8 @@ from ledger import queries
 from ledger.access import patient_queries
 from tests.gateway.following import log, soon
 from tests.gateway.harness import Harness, Hospitals
-from tests.gateway.odd_blocks import odd_values, set_entry
 from tests.gateway.test_containment import running, settled
+from tests.gateway.unusual_blocks import odd_values, set_entry
 from tests.ledger.test_documentation import ROOT, table
 
 TEXT = b'{"resourceType":"Condition"}'

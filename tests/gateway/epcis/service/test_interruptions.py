@@ -29,7 +29,12 @@ from tests.gateway.epcis.epcis_client import (
     event_id,
     problem,
 )
-from tests.gateway.epcis.test_subscriptions import receiver, short_pauses, stored, subscribed
+from tests.gateway.epcis.service.test_subscriptions import (
+    receiver,
+    short_pauses,
+    stored,
+    subscribed,
+)
 from tests.gateway.harness import Hospitals, until
 from tests.gateway.http.harness import Hospital, hospital, served
 

@@ -10,7 +10,7 @@ from gateway.http.recalls import CANDIDATES_MAX
 from ledger.schema.quality import RecallOpen
 from testnet.goods import events
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded
-from tests.gateway.epcis.test_visibility import (
+from tests.gateway.epcis.http.test_visibility import (
     AT_MS,
     PACK,
     PRODUCT,

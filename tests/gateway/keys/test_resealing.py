@@ -19,7 +19,7 @@ from ledger.access import patient_queries
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from tests.gateway.following import Consumers, log
 from tests.gateway.harness import Harness, Hospital
-from tests.gateway.test_staff_names import name_for, names_in
+from tests.gateway.records.test_staff_names import name_for, names_in
 
 
 def new_phone(harness: Harness, old: Wallet) -> Wallet:
