@@ -43,5 +43,5 @@ PrincipalKind = Literal[
     "administrator", "clinician", "patient", "proxy", "device", "service", "auditor"
 ]
 RulesVersion = Annotated[int, Meta(ge=1, le=2**32 - 1)]
-ReleaseName = Annotated[str, Meta(pattern=r"^[0-9][0-9A-Za-z.+-]{0,31}\Z")]
+VersionName = Annotated[str, Meta(pattern=r"^[0-9][0-9A-Za-z.+-]{0,31}\Z")]
 """The version of a release of Medlock, such as 1.4.0."""

@@ -3,10 +3,10 @@ docs/consensus.md).
 
 The shell tells which transactions are admissible here and the next of their sender, and what was
 committed. A transaction is passed over by a block that had room for it; that carries one of the
-same member, of no higher priority, which was received here at least `patience_s` later; or that
+same member, of no higher priority, which was received here at least `timeout_s` later; or that
 gives another member far more. A few moments say nothing, for transactions reach members in
 different orders, and in a backlog those moments become minutes. Two blocks of one primary, and
-`patience_s` after the first of them, are reason to ask for another primary, once for each
+`timeout_s` after the first of them, are reason to ask for another primary, once for each
 transaction and primary: a backlog is not censorship.
 """
 
@@ -62,8 +62,8 @@ class _Watched:
 class CensorshipWatch:
     """The longest-held admissible transactions of each member. Times are seconds of `now`."""
 
-    def __init__(self, patience_s: float = 5.0) -> None:
-        self.patience_s = patience_s
+    def __init__(self, timeout_s: float = 5.0) -> None:
+        self.timeout_s = timeout_s
         self._watched: dict[bytes, _Watched] = {}
         self._counts: Counter[str] = Counter()
         """Of those watched, by member."""
@@ -101,7 +101,7 @@ class CensorshipWatch:
             # the weight of this one, and not by several times as much.
             ahead = max(block.weight_max, held.weight)
             is_slighted = most_weight > 2 * (block.weights.get(held.member, 0) + ahead)
-            if later_s >= self.patience_s or _fits(held, block) or is_slighted:
+            if later_s >= self.timeout_s or _fits(held, block) or is_slighted:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
     def suspect(self, now: float) -> str | None:
@@ -109,7 +109,7 @@ class CensorshipWatch:
         for watched in self._passed.values():
             if (
                 watched.blocks >= PASSED_OVER_BLOCKS
-                and now - watched.passed_at >= self.patience_s
+                and now - watched.passed_at >= self.timeout_s
                 and watched.primary not in watched.voted
             ):
                 watched.voted.add(watched.primary)

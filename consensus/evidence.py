@@ -61,7 +61,7 @@ class Evidence(Record, frozen=True):
         return one.message != other.message and _place(one) == _place(other)
 
 
-class Conviction(NamedTuple):
+class VerifiedEvidence(NamedTuple):
     """Evidence, with the public key under which both signatures hold."""
 
     evidence: Evidence

@@ -4,11 +4,13 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from chain.certificate import Certificate, Commit
-from consensus.ballots import Ballots, Vote
+from consensus.ballots import BALLOTS_PER_VALIDATOR_MAX, Ballots, Vote
+from consensus.future import HEIGHTS_AHEAD_MAX, FutureVotes
 from consensus.height_state import HeightState, Proposal
-from consensus.messages import Phase, Prepare, ViewChange
+from consensus.messages import DOMAINS, Phase, Prepare, ViewChange
 from consensus.peers import Peers
 from consensus.timing import Timers
+from limits.usage import Producer, Usage
 
 Waiting = Literal[
     "work",
@@ -187,3 +189,27 @@ def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | No
         if signed is not None and (last_view is None or signed.message.view > last_view):
             last, last_view = name, signed.message.view
     return last, last_view
+
+
+VALIDATOR_CANDIDATES_MAX: Final = 2
+"""Blocks that the messages of one validator can make a replica keep."""
+OWN_CANDIDATES_MAX: Final = 4
+"""Proposed, accepted, prepared, certified: the blocks that a replica itself may name."""
+
+
+def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
+    """The tables of a height and of those after it."""
+    n = state.tip.validators.n
+    kinds = len(DOMAINS) - 1  # a Status is of no height to come
+    candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX
+    rows = (
+        ("votes", len(state.ballots), BALLOTS_PER_VALIDATOR_MAX),
+        ("future votes", len(future), HEIGHTS_AHEAD_MAX * kinds),
+    )
+    return (
+        *(Usage(name, Producer.MEMBERS, held, share, share * n) for name, held, share in rows),
+        # It takes a primary to propose one, and a quorum to prove one prepared.
+        Usage(
+            "candidate blocks", Producer.NODE, len(state.candidates), candidates_max, candidates_max
+        ),
+    )

@@ -47,7 +47,7 @@ from consensus.effects import (
     Send,
     SendDecided,
 )
-from consensus.explain import Explanation, Stage, explain
+from consensus.explain import Explanation, Stage, explain, usage
 from consensus.future import FutureVotes
 from consensus.height_state import HeightState, Proposal, ProposalDue
 from consensus.messages import (
@@ -67,7 +67,6 @@ from consensus.own_votes import rules_out, sealed_by, votes_of
 from consensus.peers import Peers
 from consensus.timing import Backoff, Timers, Timing, is_due
 from consensus.tip import Tip
-from consensus.usage import usage
 from consensus.view_change import highest_prepared, new_view_holds
 from consensus.vote_signer import Signer, VoteSigner
 from consensus.votes import Accepted, VoteRecord
@@ -258,7 +257,7 @@ class Replica:
             self._take(packet, now)
         return self._conclude(now)
 
-    def overhear(self, member: str, message: Message, now: float) -> list[Effect]:
+    def receive_unverified(self, member: str, message: Message, now: float) -> list[Effect]:
         """`member` itself says what the shell cannot verify: at its height it may have another seat
         or key. Nothing is believed, but one that is behind is answered, one ahead asked for more.
         """

@@ -20,7 +20,7 @@ from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import patiently
 from limits.table import FairTable
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -134,7 +134,7 @@ class Failures:
     def usage(self) -> Usage:
         """How many there are. Where there are too many, whoever caused the most loses one."""
         most = FAILURES_MAX
-        return Usage("gateway failures", Filler.MEMBERS, len(self), most, most)
+        return Usage("gateway failures", Producer.MEMBERS, len(self), most, most)
 
     def __len__(self) -> int:
         return len(self._waiting)

@@ -4,7 +4,7 @@ from collections.abc import Hashable, Iterable
 from functools import lru_cache
 from typing import TypeAlias
 
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 
 Path: TypeAlias = tuple[Hashable, ...]
 """A party, and who of it: for example a member, and one of its people."""
@@ -36,28 +36,28 @@ class FairBudget:
         """What all have together."""
         return self._held.get((), 0)
 
-    def held(self, path: Path) -> int:
+    def used_by(self, path: Path) -> int:
         """What a party has, or who of it."""
         return self._held.get(path, 0)
 
-    def usage(self, name: str, filled_by: Filler) -> Usage:
+    def usage(self, name: str, filled_by: Producer) -> Usage:
         """How much of it is in use."""
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
-    def room(self, path: Path) -> int:
+    def available(self, path: Path) -> int:
         """How much more `path` can have now; may be negative."""
-        part, held = self.total, self._held.get((), 0)
+        part, used = self.total, self._held.get((), 0)
         for beginning in _beginnings(path)[1:]:
             own = self._held.get(beginning, 0)
-            part, held = (part - held + own) // 2, own
-        return part - held
+            part, used = (part - used + own) // 2, own
+        return part - used
 
     def take(self, path: Path, amount: int) -> None:
-        """`path` has so much more. The caller has asked for the `room`, or must have it anyway."""
+        """`path` has so much more. The caller has asked for the `available`, or must have it anyway."""
         for beginning in _beginnings(path):
-            held = self._held.get(beginning, 0) + amount
-            if held:
-                self._held[beginning] = held
+            used = self._held.get(beginning, 0) + amount
+            if used:
+                self._held[beginning] = used
             else:
                 self._held.pop(beginning, None)
 

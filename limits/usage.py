@@ -5,7 +5,7 @@ from enum import Flag, auto
 from typing import Any, NamedTuple
 
 
-class Filler(Flag):
+class Producer(Flag):
     """Who can fill a table."""
 
     NODE = auto()
@@ -17,19 +17,19 @@ class Filler(Flag):
 
 
 class Usage(NamedTuple):
-    """Of one table, in whatever unit is scarce: it holds `held`, and no input makes that more than
+    """Of one table, in whatever unit is scarce: it holds `used`, and no input makes that more than
     `limit`. One of those who can fill it gets no more than `share`."""
 
     name: str
-    filled_by: Filler
-    held: int
+    filled_by: Producer
+    used: int
     share: int
     limit: int
 
     def document(self) -> dict[str, Any]:
         """For `status`."""
-        fillers = [str(each.name).lower() for each in self.filled_by]
-        return self._asdict() | {"filled_by": fillers}
+        producers = [str(each.name).lower() for each in self.filled_by]
+        return self._asdict() | {"filled_by": producers}
 
 
 class Tables:

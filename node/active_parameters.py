@@ -12,26 +12,26 @@ from ledger.prepare import Prepared, prepare_again
 from ledger.queries import highest_parameters_in, latest_activation, parameters_in
 from ledger.state import decoded
 from node.clock import next_block_ms
-from node.release import check_release
-from p2p.versions import Release
+from node.software import check_software
+from p2p.versions import SoftwareVersion
 from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.node")
 
 
-class InForce:
+class ActiveParameters:
     """Read from the tip, and again after each block that changes any of it."""
 
-    def __init__(self, store: Store, release: Release) -> None:
-        """Raises `OperatorError` if `release` does not have the rules of the next height."""
+    def __init__(self, store: Store, software: SoftwareVersion) -> None:
+        """Raises `OperatorError` if `software` does not have the rules of the next height."""
         self._store = store
         self.height = self._tip().height + 1
         state = decoded(store.state)
-        self.release = release
+        self.software = software
         self.parameters = parameters_in(state)
         self.highest = highest_parameters_in(state)
         self.activation = latest_activation(state)
-        check_release(release, self.parameters.rules_version, self.activation)
+        check_software(software, self.parameters.rules_version, self.activation)
 
     @property
     def timing(self) -> Timing:
@@ -59,7 +59,7 @@ class InForce:
             check_validity(prepared, self.parameters, at_ms)
         return prepare_again(prepared, self.parameters)
 
-    def log_changes(self, before: "InForce") -> None:
+    def log_changes(self, before: "ActiveParameters") -> None:
         """Says which parameters differ from those `before`."""
         old = asdict(before.parameters)
         changes = [f"{k}={v}" for k, v in asdict(self.parameters).items() if v != old[k]]

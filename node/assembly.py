@@ -17,7 +17,7 @@ from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD
 from ledger.genesis import genesis_writes
 from ledger.queries import validators as validators_of
-from node.active_parameters import InForce
+from node.active_parameters import ActiveParameters
 from node.blocks.engine import Engine
 from node.blocks.overrides import latest
 from node.member import MemberNode, Parts
@@ -53,8 +53,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     Without a trustworthy vote record it abstains until that is safe. Raises `OperatorError` if the
     next block needs a later release.
     """
-    in_force = InForce(parts.store, parts.release)
-    parameters = in_force.parameters
+    active = ActiveParameters(parts.store, parts.software)
+    parameters = active.parameters
     parts.store.convert(parameters.rules_version)
     genesis_hash = parts.genesis.hash
     stored = votes.load()
@@ -68,12 +68,12 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         _LOG.warning("%s", override.sentence(), extra={"reason": override.reason})
     found = parts.store.tip()
     assert found is not None, "the chain has begun"
-    drift_ms = in_force.highest.timestamp_drift_ms_max
+    drift_ms = active.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
-        seat = validators.key(parts.me)
-        key = next((each for each in keys if each.public == seat), None)
+        public_key = validators.key(parts.me)
+        key = next((each for each in keys if each.public == public_key), None)
         if key is None:
             return None
         return lambda message: key.sign(
@@ -83,7 +83,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     replica = Replica(
         parts.me,
         tip,
-        in_force.timing,
+        active.timing,
         parameters.term_blocks,
         signer,
         VOTE_RECORD.decode(stored.record) if stored.record is not None else None,
@@ -92,7 +92,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         first_sequence=parts.clock.wall_ms(),
         unrecorded_ms=0 if override is None else override.time_ms + drift_ms,
     )
-    node = MemberNode(parts, in_force)
+    node = MemberNode(parts, active)
     node.keys = tuple(keys)
     node.vote_override = override
     node.engine = Engine(
@@ -100,7 +100,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         genesis_hash=genesis_hash,
         replica=replica,
         tip=tip,
-        surroundings=node,
+        host=node,
         votes=votes,
         clock=parts.clock,
         workers=parts.workers,

@@ -10,7 +10,7 @@ from chain.block import Result
 from chain.codec import Value
 from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
-from consensus.evidence import Conviction
+from consensus.evidence import VerifiedEvidence
 from ledger.prepare import Prepared
 from limits.usage import Tables
 from node.condition import Reason
@@ -129,15 +129,11 @@ class Backend(Protocol):
         """The document of `GET /v1/peers`."""
         ...
 
-    def why_stalled(self) -> dict[str, Any]:
-        """The document of `GET /v1/why-stalled`."""
-        ...
-
     def reasons(self) -> tuple[Reason, ...]:
         """Why the node cannot do its work; empty while it does."""
         ...
 
-    def convictions(self) -> tuple[Conviction, ...]:
+    def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         """The evidence of equivocation that the node has."""
         ...
 

@@ -37,7 +37,7 @@ from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
-from p2p.wire import DAYS_LEFT_MAX, DiskReport, Room
+from p2p.wire import DAYS_LEFT_MAX, DiskLevel, DiskReport
 
 _LOG: Final = logging.getLogger("medlock.disk")
 WARN_PERCENT: Final = 15
@@ -101,9 +101,9 @@ class DiskSpace:
         self._quota_bytes = config.storage_quota_bytes
 
     @property
-    def room(self) -> Room:
+    def level(self) -> DiskLevel:
         """As of the latest check."""
-        return "enough" if self.report is None else self.report.room
+        return "enough" if self.report is None else self.report.level
 
     def check(self) -> None:
         """Looks anew, in a thread; E028 where a node could not run. Makes the reserve, where it is
@@ -119,7 +119,7 @@ class DiskSpace:
         # Some network file systems report more free bytes than they have, which peers would refuse.
         percent = min(100 * free // total, 100)
         self._became(DiskReport(self._judge(total, free, days_left), percent, days_left))
-        if self.room == "full":
+        if self.level == "full":
             raise OperatorError(
                 "E028",
                 f"{self._path} is on a disk with {free >> 20} MiB free",
@@ -137,10 +137,10 @@ class DiskSpace:
 
     def check_writable(self) -> None:
         """`Busy` while there is too little room for what clients write."""
-        if self.room in {"low", "full"}:
+        if self.level in {"low", "full"}:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
 
-    def _judge(self, total: int, free: int, days_left: int | None) -> Room:
+    def _judge(self, total: int, free: int, days_left: int | None) -> DiskLevel:
         full_bytes = FULL_PERCENT * total // 100
         if not self._reserve.exists():  # it was deleted to be used
             full_bytes = min(full_bytes, self._reserve_bytes // 4)
@@ -152,25 +152,25 @@ class DiskSpace:
         return "scarce" if ends_soon or 100 * free < WARN_PERCENT * total else "enough"
 
     def _became(self, report: DiskReport) -> None:
-        before, room = self.room, report.room
+        before, level = self.level, report.level
         self.report = report
-        if room == before:
+        if level == before:
             return
         sentence = {
             "enough": "the disk has room again",
             "scarce": "the disk fills up",
             "low": "the disk is nearly full: writes of clients are refused",
             "full": "the disk is full: the node stops",
-        }[room]
-        level = logging.INFO if room == "enough" else logging.WARNING
+        }[level]
+        log_level = logging.INFO if level == "enough" else logging.WARNING
         _LOG.log(
-            level,
+            log_level,
             sentence,
             extra={"free_percent": report.free_percent, "days_left": report.days_left},
         )
 
 
-class SparingBackend(NodeBackend):
+class DiskAwareBackend(NodeBackend):
     """A node's backend that takes only what is always taken while the disk is nearly full."""
 
     def __init__(self, node: MemberNode, space: DiskSpace) -> None:

@@ -15,9 +15,9 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from consensus.evidence import EVIDENCE, EVIDENCE_AUTHOR_MAX, Conviction, Evidence
+from consensus.evidence import EVIDENCE, EVIDENCE_AUTHOR_MAX, Evidence, VerifiedEvidence
 from consensus.messages import PACKET, Packet, Signed
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.blocks.authentication import check_signature
 from node.metrics import Metrics
 from node.validator_sets import validators_at
@@ -30,7 +30,7 @@ EARLY_S_MAX: Final = 86_400.0
 """How long evidence waits for its height. Whoever has checked it tells it again on reconnecting."""
 
 
-class Witness:
+class EvidencePool:
     """All in the event loop; what is new is written at once, and there is little of it."""
 
     def __init__(
@@ -68,14 +68,14 @@ class Witness:
     def __len__(self) -> int:
         return sum(map(len, self._known.values()))
 
-    def convictions(self) -> tuple[Conviction, ...]:
+    def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         """All evidence, by author, height and view."""
         found = []
         for author in self.authors:
             for _, evidence in sorted(self._known[author].items()):
                 key = validators_at(self._store, self._genesis, evidence.height).key(author)
                 assert key is not None, "it was checked before it was kept"
-                found.append(Conviction(evidence, key))
+                found.append(VerifiedEvidence(evidence, key))
         return tuple(found)
 
     def usage(self) -> tuple[Usage, ...]:
@@ -86,7 +86,7 @@ class Witness:
             ("early evidence", early, EVIDENCE_ITEMS_MAX, len(self._early)),
         )
         return tuple(
-            Usage(name, Filler.MEMBERS, held, share, share * owners)
+            Usage(name, Producer.MEMBERS, held, share, share * owners)
             for name, held, share, owners in rows
         )
 
@@ -96,7 +96,7 @@ class Witness:
         """This node has seen both messages."""
         self._hear_again(self._me, [evidence])
 
-    def greet(self, member: str) -> None:
+    def on_connect(self, member: str) -> None:
         """Tells a member that has just connected what it may have missed."""
         every = [each for slots in self._known.values() for each in slots.values()]
         for start in range(0, len(every), EVIDENCE_ITEMS_MAX):

@@ -10,7 +10,7 @@ from consensus.replica import Replica
 from ledger.governance.succession import former_member
 from ledger.queries import organization
 from ledger.state import decoded
-from node.active_parameters import InForce
+from node.active_parameters import ActiveParameters
 from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
@@ -18,7 +18,7 @@ from node.clock import Clock
 from node.condition import CODES, CUT_OFF, SILENT, Facts, Reason, common_offset, is_any, reasons
 from node.metrics import Metrics
 from node.observations import Observations
-from node.release import WARNING_CODES, NodeWarning, warnings_of
+from node.software import WARNING_CODES, NodeWarning, warnings_of
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
@@ -46,7 +46,7 @@ class Health:
         replica: Callable[[], Replica],
         vote_record: Callable[[], Condition],
         syncing: Callable[[], bool],
-        in_force: Callable[[], InForce],
+        active: Callable[[], ActiveParameters],
         genesis_hash: bytes,
     ) -> None:
         self._mesh = mesh
@@ -58,7 +58,7 @@ class Health:
         self._replica = replica
         self._vote_record = vote_record
         self._syncing = syncing
-        self._in_force = in_force
+        self._active = active
         self._genesis_hash = genesis_hash
         self._warned: tuple[NodeWarning, ...] = ()
         self._observed = Observations(clock.monotonic_s())
@@ -80,8 +80,8 @@ class Health:
 
     def warnings(self) -> tuple[NodeWarning, ...]:
         """What its operator has to act on, although it may be ready."""
-        in_force, peers = self._in_force(), self._mesh.peers()
-        return tuple(warnings_of(in_force.release, self._genesis_hash, in_force.activation, peers))
+        active, peers = self._active(), self._mesh.peers()
+        return tuple(warnings_of(active.software, self._genesis_hash, active.activation, peers))
 
     def measure(self) -> None:
         """Updates the metrics, and logs warnings that are new."""
@@ -90,7 +90,7 @@ class Health:
             self._metrics.not_ready.labels(code).set(is_any(found, (code,)))
         for warned in WARNING_CODES:
             self._metrics.warnings.labels(warned).set(sum(each.code == warned for each in warnings))
-        self._metrics.rules_version.set(self._in_force().parameters.rules_version)
+        self._metrics.rules_version.set(self._active().parameters.rules_version)
         for each in warnings:
             if each not in self._warned:
                 _LOG.warning("%s; %s", each.cause, each.fix, extra={"code": each.code})
@@ -104,20 +104,20 @@ class Health:
         wrong, or this node."""
         try:
             yield
-        except InvalidBlock as refusal:
+        except InvalidBlock as error:
             tip = self._store.tip()
             assert tip is not None, "a running node has a genesis block"
             # Where the height was decided meanwhile, it was judged on another state.
             if tip.header.height < header.height:
-                self._refused(header, refusal)
+                self._refused(header, error)
             raise
         self._observed.judged(header.hash, None)
 
-    def _refused(self, header: Header, refusal: InvalidBlock) -> None:
-        self._observed.judged(header.hash, refusal.code)
-        self._metrics.refused_proposals.labels(refusal.code).inc()
+    def _refused(self, header: Header, error: InvalidBlock) -> None:
+        self._observed.judged(header.hash, error.code)
+        self._metrics.refused_proposals.labels(error.code).inc()
         # As text: the log omits messages of exceptions, unless it knows them as harmless.
-        _LOG.warning("proposal for height %d refused: %s", header.height, str(refusal))
+        _LOG.warning("proposal for height %d refused: %s", header.height, str(error))
 
     def proposed(self, block_hash: bytes) -> None:
         """This node has built a block for the height being decided."""
@@ -130,7 +130,7 @@ class Health:
     # What follows.
 
     def _facts(self) -> Facts:
-        replica, parameters, observed = self._replica(), self._in_force().parameters, self._observed
+        replica, parameters, observed = self._replica(), self._active().parameters, self._observed
         validators, now_s = replica.tip.validators, self._clock.monotonic_s()
         peers = self._mesh.peers()
         connected = [

@@ -22,16 +22,16 @@ class TableCollector(Collector):
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         """Called by the registry."""
-        held = GaugeMetricFamily(
-            "medlock_table_held",
+        used = GaugeMetricFamily(
+            "medlock_table_used",
             "What a table holds that others can fill",
             labels=["table"],
         )
         limit = GaugeMetricFamily("medlock_table_limit", "What it can hold", labels=["table"])
         for table in self._tables:
-            held.add_metric([table.name], table.held)
+            used.add_metric([table.name], table.used)
             limit.add_metric([table.name], table.limit)
-        yield from (held, limit)
+        yield from (used, limit)
 
 
 class Metrics:

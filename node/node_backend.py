@@ -8,7 +8,7 @@ from msgspec.structs import asdict
 
 from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
-from consensus.evidence import Conviction
+from consensus.evidence import VerifiedEvidence
 from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome
@@ -17,7 +17,7 @@ from node.blocks.receipts import ReceiptWriter
 from node.blocks.stall import explain_stall
 from node.condition import CUT_OFF, Reason, is_any
 from node.member import MemberNode
-from node.validator_sets import LostSeat
+from node.validator_sets import RemovalStatus
 from node.workers import CHOSEN
 from p2p.mesh import Channel
 
@@ -35,7 +35,7 @@ class NodeBackend:
         parts = node.parts
         self._node = node
         self.me = parts.me
-        self.version = parts.release.name
+        self.version = parts.software.name
         self.genesis = parts.genesis
         self.store = parts.store
         self.attachments = parts.attachments
@@ -43,7 +43,7 @@ class NodeBackend:
         self.tables = Tables()
         self.tables.add(node.usage)
         self._receipts = ReceiptWriter(parts.store)
-        self._lost_seat = LostSeat(parts.me, parts.genesis, parts.store)
+        self._removal = RemovalStatus(parts.me, parts.genesis, parts.store)
         self.gateway: Callable[[], dict[str, Any]] | None = None
         """The gateway's part of `status`, if the node has one."""
 
@@ -126,11 +126,11 @@ class NodeBackend:
         )
         try:
             parts.mempool.add(entry)
-        except (Busy, InvalidMessage) as refusal:
+        except (Busy, InvalidMessage) as error:
             if self.store.find_transaction(entry.id) is not None:
                 return entry.id  # It was committed while it was checked.
-            parts.metrics.refused.labels(code=refusal.code).inc()
-            return refusal
+            parts.metrics.refused.labels(code=error.code).inc()
+            return error
         fresh.append(entry.id)
         return entry.id
 
@@ -202,13 +202,13 @@ class NodeBackend:
                 "transactions": len(node.parts.mempool),
                 "bytes": node.parts.mempool.bytes,
             },
-            "evidence": len(node.witness),
-            "equivocators": list(node.witness.authors),
+            "evidence": len(node.evidence_pool),
+            "equivocators": list(node.evidence_pool.authors),
             "vote_override": None if node.vote_override is None else node.vote_override.document(),
             "attachments_missing": node.replication.missing,
             "disk": self._disk(self.me),
             "syncing": node.sync.active,
-            "lost_seat": self._lost_seat.document(replica),
+            "validator_removal": self._removal.document(replica),
             "reasons": [reason.document() for reason in self.reasons()],
             "warnings": [asdict(each) for each in node.health.warnings()],
             "rules": self._rules(),
@@ -218,19 +218,19 @@ class NodeBackend:
         }
 
     def _rules(self) -> dict[str, Any]:
-        in_force, parts = self._node.in_force, self._node.parts
-        releases = {peer.member: peer.release for peer in parts.mesh.peers()}
-        releases[self.me] = parts.release
+        active, parts = self._node.active, self._node.parts
+        versions = {peer.member: peer.software for peer in parts.mesh.peers()}
+        versions[self.me] = parts.software
         return {
-            "version": in_force.parameters.rules_version,
-            "activation": None if in_force.activation is None else asdict(in_force.activation),
+            "version": active.parameters.rules_version,
+            "activation": None if active.activation is None else asdict(active.activation),
             "nodes": [
                 {
                     "member": member,
-                    "release": None if release is None else release.name,
-                    "rules_version": None if release is None else release.rules_version,
+                    "software": None if software is None else software.name,
+                    "rules_version": None if software is None else software.rules_version,
                 }
-                for member, release in sorted(releases.items())
+                for member, software in sorted(versions.items())
             ],
         }
 
@@ -274,17 +274,13 @@ class NodeBackend:
         report = self._node.disks.get(member)
         return None if report is None else asdict(report)
 
-    def why_stalled(self) -> dict[str, Any]:
-        """See `Backend.why_stalled`."""
-        return self.consensus()
-
     def reasons(self) -> tuple[Reason, ...]:
         """See `Backend.reasons`."""
         return self._node.health.reasons()
 
-    def convictions(self) -> tuple[Conviction, ...]:
-        """See `Backend.convictions`."""
-        return self._node.witness.convictions()
+    def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
+        """See `Backend.list_evidence`."""
+        return self._node.evidence_pool.list_evidence()
 
     def can_commit(self) -> bool:
         """See `Backend.can_commit`."""

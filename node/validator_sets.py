@@ -20,7 +20,7 @@ def validators_at(store: Store, genesis: Genesis, height: int) -> ValidatorSet:
     return genesis.validators if raw is None else ValidatorSet.decode(raw)
 
 
-class LostSeat:
+class RemovalStatus:
     """Knows since when this member has no seat; looks anew where the validators change."""
 
     def __init__(self, me: str, genesis: Genesis, store: Store) -> None:

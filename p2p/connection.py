@@ -39,7 +39,7 @@ class Connection:
         *,
         member: str,
         channel: Channel,
-        dialler: str,
+        dialer: str,
         instance: bytes,
         version: int,
         address: str,
@@ -48,12 +48,12 @@ class Connection:
         wall_ms: Callable[[], int],
         frame: Callable[["Connection", int, bytes], Awaitable[None] | None],
     ) -> None:
-        """`dialler` is the member that dialled, `instance` the peer's nonce, `version` that of the
+        """`dialer` is the member that dialled, `instance` the peer's nonce, `version` that of the
         wire. `frame` is called for each frame; it may raise `InvalidMessage` and may return what to
         wait for."""
         self.member = member
         self.channel = channel
-        self.dialler = dialler
+        self.dialer = dialer
         self.instance = instance
         self.version = version
         self.address = address

@@ -3,6 +3,7 @@
 
 In a mesh of at most `full_push_members_max` nodes, the node to which a transaction was submitted
 sends it to all others. In a larger one, its id is announced to all, and nodes without it request it
+from collections import OrderedDict
 from one announcer at a time. A node that received a transaction forwards it only to peers that are
 not connected to its source, so each transaction is sent once over a connection.
 
@@ -299,3 +300,30 @@ class Reminders:
                 self._rows.appendleft((due_s, waiting[room:]))
         self.add(due, now_s)
         return due
+
+
+class Seen:
+    """Remembers the last `count_max` ids added; the oldest is forgotten first."""
+
+    def __init__(self, count_max: int) -> None:
+        self._count_max = count_max
+        self._ids: OrderedDict[bytes, None] = OrderedDict()
+
+    def add(self, identifier: bytes) -> bool:
+        """Remembers the id; True where it is new. A repeated one keeps its age."""
+        if identifier in self._ids:
+            return False
+        if len(self._ids) == self._count_max:
+            self._ids.popitem(last=False)
+        self._ids[identifier] = None
+        return True
+
+    def discard(self, identifier: bytes) -> None:
+        """Forgets the id, so that it is new again."""
+        self._ids.pop(identifier, None)
+
+    def __contains__(self, identifier: bytes) -> bool:
+        return identifier in self._ids
+
+    def __len__(self) -> int:
+        return len(self._ids)

@@ -10,7 +10,7 @@ CONSENSUS_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (8 << 20) + 64
 """A proposal with its block, or a new view with a prepared certificate of every validator."""
 BULK_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (1 << 20)
 """A range of blocks, which holds one block at least, with its certificate."""
-GREETING_BYTES_MAX: Final = 1_024
+HANDSHAKE_BYTES_MAX: Final = 1_024
 PING_TOKEN_BYTES: Final = 8
 CLOCK_BYTES: Final = 8
 """A pong tells the time: UTC milliseconds, big-endian."""

@@ -38,7 +38,7 @@ class Arrival:
 
 
 Serve = Callable[[], Awaitable[None]]
-Greet = Callable[[Arrival], Awaitable[Serve | None]]
+Handshake = Callable[[Arrival], Awaitable[Serve | None]]
 """Greets within the handshake's deadline; what it returns is then awaited, however long."""
 
 
@@ -80,7 +80,7 @@ class Listener:
             self._socket = None
         await self._web.shutdown(timeout=self._limits.close_s)
 
-    async def run(self, greet: Greet) -> None:
+    async def run(self, handshake: Handshake) -> None:
         """Accepts until cancelled."""
         assert self._socket is not None, "not open"
         async with asyncio.TaskGroup() as tasks:
@@ -97,7 +97,7 @@ class Listener:
                 if len(self._handshakes) >= self._limits.handshakes_max:
                     self._evict_oldest()
                 name = f"{address[0]}:{address[1]}"
-                task = tasks.create_task(self._inbound(accepted, name, greet))
+                task = tasks.create_task(self._inbound(accepted, name, handshake))
                 self._handshakes[task] = None
                 self._unstarted[task] = accepted
                 task.add_done_callback(self._forget)
@@ -114,7 +114,7 @@ class Listener:
         if accepted is not None:  # cancelled before it ran: nothing else closes it
             accepted.close()
 
-    async def _inbound(self, accepted: sockets.socket, address: str, greet: Greet) -> None:
+    async def _inbound(self, accepted: sockets.socket, address: str, handshake: Handshake) -> None:
         loop = asyncio.get_running_loop()
         task = asyncio.current_task()
         assert task is not None
@@ -132,7 +132,7 @@ class Listener:
                 )
                 arrival = await self._upgraded(protocol, transport, address)
                 response = arrival.socket
-                serve = await greet(arrival)
+                serve = await handshake(arrival)
         except (OSError, ClientError, web.HTTPException) as error:
             self.refused_count += 1
             _LOG.debug("refused %s: %s", address, type(error).__name__)

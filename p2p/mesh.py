@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol
 
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 
 
 class Channel(Enum):
@@ -36,7 +36,7 @@ class PeerView:
 
     `since` is when the oldest open connection began and `address` where it leads; `last_error` is
     why a connection was last refused, lost or not made, and stays until another reason comes.
-    `release` and `genesis_hash` are what the peer said in its last greeting, if there was one.
+    `software` and `genesis_hash` are what the peer said in its last greeting, if there was one.
     """
 
     member: str
@@ -52,7 +52,7 @@ class PeerView:
     last_heard: float | None
     last_error: str | None
     rtt_s: float | None
-    release: Release | None = None
+    software: SoftwareVersion | None = None
     genesis_hash: bytes | None = None
 
 
@@ -95,7 +95,7 @@ class Mesh(Protocol):
         """How far the wall clock of each connected member is ahead of this node's, by its own word;
         without those that have not told yet."""
 
-    def punish(self, member: str, points: int, reason: str) -> None:
+    def penalize(self, member: str, points: int, reason: str) -> None:
         """Adds misbehaviour points; a peer that collects too many is banned for a time."""
 
     def cut(self, members: Collection[str]) -> None:

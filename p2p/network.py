@@ -14,22 +14,22 @@ from typing import Final
 from aiohttp import ClientError, ClientSession, TCPConnector, WSMsgType
 
 from chain.errors import InvalidMessage
-from p2p import hello as greetings
+from p2p import handshake
 from p2p.connection import Connection, Socket
 from p2p.dialer import Backoff, dial
 from p2p.frames import FIRST_KIND, LAST_KIND
-from p2p.hello import GREETING, Hello, Refusal, Refused, agree, check_hello
+from p2p.handshake import HANDSHAKE, Hello, Refused, Rejection, agree, check_hello
 from p2p.limits import Limits
 from p2p.listener import Arrival, Listener, Serve
 from p2p.mesh import Channel, NetworkEvents, PeerAddress, PeerView
 from p2p.scores import MALFORMED_POINTS, Scores
 from p2p.tls import Identity, TrustedPeers
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 from p2p.wire import DROPPABLE_KINDS
 
 _LOG: Final = logging.getLogger("medlock.p2p")
 _BLAMELESS: Final = frozenset(
-    {greetings.OTHER_GENESIS, greetings.OTHER_RELEASE, "codec.version_unsupported"}
+    {handshake.OTHER_GENESIS, handshake.OTHER_VERSION, "codec.version_unsupported"}
 )
 """What a misconfigured or newer node says; it is refused, and not punished."""
 
@@ -43,7 +43,7 @@ class _Link:
     connection: Connection | None = None
     wanted: asyncio.Event = field(default_factory=asyncio.Event)
     hurry: asyncio.Event = field(default_factory=asyncio.Event)
-    dialling: asyncio.Task[None] | None = None
+    dialing: asyncio.Task[None] | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -55,7 +55,7 @@ class _Peer:
     bytes_out: int = 0
     last_heard: float | None = None
     last_error: str | None = None
-    greeting: Hello | None = None
+    hello: Hello | None = None
 
     def connections(self) -> Iterator[Connection]:
         return (link.connection for link in self.links.values() if link.connection is not None)
@@ -69,7 +69,7 @@ class Network:
         me: str,
         identity: Identity,
         genesis_hash: bytes,
-        release: Release,
+        software: SoftwareVersion,
         listen: tuple[str, int],
         clock: Callable[[], float],
         wall_ms: Callable[[], int],
@@ -87,7 +87,7 @@ class Network:
         self._limits = limits
         self._events = events
         self._genesis_hash = genesis_hash
-        self._release = release
+        self._software = software
         self._instance = rng.randbytes(16)
         self._peers: dict[str, _Peer] = {}
         self._cut: frozenset[str] = frozenset()
@@ -135,16 +135,16 @@ class Network:
             async with asyncio.TaskGroup() as tasks:
                 self._tasks = tasks
                 always = [
-                    tasks.create_task(self._listener.run(self._greet)),
+                    tasks.create_task(self._listener.run(self._accept_handshake)),
                     tasks.create_task(self._tick()),
                 ]
                 for peer in self._peers.values():
-                    self._start_dialling(peer)
+                    self._start_dialing(peer)
                 await self._stopping.wait()
                 for task in always:
                     task.cancel()
                 for peer in self._peers.values():
-                    self._stop_dialling(peer)
+                    self._stop_dialing(peer)
                 self._tasks = None
         finally:
             self._tasks = None
@@ -180,7 +180,7 @@ class Network:
             peer.last_error = self._trusted.unusable.get(peer.address.member)
             if peer.last_error is not None:
                 _LOG.error("%s cannot be connected: %s", peer.address.member, peer.last_error)
-            self._start_dialling(peer)
+            self._start_dialing(peer)
 
     def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
         """Queues a frame, never blocks; False where not connected or full."""
@@ -209,7 +209,7 @@ class Network:
             if connection.clock_offset_ms is not None
         }
 
-    def punish(self, member: str, points: int, reason: str) -> None:
+    def penalize(self, member: str, points: int, reason: str) -> None:
         """Adds misbehaviour points; a peer that collects too many is banned for a time."""
         peer = self._peers.get(member)
         if peer is None:
@@ -257,26 +257,26 @@ class Network:
         del self._peers[member]
         if forget:
             self._scores.forget(member)
-        self._stop_dialling(peer)
+        self._stop_dialing(peer)
 
     def _disconnect(self, peer: _Peer, reason: str) -> None:
         for connection in list(peer.connections()):
             connection.close(reason)
             self._detach(connection)
 
-    def _refusal(self, member: str) -> str | None:
+    def _rejection_code(self, member: str) -> str | None:
         """Why a connection with `member` is not wanted now; None where it is."""
         if member in self._cut:
-            return greetings.CUT
+            return handshake.CUT
         if self._scores.banned_until_s(member, self._clock()) is not None:
-            return greetings.BANNED
+            return handshake.BANNED
         return None
 
     def _refresh_all(self) -> None:
         """Bans end by the clock, so what may be dialled is looked at on every tick."""
         for member, peer in self._peers.items():
             usable = bool(peer.address.addresses) and member not in self._trusted.unusable
-            dialable = usable and not self._refusal(member)
+            dialable = usable and not self._rejection_code(member)
             for link in peer.links.values():
                 if dialable and link.connection is None:
                     link.wanted.set()
@@ -305,13 +305,13 @@ class Network:
             last_heard=max(heard, default=None),
             last_error=peer.last_error,
             rtt_s=min(rtts, default=None),
-            release=peer.greeting.release if peer.greeting else None,
-            genesis_hash=peer.greeting.genesis_hash if peer.greeting else None,
+            software=peer.hello.software if peer.hello else None,
+            genesis_hash=peer.hello.genesis_hash if peer.hello else None,
         )
 
     # -- connections ---------------------------------------------------------------------------
 
-    def _supersedes(self, dialler: str, instance: bytes, old: Connection) -> bool:
+    def _supersedes(self, dialer: str, instance: bytes, old: Connection) -> bool:
         """Whether a new connection takes the place of `old`.
 
         A peer dials only where it has none, so its own second dial, or one of a new instance of
@@ -320,19 +320,19 @@ class Network:
         return (
             old.ended is not None
             or instance != old.instance
-            or dialler == old.dialler
-            or dialler < old.dialler
+            or dialer == old.dialer
+            or dialer < old.dialer
         )
 
     def _adopt(self, connection: Connection) -> bool:
         """Makes it *the* connection of its pair and channel; False where it is not wanted."""
         peer = self._peers.get(connection.member)
-        if peer is None or self._refusal(connection.member):
+        if peer is None or self._rejection_code(connection.member):
             return False
         link = peer.links[connection.channel]
         old = link.connection
         if old is not None:
-            if not self._supersedes(connection.dialler, connection.instance, old):
+            if not self._supersedes(connection.dialer, connection.instance, old):
                 return False
             old.close("superseded")
             self._detach(old)
@@ -362,20 +362,20 @@ class Network:
         finally:
             self._detach(connection)
             if connection.fault is not None:
-                self.punish(connection.member, MALFORMED_POINTS, str(connection.fault))
+                self.penalize(connection.member, MALFORMED_POINTS, str(connection.fault))
 
     def _frame(self, connection: Connection, kind: int, payload: bytes) -> Awaitable[None] | None:
         return self._events.frame(connection.member, connection.channel, kind, payload)
 
     def _connection(
-        self, socket: Socket, greeting: Hello, version: int, *, dialler: str, address: str
+        self, socket: Socket, hello: Hello, version: int, *, dialer: str, address: str
     ) -> Connection:
         return Connection(
             socket,
-            member=greeting.member,
-            channel=Channel(greeting.channel),
-            dialler=dialler,
-            instance=greeting.instance,
+            member=hello.member,
+            channel=Channel(hello.channel),
+            dialer=dialer,
+            instance=hello.instance,
             version=version,
             address=address,
             limits=self._limits,
@@ -385,89 +385,89 @@ class Network:
         )
 
     def _own_hello(self, channel: Channel) -> Hello:
-        return Hello(self._genesis_hash, self.me, channel.value, self._instance, self._release)
+        return Hello(self._genesis_hash, self.me, channel.value, self._instance, self._software)
 
     async def _read_hello(self, socket: Socket, member: str, channel: Channel) -> Hello:
         first = await socket.receive()
         if first.type is not WSMsgType.BINARY:
             if first.type in {WSMsgType.CLOSE, WSMsgType.CLOSING, WSMsgType.CLOSED}:
                 raise ConnectionAbortedError("closed before a Hello")
-            raise InvalidMessage(greetings.NOT_HELLO, "greeting", "no binary message")
-        greeting = check_hello(first.data, member=member, channel=channel.value)
+            raise InvalidMessage(handshake.NOT_HELLO, "handshake", "no binary message")
+        hello = check_hello(first.data, member=member, channel=channel.value)
         if member in self._peers:
-            self._peers[member].greeting = greeting
-        return greeting
+            self._peers[member].hello = hello
+        return hello
 
-    def _blame_greeting(self, member: str, fault: InvalidMessage) -> None:
+    def _report_bad_hello(self, member: str, fault: InvalidMessage) -> None:
         if fault.code not in _BLAMELESS:
-            self.punish(member, MALFORMED_POINTS, str(fault))
+            self.penalize(member, MALFORMED_POINTS, str(fault))
         elif member in self._peers:
             self._peers[member].last_error = str(fault)
 
     # -- inbound -------------------------------------------------------------------------------
 
-    async def _greet(self, arrival: Arrival) -> Serve | None:
+    async def _accept_handshake(self, arrival: Arrival) -> Serve | None:
         """The listener's question: what to do with an upgraded socket."""
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
             raise ConnectionRefusedError("the certificate is no member's")
         socket, channel = arrival.socket, arrival.channel
         try:
-            greeting = await self._read_hello(socket, member, channel)
+            hello = await self._read_hello(socket, member, channel)
         except Refused:
             return None
         except InvalidMessage as fault:
-            self._blame_greeting(member, fault)
-            await self._refuse(arrival, fault.code, fault.cause)
+            self._report_bad_hello(member, fault)
+            await self._reject(arrival, fault.code, fault.cause)
             return None
         ours = self._own_hello(channel)
         try:
-            version = agree(ours, greeting)
+            version = agree(ours, hello)
         except InvalidMessage as fault:
             # A Hello and no Refusal: with it the dialler can tell its operator what differs.
-            self._blame_greeting(member, fault)
-            await socket.send_bytes(GREETING.encode(ours))
+            self._report_bad_hello(member, fault)
+            await socket.send_bytes(HANDSHAKE.encode(ours))
             await socket.close()
             return None
-        refusal = self._refusal(member) or self._crossing(greeting)
-        if refusal:
-            await self._refuse(arrival, refusal, "")
+        rejection = self._rejection_code(member) or self._crossing(hello)
+        if rejection:
+            await self._reject(arrival, rejection, "")
             return None
-        await socket.send_bytes(GREETING.encode(ours))
+        await socket.send_bytes(HANDSHAKE.encode(ours))
         connection = self._connection(
-            socket, greeting, version, dialler=member, address=arrival.address
+            socket, hello, version, dialer=member, address=arrival.address
         )
         if not self._adopt(connection):
             return None
         return lambda: self._serve(connection)
 
-    def _crossing(self, greeting: Hello) -> str | None:
-        peer = self._peers.get(greeting.member)
-        old = peer.links[Channel(greeting.channel)].connection if peer else None
-        if old is None or self._supersedes(greeting.member, greeting.instance, old):
+    def _crossing(self, hello: Hello) -> str | None:
+        peer = self._peers.get(hello.member)
+        old = peer.links[Channel(hello.channel)].connection if peer else None
+        if old is None or self._supersedes(hello.member, hello.instance, old):
             return None
         old.probe()
-        return greetings.DUPLICATE
+        return handshake.DUPLICATE
 
-    async def _refuse(self, arrival: Arrival, code: str, cause: str) -> None:
-        await arrival.socket.send_bytes(GREETING.encode(Refusal(code, cause)))
+    async def _reject(self, arrival: Arrival, code: str, cause: str) -> None:
+        await arrival.socket.send_bytes(HANDSHAKE.encode(Rejection(code, cause)))
         await arrival.socket.close()
 
     # -- outbound ------------------------------------------------------------------------------
 
-    def _start_dialling(self, peer: _Peer) -> None:
+    def _start_dialing(self, peer: _Peer) -> None:
         self._refresh_all()
         if self._tasks is None or peer.address.member in self._trusted.unusable:
             return
         for link in peer.links.values():
-            link.dialling = self._tasks.create_task(self._keep_dialling(peer, link))
+            link.dialing = self._tasks.create_task(self._keep_dialing(peer, link))
 
-    def _stop_dialling(self, peer: _Peer) -> None:
+    def _stop_dialing(self, peer: _Peer) -> None:
         for link in peer.links.values():
-            if link.dialling is not None:
-                link.dialling.cancel()
+            if link.dialing is not None:
+                link.dialing.cancel()
 
-    async def _keep_dialling(self, peer: _Peer, link: _Link) -> None:
+    async def _keep_dialing(self, peer: _Peer, link: _Link) -> None:
         if self.me > peer.address.member:
             await asyncio.sleep(2 * self._limits.dial_base_s)  # the dial that would win goes first
         while True:
@@ -499,9 +499,9 @@ class Network:
                 )
                 connection = await self._introduce(peer, link, socket, certificate, address)
         except InvalidMessage as fault:
-            self._blame_greeting(peer.address.member, fault)
-        except Refused as refusal:
-            peer.last_error = str(refusal)
+            self._report_bad_hello(peer.address.member, fault)
+        except Refused as rejection:
+            peer.last_error = str(rejection)
         except (ClientError, OSError) as error:
             peer.last_error = f"cannot reach {address}: {_sentence(error)}"
         finally:
@@ -521,10 +521,10 @@ class Network:
         if self._trusted.member_of(certificate) != member:
             raise ConnectionRefusedError("another member answers there")
         ours = self._own_hello(link.channel)
-        await socket.send_bytes(GREETING.encode(ours))
-        greeting = await self._read_hello(socket, member, link.channel)
-        version = agree(ours, greeting)
-        connection = self._connection(socket, greeting, version, dialler=self.me, address=address)
+        await socket.send_bytes(HANDSHAKE.encode(ours))
+        hello = await self._read_hello(socket, member, link.channel)
+        version = agree(ours, hello)
+        connection = self._connection(socket, hello, version, dialer=self.me, address=address)
         return connection if self._adopt(connection) else None
 
     # -- time ----------------------------------------------------------------------------------

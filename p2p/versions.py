@@ -10,16 +10,16 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import ReleaseName, RulesVersion
+from chain.types import RulesVersion, VersionName
 
 WireVersion = Annotated[int, Meta(ge=1, le=255)]
 
 
-class Release(Record, frozen=True):
+class SoftwareVersion(Record, frozen=True):
     """What a node runs: the highest version of the rules and the versions of the wire that it
     has."""
 
-    name: ReleaseName
+    name: VersionName
     rules_version: RulesVersion
     wire_min: WireVersion
     wire_max: WireVersion
@@ -40,7 +40,7 @@ WIRE_VERSIONS: Final[dict[int, Mapping[int, Translation]]] = {1: {}}
 from `p2p.wire`."""
 
 
-def common_version(ours: Release, theirs: Release) -> int | None:
+def common_version(ours: SoftwareVersion, theirs: SoftwareVersion) -> int | None:
     """The highest version of the wire that both have; None if there is none."""
     highest = min(ours.wire_max, theirs.wire_max)
     return highest if highest >= max(ours.wire_min, theirs.wire_min) else None

@@ -167,7 +167,7 @@ class EvidenceShare(Record, frozen=True):
     ]
 
 
-Room = Literal["enough", "scarce", "low", "full"]
+DiskLevel = Literal["enough", "scarce", "low", "full"]
 """On a disk. A node warns when it is scarce, refuses writes when it is low, and stops when full."""
 
 
@@ -175,7 +175,7 @@ class DiskReport(Record, frozen=True):
     """How full the sender's disk is. `days_left` is the time until it refuses writes, at the
     present growth; None while it has seen none."""
 
-    room: Room
+    level: DiskLevel
     free_percent: Annotated[int, Meta(ge=0, le=100)]
     days_left: Annotated[int, Meta(ge=0, le=DAYS_LEFT_MAX)] | None
 

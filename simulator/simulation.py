@@ -24,7 +24,7 @@ from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.metrics import Metrics
 from node.operator.errors import OperatorError
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 from simulator.administrators import Administrators
 from simulator.amendments import Amendments
 from simulator.checks.invariants import INVARIANTS
@@ -214,7 +214,7 @@ class Simulation(Cluster):
             sentence = f"ended, though it has the rules of its next block: {error}"
             self.report(Violation("stopped", machine.name, machine.height, sentence))
 
-    def install(self, name: str, release: Release) -> None:
+    def install(self, name: str, release: SoftwareVersion) -> None:
         """`name` has `release` from now on. A node that runs is restarted for it."""
         machine = self.machines[name]
         was_running = machine.process is not None

@@ -12,7 +12,7 @@ from pathlib import Path
 from threading import RLock
 from typing import Final
 
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from storage import keyspace
 from storage.blocks import Changes
 from storage.disk import RealDisk
@@ -338,7 +338,7 @@ class AttachmentStore:
 
     def usage(self) -> Usage:
         """The same, beside the quota."""
-        return self._pending.room.usage("uploads", Filler.MEMBERS | Filler.CALLERS)
+        return self._pending.budget.usage("uploads", Producer.MEMBERS | Producer.CALLERS)
 
     def drop(self, hashes: Iterable[bytes]) -> None:
         """Overwrites and forgets those of `hashes` that are pending; leaves committed ones alone.

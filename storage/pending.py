@@ -47,7 +47,7 @@ class PendingAttachments:
 
     def __init__(self, pairs: KeyValueReader, bytes_max: int) -> None:
         """Reads the log in `pairs`."""
-        self.room = FairBudget(bytes_max)
+        self.budget = FairBudget(bytes_max)
         self._here: dict[bytes, bytes] = {}
         """Each as the log has it (`_ARRIVAL`): one small object instead of several."""
         self._keys: list[bytes] = []
@@ -60,7 +60,7 @@ class PendingAttachments:
     @property
     def used_bytes(self) -> int:
         """Of all that are here or on their way."""
-        return self.room.used
+        return self.budget.used
 
     def __contains__(self, digest: bytes) -> bool:
         return digest in self._here
@@ -104,8 +104,10 @@ class PendingAttachments:
         taken: list[tuple[bytes, int]] = []
         try:
             for owner, size in more.items():
-                if size and size > self.room.room(_path(owner)):
-                    raise QuotaExceeded(f"of {self.room.total} bytes {self.used_bytes} are in use")
+                if size and size > self.budget.available(_path(owner)):
+                    raise QuotaExceeded(
+                        f"of {self.budget.total} bytes {self.used_bytes} are in use"
+                    )
                 self.reserve(owner, size)
                 taken.append((owner, size))
         finally:
@@ -114,11 +116,11 @@ class PendingAttachments:
 
     def reserve(self, owner: bytes, size: int) -> None:
         """Counts what is on its way against the quota; the caller has checked."""
-        self.room.take(_path(owner), size)
+        self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
         """Gives it back."""
-        self.room.give_back(_path(owner), size)
+        self.budget.give_back(_path(owner), size)
 
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
         """What makes the arrival of those of `hashes` durable that wait.

@@ -6,24 +6,109 @@ One writer (`begin`, `stage`, `commit`), any number of reading threads beside it
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
+from struct import Struct
 from threading import Lock
 from typing import Final
 
 from chain.block import ZERO_HASH, Block, Header, Result
 from chain.certificate import Certificate
+from chain.state_proof import PAIR_BYTES
 from chain.transaction import SIGNED
 from storage import formats, keyspace
 from storage.blocks import BlockReader, Changes, block_changes
 from storage.bucket_files import BucketFolder
 from storage.buckets import Buckets, find_value
 from storage.errors import StoreDamaged, StoreExists
-from storage.known_keys import KnownKeys
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import KeyValueReader, KeyValues, Proven, StagedState, StoredTip
-from storage.recent import RecentIds
 from storage.state import StagedTree, StateTree
 
 BUCKETS_DEFAULT: Final = 65_536
+
+
+BITS_DEFAULT: Final = 26
+"""2^26 bits are 8 MiB a map: at 3,000 transactions a second for an hour one new id in seven has to
+be looked up after all, at a million in all one in sixty."""
+_ID_BITS: Final = 64
+_PAGE_BITS: Final = 12
+_PAGE_BYTES: Final = 1 << (_PAGE_BITS - 3)
+_IN_PAGE: Final = (1 << _PAGE_BITS) - 1
+
+Pages = dict[int, bytearray]
+
+
+class RecentIds:
+    """Ids are uniformly distributed: they are hashes. One writer, any number of readers."""
+
+    def __init__(self, window_ms: int, bits: int = BITS_DEFAULT) -> None:
+        self.window_ms = window_ms
+        self._shift = _ID_BITS - bits
+        self._present: Pages = {}
+        self._before: Pages = {}
+        self._full_at_ms: int | None = None
+
+    def add(self, ids: Iterable[bytes], timestamp_ms: int) -> None:
+        """`ids` were committed in a block of this time, which is later than those before it."""
+        if self._full_at_ms is None:
+            self._full_at_ms = timestamp_ms + self.window_ms
+        elif timestamp_ms >= self._full_at_ms:
+            self._before, self._present = self._present, {}
+            self._full_at_ms = timestamp_ms + self.window_ms
+        present, shift = self._present, self._shift
+        for each in ids:
+            place = int.from_bytes(each[:8], "big") >> shift
+            page = present.get(place >> _PAGE_BITS)
+            if page is None:
+                page = present[place >> _PAGE_BITS] = bytearray(_PAGE_BYTES)
+            place &= _IN_PAGE
+            page[place >> 3] |= 1 << (place & 7)
+
+    def may_hold(self, identifier: bytes) -> bool:
+        """False where the id was surely not committed within the window."""
+        place = int.from_bytes(identifier[:8], "big") >> self._shift
+        number, place = place >> _PAGE_BITS, place & _IN_PAGE
+        bit, place = 1 << (place & 7), place >> 3
+        for pages in (self._present, self._before):
+            page = pages.get(number)
+            if page is not None and page[place] & bit:
+                return True
+        return False
+
+
+BITS_MAX: Final = 25
+"""2^25 bits are 4 MiB, of which the system gives what is touched: at a million keys one new key in
+thirty has to be looked up after all, at ten millions one in four."""
+_BITS_A_BUCKET: Final = 9
+"""A state tree of few buckets is of a small state: 2^9 bits for each are 2^25 for 65,536."""
+_PREFIX: Final = Struct(">I")
+"""What counts of a key's digest."""
+_PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
+"""The same in a pair, which begins with that digest."""
+
+
+class KnownKeys:
+    """One writer, any number of readers."""
+
+    def __init__(self, bits: int = BITS_MAX) -> None:
+        self._shift = 8 * _PREFIX.size - bits
+        self._map = bytearray(1 << (bits - 3))
+
+    @staticmethod
+    def for_tree(buckets: int) -> "KnownKeys":
+        """As large as a state wants whose tree has so many buckets, a power of 2."""
+        return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_A_BUCKET))
+
+    def add(self, pairs: bytes) -> None:
+        """The state holds the keys of these pairs of the state tree."""
+        known, shift = self._map, self._shift
+        for (prefix,) in _PAIR.iter_unpack(pairs):
+            place = prefix >> shift
+            known[place >> 3] |= 1 << (place & 7)
+
+    def may_hold(self, key: bytes) -> bool:
+        """False where the state surely does not hold `key`."""
+        place: int = _PREFIX.unpack_from(sha256(key).digest())[0] >> self._shift
+        return self._map[place >> 3] >> (place & 7) & 1 == 1
 
 
 class PairsState:

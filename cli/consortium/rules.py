@@ -28,7 +28,7 @@ def show(invocation: Invocation) -> None:
         (
             each["member"],
             "yes" if each["member"] in status["validators"] else "no",
-            each["release"] or "unknown",
+            each["software"] or "unknown",
             each["rules_version"] or "unknown",
         )
         for each in found["nodes"]

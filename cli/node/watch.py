@@ -203,7 +203,7 @@ def _rules(found: dict[str, Any]) -> list[str]:
     nodes = [
         "{member}: Medlock {release}, rules up to version {rules_version}".format_map(each)
         for each in found["nodes"]
-        if each["release"] is not None
+        if each["software"] is not None
     ]
     return [summary(found), *nodes]
 
@@ -213,7 +213,7 @@ def _tables(document: dict[str, Any]) -> list[str]:
     return [
         f"{each['name']}: {each['held']} of {each['limit']}"
         for each in document["tables"]
-        if each["held"]
+        if each["used"]
     ]
 
 
@@ -259,7 +259,7 @@ def _disk(report: dict[str, Any] | None) -> str:
     if report is None:
         return "-"
     days = "" if report["days_left"] is None else f", {report['days_left']} d left"
-    warning = "" if report["room"] == "enough" else f" ({report['room']})"
+    warning = "" if report["level"] == "enough" else f" ({report['level']})"
     return f"{report['free_percent']} % free{days}{warning}"
 
 

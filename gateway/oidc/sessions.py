@@ -21,7 +21,7 @@ from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX, may_lease
 from ledger.schema.identity import SIGNING_KEYS_MAX, KeyLease, LeasedKind
 from limits.table import FairTable
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 
 LEASE_MS: Final = LEASE_MS_MAX - 30_000
 """Short enough to have ended in time at a node whose clock is behind."""
@@ -123,7 +123,7 @@ class StaffSessions:
     def usage(self) -> Usage:
         """How many sessions there are."""
         held = len(self._sessions)
-        return Usage("staff sessions", Filler.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
+        return Usage("staff sessions", Producer.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
 
     async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
         # Counted from before the provider is asked, so that no delay makes a lease end later.

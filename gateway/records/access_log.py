@@ -20,7 +20,7 @@ from ledger.ids import access_id
 from ledger.rules import weight_of
 from ledger.schema.consent import AccessLog
 from limits.budget import FairBudget
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.backend import Busy
 
 COMMIT_S: Final = 5.0
@@ -87,7 +87,7 @@ class AccessLogger:
         Raises `NoQuorum`, `Busy`, and `InvalidMessage` if the service itself is refused.
         """
         actors = Counter(claim.actor for claim in claims)
-        if any(count > self._places.room((actor,)) for actor, count in actors.items()):
+        if any(count > self._places.available((actor,)) for actor, count in actors.items()):
             raise Busy("access.too_many_waiting", "too many accesses wait to be logged")
         for actor, count in actors.items():
             self._places.take((actor,), count)
@@ -99,7 +99,7 @@ class AccessLogger:
 
     def usage(self) -> Usage:
         """How many accesses are to be logged."""
-        return self._places.usage("accesses to log", Filler.CALLERS)
+        return self._places.usage("accesses to log", Producer.CALLERS)
 
     async def _log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
         call = _Call()

@@ -25,7 +25,7 @@ from ledger.access.local_log import EMPTY, LOCAL_ACCESS, local_access, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import Deferred
 from limits.budget import FairBudget
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreMissing
 from storage.marks import HighWaterMark, Mark
@@ -124,7 +124,7 @@ class LocalLog:
         more: Counter[bytes] = Counter()
         for line in lines:
             more[line.action.actor] += _size(line)
-        if any(size > self._room.room((reader,)) for reader, size in more.items()):
+        if any(size > self._room.available((reader,)) for reader, size in more.items()):
             raise LocalLogFull
 
     def _add(self, line: _Line) -> None:
@@ -133,7 +133,7 @@ class LocalLog:
 
     def usage(self) -> Usage:
         """How full the file is."""
-        return self._room.usage("local log", Filler.CALLERS)
+        return self._room.usage("local log", Producer.CALLERS)
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         """The lines that the chain, whose state of this log is `known`, does not have yet, in

@@ -17,9 +17,9 @@ from chain.types import (
     MemberId,
     Milliseconds,
     PrincipalId,
-    ReleaseName,
     RulesVersion,
     Unsigned,
+    VersionName,
 )
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.encoding import entry_codec
@@ -97,7 +97,7 @@ class RulesActivate(Record, frozen=True, tag="rules.activate"):
     """
 
     version: RulesVersion
-    release: ReleaseName
+    release: VersionName
     after_blocks: Annotated[int, Meta(ge=1, le=ACTIVATION_BLOCKS_MAX)]
     forced: bool
 
@@ -189,7 +189,7 @@ class ActivationEntry(Record, frozen=True):
     """The latest activation that was decided: `height` is that of the first block of `version`."""
 
     version: RulesVersion
-    release: ReleaseName
+    release: VersionName
     height: Height
 
 

@@ -117,8 +117,8 @@ class Admission:
         for each in offered:
             try:
                 believed.append(self._judge(each, parameters, state, context, strict=strict))
-            except (InvalidMessage, Rejected) as refusal:
-                believed.append(refusal)
+            except (InvalidMessage, Rejected) as error:
+                believed.append(error)
         return self._keep(believed)
 
     def _context(self, block_ms: int | None) -> BlockContext:
@@ -141,9 +141,9 @@ class Admission:
             return OnChain(prepared.id)
         try:
             keys = admissible(state, context, prepared)
-        except InvalidMessage as refusal:
+        except InvalidMessage as error:
             # What was committed long ago has expired since, and is nobody's fault either.
-            if refusal.code == EXPIRED and self._store.find_transaction(prepared.id) is not None:
+            if error.code == EXPIRED and self._store.find_transaction(prepared.id) is not None:
                 return OnChain(prepared.id)
             raise
         key = self._authenticate(prepared, keys)
@@ -242,9 +242,9 @@ def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> No
     """`check`, which lets through what is refused and kept."""
     try:
         check(state, context, prepared)
-    except Rejected as refusal:
+    except Rejected as error:
         actions = dict(enumerate(prepared.actions))
-        if not any(evidence_in(actions, Result(refusal.code, refusal.field))):
+        if not any(evidence_in(actions, Result(error.code, error.field))):
             raise
 
 

@@ -59,7 +59,7 @@ from consensus.replica import Replica
 from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD
 from limits.queue import FairQueue
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.blocks.authentication import Unverified, authenticate, check_body, checks, proof_of
 from node.blocks.execution import Executed, InvalidBlock
 from node.clock import Clock
@@ -158,7 +158,7 @@ class EngineHost(Protocol):
         """Members with a consensus connection."""
         ...
 
-    def punish(self, member: str, reason: str) -> None:
+    def penalize(self, member: str, reason: str) -> None:
         """`member` sent what no correct node sends."""
         ...
 
@@ -166,7 +166,7 @@ class EngineHost(Protocol):
         """`vote` is under this node's own key, and its vote record does not know it."""
         ...
 
-    def convicted(self, evidence: Evidence) -> None:
+    def record_evidence(self, evidence: Evidence) -> None:
         """A member provably signed two messages that no honest validator signs both."""
         ...
 
@@ -222,7 +222,7 @@ class Engine:
         genesis_hash: bytes,
         replica: Replica,
         tip: Tip,
-        surroundings: EngineHost,
+        host: EngineHost,
         votes: VoteStore,
         clock: Clock,
         workers: Workers,
@@ -233,7 +233,7 @@ class Engine:
         self._genesis_hash = genesis_hash
         self.replica = replica
         self.tip = tip
-        self._around = surroundings
+        self._host = host
         self._votes = votes
         self._clock = clock
         self._workers = workers
@@ -267,9 +267,9 @@ class Engine:
         """How full the tables of the engine and its replica are, with so many `peers`."""
         share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
         return (
-            Usage("results", Filler.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
-            Usage("packets", Filler.MEMBERS, self._packets.size, share, share * peers),
-            Usage("evidence", Filler.MEMBERS, len(self.evidence), pairs, pairs * (peers + 1)),
+            Usage("results", Producer.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
+            Usage("packets", Producer.MEMBERS, self._packets.size, share, share * peers),
+            Usage("evidence", Producer.MEMBERS, len(self.evidence), pairs, pairs * (peers + 1)),
             *self.replica.usage(),
         )
 
@@ -292,8 +292,8 @@ class Engine:
         """Takes a consensus frame; a malformed one costs its sender."""
         try:
             packet = PACKET.decode(raw)
-        except InvalidMessage as refusal:
-            self._around.punish(member, refusal.code)
+        except InvalidMessage as error:
+            self._host.penalize(member, error.code)
             return
         self.offer(PacketReceived(member, raw, packet))
 
@@ -371,7 +371,7 @@ class Engine:
                 self._relay.disconnected(member)
                 return self.replica.disconnected(member, now)
             case WorkArrived():
-                return self.replica.set_work(self._around.has_work(), now)
+                return self.replica.set_work(self._host.has_work(), now)
             case _:
                 assert_never(item)
 
@@ -379,7 +379,7 @@ class Engine:
         packet, validators = item.packet, self.tip.validators
         sender, height = packet.signed.sender, packet.signed.message.height
         if sender not in validators:
-            return self._overhear(item)
+            return self._receive_unverified(item)
         # Of these heights everyone who speaks knows the validators, and passes on nothing else: a
         # peer that does not check what it passes on is as much at fault as the author.
         is_known = self._validators_since <= height <= self.replica.height
@@ -391,10 +391,10 @@ class Engine:
                 await self._workers.run(
                     partial(authenticate, packet, validators, self._genesis_hash)
                 )
-        except InvalidMessage as refusal:
-            if isinstance(refusal, Unverified) and not is_known:
-                return self._overhear(item)
-            self._around.punish(item.member, refusal.code)
+        except InvalidMessage as error:
+            if isinstance(error, Unverified) and not is_known:
+                return self._receive_unverified(item)
+            self._host.penalize(item.member, error.code)
             return []
         proof = proof_of(packet.signed.message, self.replica.height)
         if proof is not None and not await self._holds(proof, sender, in_place=in_place):
@@ -409,29 +409,31 @@ class Engine:
                 check()
             else:
                 await self._workers.run(check)
-        except InvalidMessage as refusal:
-            self._around.punish(author, refusal.code)
+        except InvalidMessage as error:
+            self._host.penalize(author, error.code)
             return False
         return True
 
     def _believe(self, item: PacketReceived, *, is_known: bool) -> list[Effect]:
         packet, sender, now = item.packet, item.packet.signed.sender, self._clock.monotonic_s()
         if (found := self.evidence.observe(packet.signed)) is not None:
-            self._around.convicted(found)
+            self._host.record_evidence(found)
         if sender == item.member and isinstance(packet.signed.message, Status):
             self._relay.heard(sender, packet.signed.message.heard)
         if is_known:
             for target in self._relay.targets(sender, item.member, packet.signed.signature, now):
-                self._around.send(target, item.raw)
+                self._host.send(target, item.raw)
         # TLS makes what comes over the author's own connection fresh; its copies may be old.
         return self.replica.receive(packet, now, direct=sender == item.member)
 
-    def _overhear(self, item: PacketReceived) -> list[Effect]:
+    def _receive_unverified(self, item: PacketReceived) -> list[Effect]:
         """Signed by nobody who votes here; that it is said by `item.member`, TLS knows."""
         signed = item.packet.signed
         if signed.sender != item.member:
             return []
-        return self.replica.overhear(item.member, signed.message, self._clock.monotonic_s())
+        return self.replica.receive_unverified(
+            item.member, signed.message, self._clock.monotonic_s()
+        )
 
     def _on_validated(self, item: BlockValidated, now: float) -> list[Effect]:
         match item.outcome:
@@ -444,7 +446,7 @@ class Engine:
     def _on_built(self, item: BlockBuilt, now: float) -> list[Effect]:
         self._building = None
         if item.executed is None:
-            return self.replica.set_work(self._around.has_work(), now)
+            return self.replica.set_work(self._host.has_work(), now)
         self._remember(item.executed)
         return self.replica.propose(item.executed.block, now)
 
@@ -456,8 +458,8 @@ class Engine:
                 continue
             try:
                 await self._workers.run(partial(self._check_certificate, block, certificate))
-            except InvalidMessage as refusal:
-                self._around.punish(item.source, refusal.code)
+            except InvalidMessage as error:
+                self._host.penalize(item.source, error.code)
                 return
             await self._commit(await self._replay(block, certificate), certificate, tasks)
 
@@ -468,9 +470,9 @@ class Engine:
         if executed is not None:
             return executed
         try:
-            return await self._around.validate(block, fresh=False, certified=True)
-        except InvalidBlock as refusal:
-            raise Diverged(block.header.height, refusal) from refusal
+            return await self._host.validate(block, fresh=False, certified=True)
+        except InvalidBlock as error:
+            raise Diverged(block.header.height, error) from error
 
     def _check_certificate(self, block: Block, certificate: Certificate) -> None:
         if certificate.block_hash != block.header.hash:
@@ -488,11 +490,11 @@ class Engine:
                     # Awaited, not started: the effects that follow send what this makes durable.
                     await self._persist(effect)
                 case Send(to=member, packet=packet):
-                    self._around.send(member, PACKET.encode(packet))
+                    self._host.send(member, PACKET.encode(packet))
                 case Broadcast(packet=packet):
                     raw = PACKET.encode(packet)
-                    for member in self._around.connected():
-                        self._around.send(member, raw)
+                    for member in self._host.connected():
+                        self._host.send(member, raw)
                 case Validate(block=block, fresh=fresh):
                     tasks.create_task(self._validate(block, fresh=fresh))
                 case Finalize(block=block, certificate=certificate):
@@ -500,16 +502,16 @@ class Engine:
                 case FetchBlock(block_hash=block_hash):
                     tasks.create_task(self._fetch(block_hash))
                 case CatchUp(certificate=certificate, source=source):
-                    self._around.catch_up(certificate, source)
+                    self._host.catch_up(certificate, source)
                 case AskAround():
-                    self._around.ask_around()
+                    self._host.ask_around()
                 case SendDecided(to=member, height=height):
-                    self._around.send_decided(member, height)
+                    self._host.send_decided(member, height)
                 case Regossip():
-                    self._around.regossip()
+                    self._host.regossip()
                 case Distrust(vote=vote):
                     await self._workers.run(self._votes.distrust)
-                    self._around.contradicted(vote)
+                    self._host.contradicted(vote)
                 case _:
                     assert_never(effect)
 
@@ -528,13 +530,13 @@ class Engine:
         outcome: Executed | InvalidBlock | None = self._executed.get(block_hash)
         if outcome is None:
             try:
-                outcome = await self._around.validate(block, fresh=fresh, certified=False)
-            except InvalidBlock as refusal:
-                outcome = refusal
+                outcome = await self._host.validate(block, fresh=fresh, certified=False)
+            except InvalidBlock as error:
+                outcome = error
         self.offer(BlockValidated(block_hash, outcome))
 
     async def _fetch(self, block_hash: bytes) -> None:
-        block = await self._around.fetch_block(block_hash)
+        block = await self._host.fetch_block(block_hash)
         if block is not None:
             self.offer(BlockFetched(block))
 
@@ -543,7 +545,7 @@ class Engine:
     ) -> None:
         before = self.tip.validators
         # Durable before `adopt`: what the replica sends at the next height rests on this block.
-        self.tip = await self._around.commit(executed, certificate)
+        self.tip = await self._host.commit(executed, certificate)
         if self.tip.validators != before:
             self._validators_since = _validators_since(self.tip)
             self.evidence.forget_from(self._validators_since)
@@ -551,24 +553,24 @@ class Engine:
         self._building = None
         now = self._clock.monotonic_s()
         await self._perform(self.replica.adopt(self.tip, now), tasks)
-        await self._perform(self.replica.set_work(self._around.has_work(), now), tasks)
+        await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
 
     def _keep_working(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """What follows where the primary censors, and begins to build what is due: suspecting a
         primary decides nothing, so this need not wait for that."""
         now = self._clock.monotonic_s()
-        suspect = self._around.suspects(now)
+        suspect = self._host.suspects(now)
         effects = self.replica.suspect_primary(suspect, now) if suspect is not None else []
         due = self.replica.proposal_due
         if due is None or self._building == (due.height, due.view):
             return effects
-        if due.empty_allowed or self._around.has_work():
+        if due.empty_allowed or self._host.has_work():
             self._building = (due.height, due.view)
             tasks.create_task(self._build(empty_allowed=due.empty_allowed))
         return effects
 
     async def _build(self, *, empty_allowed: bool) -> None:
-        self.offer(BlockBuilt(await self._around.build(empty_allowed=empty_allowed)))
+        self.offer(BlockBuilt(await self._host.build(empty_allowed=empty_allowed)))
 
     def _remember(self, executed: Executed) -> None:
         # What was executed while the tip moved is staged on a state that is gone.
@@ -595,7 +597,7 @@ class Diverged(Exception):  # noqa: N818 - a state, and the worst one
     Either this node's store or its software differs from the quorum's: it must stop.
     """
 
-    def __init__(self, height: int, refusal: InvalidBlock) -> None:
-        super().__init__(f"certified block {height} does not execute here: {refusal}")
+    def __init__(self, height: int, error: InvalidBlock) -> None:
+        super().__init__(f"certified block {height} does not execute here: {error}")
         self.height = height
-        self.refusal = refusal
+        self.error = error

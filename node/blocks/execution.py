@@ -99,8 +99,8 @@ class Executor:
         context = BlockContext(block.header.height, block.header.timestamp_ms)
         try:
             execution = execute(self._store.state, context, prepared)
-        except InvalidMessage as refusal:
-            raise InvalidBlock("block.inadmissible", refusal.field) from refusal
+        except InvalidMessage as error:
+            raise InvalidBlock("block.inadmissible", error.field) from error
         executed = self._assemble(
             tip, validators, context, block.header.proposer, prepared, execution
         )

@@ -274,7 +274,7 @@ class Mempool:
         self._by_raw: dict[bytes, Entry] = {}
         self._by_id: OrderedDict[bytes, Entry] = OrderedDict()
         """In the order of arrival."""
-        self.room = FairBudget(limits.bytes_max)
+        self.budget = FairBudget(limits.bytes_max)
         """Each takes so much at least that there are never too many."""
         self.bytes = 0
         self._naming = _Naming()
@@ -384,7 +384,7 @@ class Mempool:
         if entry.is_own:
             self._own[entry.id] = entry
         self._naming.add(entry)
-        self.room.take(_path(entry), self._size(entry))
+        self.budget.take(_path(entry), self._size(entry))
         self.bytes += entry.bytes
 
     def remove(self, ids: Iterable[bytes]) -> list[Entry]:
@@ -400,7 +400,7 @@ class Mempool:
             beside = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)
             if beside is None:
                 self._unqueue(entry)
-            self.room.give_back(_path(entry), self._size(entry))
+            self.budget.give_back(_path(entry), self._size(entry))
             self.bytes -= entry.bytes
             self._naming.remove(entry)
         return removed
@@ -413,8 +413,8 @@ class Mempool:
         for entry in self.remove(list(self._by_id)):
             try:
                 self.add(entry)
-            except (InvalidMessage, Busy) as refusal:
-                refused[entry.id] = refusal
+            except (InvalidMessage, Busy) as error:
+                refused[entry.id] = error
         return refused
 
     def _queue(self, entry: Entry) -> None:
@@ -506,21 +506,21 @@ class Mempool:
         """Removes the latest entries of its member in lower lanes until `entry` fits, or refuses
         it."""
         path, size = _path(entry), self._size(entry)
-        if self.room.room(path) >= size:
+        if self.budget.available(path) >= size:
             return
         member = self._members.get(entry.member)
         victims: list[Entry] = []
         try:
             for victim in member.latest(entry.lane) if member is not None else ():
-                self.room.give_back(_path(victim), self._size(victim))
+                self.budget.give_back(_path(victim), self._size(victim))
                 victims.append(victim)
-                if self.room.room(path) >= size:
+                if self.budget.available(path) >= size:
                     break
             else:
                 raise Busy("mempool.full", "the mempool has no more room for this sender")
         finally:
             for victim in victims:
-                self.room.take(_path(victim), self._size(victim))
+                self.budget.take(_path(victim), self._size(victim))
         self.remove([victim.id for victim in victims])
 
 

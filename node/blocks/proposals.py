@@ -6,6 +6,7 @@ docs/consensus.md that needs a node.
 """
 
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from hashlib import sha256
 from typing import Final
@@ -20,7 +21,6 @@ from node.backend import Busy
 from node.blocks.admission import Admission, Admitted, Offered, OnChain, account_of
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.blocks.mempool import Entry, Mempool
-from node.blocks.pace import Pace
 from node.clock import Clock, next_block_ms
 from node.metrics import Metrics
 from node.workers import Workers
@@ -29,6 +29,48 @@ from storage.errors import AttachmentErased, QuotaExceeded
 
 TIMEOUTS_MAX: Final = 4
 """A block that took more time-outs than that waited for a quorum, and not for its own weight."""
+
+
+KEPT: Final = 0.7
+"""What a block counts for once the next one is decided: conditions change."""
+ALIKE: Final = 0.01
+"""Below this variance, as a share of the squared mean, weights say nothing about the fixed part."""
+
+
+class Pace:
+    """Fits a line through weights and durations: a fixed part, which smaller blocks would not
+    save (links, disks), and a part in proportion to the weight."""
+
+    def __init__(self) -> None:
+        self._count = 0.0
+        self._weight = 0.0
+        self._took_s = 0.0
+        self._weight_squared = 0.0
+        self._weight_took_s = 0.0
+
+    def decided(self, weight: int, took_s: float) -> None:
+        """A block of this weight (the ledger's unit) was decided `took_s` after its proposer, or
+        this node, began to work on it."""
+        self._count = KEPT * self._count + 1
+        self._weight = KEPT * self._weight + weight
+        self._took_s = KEPT * self._took_s + took_s
+        self._weight_squared = KEPT * self._weight_squared + weight * weight
+        self._weight_took_s = KEPT * self._weight_took_s + weight * took_s
+
+    def weight_in(self, seconds: float) -> float:
+        """What a block may weigh to be decided in `seconds`; infinite where weight costs no time,
+        or nothing is known yet. Where the fixed part alone takes longer, the rest gets half."""
+        if not self._weight:
+            return math.inf
+        per_weight_s, fixed_s = self._took_s / self._weight, 0.0
+        variance = self._count * self._weight_squared - self._weight**2
+        if variance > ALIKE * self._weight**2:
+            covariance = self._count * self._weight_took_s - self._weight * self._took_s
+            per_weight_s = covariance / variance
+            fixed_s = (self._took_s - per_weight_s * self._weight) / self._count
+        if per_weight_s <= 0:
+            return math.inf
+        return max(seconds - max(fixed_s, 0.0), seconds / 2) / per_weight_s
 
 
 class Proposals:
@@ -154,8 +196,8 @@ class Proposals:
 
         try:
             return await self._workers.run(work)
-        except InvalidMessage as refusal:
-            raise InvalidBlock("block.malformed_transaction", refusal.code) from refusal
+        except InvalidMessage as error:
+            raise InvalidBlock("block.malformed_transaction", error.code) from error
 
     def _check_time(self, tip: Header, header: Header, parameters: Parameters) -> None:
         """A fresh block is of this moment: within the limit of this node's clock, or, where the

@@ -55,11 +55,11 @@ class Waiting:
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
 
-    def refused(self, transaction_id: bytes, refusal: Exception) -> None:
+    def refused(self, transaction_id: bytes, error: Exception) -> None:
         """A transaction has left the mempool without a block: tells who waits for it."""
         for future in self._transactions.get(transaction_id, ()):
             if not future.done():
-                future.set_exception(refusal)
+                future.set_exception(error)
 
     def fresh(self, height: int) -> FreshBlock | None:
         """See `Backend.fresh`."""

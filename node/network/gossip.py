@@ -14,7 +14,7 @@ from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
 from chain.transaction import SIGNED
 from limits.queue import FairQueue
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.backend import Busy
 from node.blocks.admission import Admission, Admitted, Offered, OnChain
 from node.blocks.mempool import Entry, Mempool
@@ -23,9 +23,8 @@ from node.containment import failing, message_failed
 from node.metrics import Metrics
 from node.workers import Workers
 from p2p.gossip import Gossip as GossipProtocol
-from p2p.gossip import GossipLimits, Reminders
+from p2p.gossip import GossipLimits, Reminders, Seen
 from p2p.mesh import Channel, Mesh
-from p2p.seen import Seen
 from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 
 LIMITS: Final = GossipLimits()
@@ -129,22 +128,23 @@ class Gossip:
         """The size of what waits here, with its limits."""
         peers = len(self._mesh.peers())
         rows = (
-            ("arriving transactions", Filler.MEMBERS, self._turns.size, INBOX_MEMBER_BYTES_MAX),
+            ("arriving transactions", Producer.MEMBERS, self._turns.size, INBOX_MEMBER_BYTES_MAX),
             (
                 "announced transactions",
-                Filler.MEMBERS,
+                Producer.MEMBERS,
                 self._protocol.wanted_ids,
                 LIMITS.asked_ids_max,
             ),
             (
                 "transactions to send",
-                Filler.NODE,
+                Producer.NODE,
                 self._protocol.waiting_ids,
                 2 * LIMITS.waiting_ids_max,
             ),
         )
         return tuple(
-            Usage(name, filler, held, share, share * peers) for name, filler, held, share in rows
+            Usage(name, producer, held, share, share * peers)
+            for name, producer, held, share in rows
         )
 
     # Sending.
@@ -178,7 +178,7 @@ class Gossip:
             self._protocol.offer(ids)
             self._to_send.set()
 
-    def greet(self, member: str) -> None:
+    def on_connect(self, member: str) -> None:
         """`member` has just connected: it is offered what waits here."""
         # Here, for nobody is told anything before: also who only passes on has to know it.
         self._protocol.set_members_count(len(self._mesh.peers()) + 1)
@@ -326,12 +326,12 @@ class Gossip:
             self._to_send.set()
             self._work_arrived()
 
-    def _refuse(self, member: str, refusal: InvalidMessage | Rejected) -> None:
-        self._metrics.refused.labels(code=refusal.code).inc()
+    def _refuse(self, member: str, error: InvalidMessage | Rejected) -> None:
+        self._metrics.refused.labels(code=error.code).inc()
         # Which actions are well-formed depends on the version of the rules, and so on the height.
-        may_differ = refusal.field.startswith("actions[") and refusal.code not in FORGED
-        if refusal.code not in HARMLESS and not may_differ:
-            self._mesh.punish(member, FAULT_POINTS, refusal.code)
+        may_differ = error.field.startswith("actions[") and error.code not in FORGED
+        if error.code not in HARMLESS and not may_differ:
+            self._mesh.penalize(member, FAULT_POINTS, error.code)
 
     def _take(self, item: TransactionItem, admitted: Admitted, now_s: float) -> bool:
         if admitted.prepared.id in self._mempool:
@@ -340,8 +340,8 @@ class Gossip:
         entry = Entry(admitted.prepared, admitted.key, admitted.member, now_s, inline)
         try:
             self._mempool.add(entry)
-        except (Busy, InvalidMessage) as refusal:
-            self._metrics.refused.labels(code=refusal.code).inc()
+        except (Busy, InvalidMessage) as error:
+            self._metrics.refused.labels(code=error.code).inc()
             return False
         if admitted.missing:
             sender = admitted.prepared.transaction.sender

@@ -22,7 +22,7 @@ from hashlib import sha256
 from itertools import islice
 from typing import Final, NamedTuple
 
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.network.requests import Requests
@@ -47,7 +47,7 @@ WANTED_OWNER_MAX: Final = 16_384
 """For the transactions of one organization, and of what blocks name: the store's list has more."""
 OFFERS_MEMBER_MAX: Final = 1_024
 """Waiting to be tried, of one peer; more are dropped: a transaction will name what matters."""
-GREETING_HASHES_MAX: Final = 1 << 14
+INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
 """What an offer counts for, in announced hashes."""
 FLOOD_POINTS: Final = 10
@@ -94,12 +94,12 @@ class Replication:
         serving: Workers,
         arrived: Callable[[Sequence[bytes]], None],
         bytes_max: Callable[[], int],
-        buried: Callable[[bytes], bool],
+        is_erased: Callable[[bytes], bool],
     ) -> None:
         """`workers` fetch what votes and blocks need; `serving` do what peers ask for and offer, so
         that nothing else waits for it. `arrived` is told of what is here, or another member holds,
         and was not so before. `bytes_max` is what no attachment may exceed, whatever a peer says of
-        its size; what the chain has `buried` is fetched no more."""
+        its size; what the chain has `is_erased` is fetched no more."""
         self._mesh = mesh
         self._attachments = attachments
         self._requests = requests
@@ -107,7 +107,7 @@ class Replication:
         self._serving = serving
         self._arrived = arrived
         self._bytes_max = bytes_max
-        self._buried = buried
+        self._is_erased = is_erased
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
         """What votes wait for."""
@@ -136,7 +136,7 @@ class Replication:
             ("wanted attachments", wanted, WANTED_OWNER_MAX, self._wanted.owners_count),
         )
         return tuple(
-            Usage(name, Filler.MEMBERS, held, share, share * owners)
+            Usage(name, Producer.MEMBERS, held, share, share * owners)
             for name, held, share, owners in rows
         )
 
@@ -223,7 +223,7 @@ class Replication:
         """False, and points, for one that says more than a node can have to say."""
         peer, now_s = self._peer(member), self._now_s()
         if now_s < peer.unheard_until_s:
-            self._mesh.punish(member, FLOOD_POINTS, "attachment.flood")
+            self._mesh.penalize(member, FLOOD_POINTS, "attachment.flood")
             return False
         peer.unheard_until_s = now_s + peer.hints.take(hints, now_s)
         return True
@@ -247,11 +247,11 @@ class Replication:
         self._mesh.broadcast(Channel.BULK, *encode(AttachmentOffer(attachment, size)))
         self._arrived([attachment])
 
-    async def greet(self, member: str) -> None:
+    async def on_connect(self, member: str) -> None:
         """Tells a peer that has just connected what waits here: it may have missed it."""
         self._woken.set()
         pending = await self._serving.run(self._attachments.pending)
-        hashes = [each.hash for each in pending[-GREETING_HASHES_MAX:]]
+        hashes = [each.hash for each in pending[-INITIAL_HASHES_MAX:]]
         for start in range(0, len(hashes), ANNOUNCED_IDS_MAX):
             have = AttachmentHave(tuple(hashes[start : start + ANNOUNCED_IDS_MAX]))
             self._mesh.send(member, Channel.BULK, *encode(have))
@@ -376,10 +376,10 @@ class Replication:
 
     def _sort_out(self, asked: Mapping[bytes, _Asked]) -> tuple[dict[bytes, _Asked], list[bytes]]:
         """What is still to be fetched, and what is here or buried by now."""
-        if buried := [each for each in asked if self._buried(each)]:
+        if erased := [each for each in asked if self._is_erased(each)]:
             # Whoever catches up learns what a block names first, and then that it is erased: the
             # store would list it as missing for ever.
-            self._attachments.erase(buried)
+            self._attachments.erase(erased)
         open_, closed = {}, []
         for digest, how in asked.items():
             if self._attachments.has(digest) or self._attachments.erased(digest):
@@ -511,7 +511,7 @@ class Replication:
 
     def _blame(self, member: str, peer: Source, fault: str) -> None:
         peer.failed(self._now_s())
-        self._mesh.punish(member, FAULT_POINTS, fault)
+        self._mesh.penalize(member, FAULT_POINTS, fault)
 
     def _peer(self, member: str) -> Source:
         peer = self._peers.get(member)

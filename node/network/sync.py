@@ -35,7 +35,7 @@ RANGE_BYTES: Final = 4 << 20
 FAULT_POINTS: Final = 50
 PAUSE_S: Final = 0.2
 """Between two rounds in which no peer had anything."""
-PATIENCE_S: Final = 0.5
+PEER_TIMEOUT_S: Final = 0.5
 """How long one peer is waited for before the next is asked; longer where the last answer took
 longer, for on a slow link a second answer would only delay the first."""
 
@@ -73,7 +73,7 @@ class Sync:
         """Who proved that the height being decided is decided."""
         self._block_s: dict[str, float] = {}
         """By peer: the seconds that it last took for a block."""
-        self._patience_s = PATIENCE_S
+        self._timeout_s = PEER_TIMEOUT_S
         self._told: dict[str, asyncio.Event] = {}
         """By peer: whether the block that it sent unasked last is dealt with."""
         self._woken = asyncio.Event()
@@ -170,14 +170,14 @@ class Sync:
                     tried.add(member)
                     asked[loop.create_task(self._judge(member, ask))] = (member, loop.time())
                 await asyncio.wait(
-                    asked, timeout=self._patience_s, return_when=asyncio.FIRST_COMPLETED
+                    asked, timeout=self._timeout_s, return_when=asyncio.FIRST_COMPLETED
                 )
                 for task in [each for each in asked if each.done()]:
                     member, since_s = asked.pop(task)
                     if (found := task.result()) is not None:
                         took_s = loop.time() - since_s
                         self._block_s[member] = took_s / count(found)
-                        self._patience_s = max(PATIENCE_S, 2 * took_s)
+                        self._timeout_s = max(PEER_TIMEOUT_S, 2 * took_s)
                         return found
             return None
         finally:
@@ -206,8 +206,8 @@ class Sync:
         """The answer of `member`, or None where it is not what was asked for."""
         try:
             return await ask(member)
-        except InvalidMessage as refusal:
-            self._mesh.punish(member, FAULT_POINTS, refusal.code)
+        except InvalidMessage as error:
+            self._mesh.penalize(member, FAULT_POINTS, error.code)
             return None
 
     # Serving.

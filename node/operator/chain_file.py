@@ -31,7 +31,7 @@ from ledger.state import decoded
 from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.operator.errors import OperatorError
-from node.release import check_release, this_release
+from node.software import check_software, installed_software
 from storage.integrity import create_store
 from storage.store import LedgerStore
 
@@ -174,7 +174,9 @@ def _check_block(
     if result_tree(entry.results).root != header.result_root:
         raise InvalidMessage("chain.other_results", "results")
     parameters = parameters_of(store.state)
-    check_release(this_release(), parameters.rules_version, latest_activation(decoded(store.state)))
+    check_software(
+        installed_software(), parameters.rules_version, latest_activation(decoded(store.state))
+    )
     prepared = [prepare(raw, parameters) for raw in entry.block.transactions]
     context = BlockContext(header.height, header.timestamp_ms)
     for index, each in enumerate(prepared):

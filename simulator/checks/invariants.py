@@ -442,11 +442,11 @@ class WithinLimits(Invariant):
                 continue
             node = machine.process.node
             for table in node.usage():
-                if table.held > table.limit:
+                if table.used > table.limit:
                     self.broken(
                         machine.name,
                         node.engine.replica.height,
-                        f"{table.name} holds {table.held}, at most {table.limit} are allowed",
+                        f"{table.name} holds {table.used}, at most {table.limit} are allowed",
                     )
 
 

@@ -26,7 +26,7 @@ from node.member import MemberNode, Parts
 from node.metrics import Metrics
 from node.node_backend import NodeBackend
 from node.peer_events import PeerEvents
-from node.release import this_release
+from node.software import installed_software
 from simulator.consortium import Keyring
 from simulator.runtime.clocks import InlineWorkers, MachineClock
 from simulator.runtime.disk import Files, Loss, MachineDisk, Platter
@@ -175,7 +175,7 @@ class NodeProcess:
             self.power,
             machine.clock.wall_ms,
             self.processor,
-            release=machine.release,
+            software=machine.release,
         )
         self.mesh = MachineMesh(network, self.endpoint, machine.members)
         self.node: MemberNode
@@ -212,7 +212,7 @@ class Machine:
         self.genesis = genesis
         self.members = genesis.validators.members
         self.keyring = keyring
-        self.release = this_release()
+        self.release = installed_software()
         """What is installed; it changes only while no process runs."""
         self.clock = MachineClock(loop)
         self.platter = Platter()

@@ -54,9 +54,9 @@ class MachineMesh:
         connection = self._endpoint.links.get(member)
         return _view_of(member, None if connection is None else connection.since_s)
 
-    def punish(self, member: str, points: int, reason: str) -> None:
-        """See `Mesh.punish`."""
-        self._network.punish(self._endpoint, member, points, reason)
+    def penalize(self, member: str, points: int, reason: str) -> None:
+        """See `Mesh.penalize`."""
+        self._network.penalize(self._endpoint, member, points, reason)
 
     def cut(self, members: Collection[str]) -> None:
         """See `Mesh.cut`."""

@@ -27,7 +27,7 @@ from node.peer_events import PeerEvents
 from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS, Scores
-from p2p.versions import Release, common_version, incoming, outgoing
+from p2p.versions import SoftwareVersion, common_version, incoming, outgoing
 from p2p.wire import Kind
 from simulator.reports.trace import Event, EventKind, Trace
 from simulator.runtime.loop import OWNER, VirtualLoop
@@ -99,7 +99,7 @@ class Endpoint:
         wall_ms: Callable[[], int],
         processor: Processor,
         *,
-        release: Release,
+        release: SoftwareVersion,
     ) -> None:
         """`name` differs from `member` for twins only."""
         self.name = name
@@ -489,7 +489,7 @@ class Network:
             payload = incoming(connection.versions[target.name], frame.kind, frame.payload)
             held = target.events.frame(source.member, frame.channel, frame.kind, payload)
         except InvalidMessage as refusal:
-            self.punish(target, source.member, MALFORMED_POINTS, refusal.code)
+            self.penalize(target, source.member, MALFORMED_POINTS, refusal.code)
             self._close(connection, refusal.code)
         except PowerCut:
             pass
@@ -498,8 +498,8 @@ class Network:
         else:
             assert held is None, "a node that holds a connection back is not simulated yet"
 
-    def punish(self, by: Endpoint, member: str, points: int, reason: str) -> None:
-        """See `Mesh.punish`."""
+    def penalize(self, by: Endpoint, member: str, points: int, reason: str) -> None:
+        """See `Mesh.penalize`."""
         if not by.power.on:
             return
         self._trace.add(Event(self._loop.now_us, "punish", by.name, member, note=reason))

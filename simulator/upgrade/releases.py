@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ledger.actions import Action
 from ledger.schema.consortium import RulesActivate
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 from simulator.clients import Submission
 from simulator.simulation import Simulation
 
@@ -17,8 +17,8 @@ class Releases(NamedTuple):
     administrator, and `withdrawn` one that only those of `old` take.
     """
 
-    old: Release
-    new: Release
+    old: SoftwareVersion
+    new: SoftwareVersion
     added: Callable[[bytes], Action]
     withdrawn: Callable[[bytes], Action]
 
@@ -35,7 +35,7 @@ class Samples:
         self.versions: dict[bytes, int] = {}
         """By transaction: that version."""
 
-    def submit(self, simulation: Simulation, node: str, release: Release) -> Submission:
+    def submit(self, simulation: Simulation, node: str, release: SoftwareVersion) -> Submission:
         """A client hands `node` a transaction that only the rules of `release` take."""
         make = self.releases.added if release == self.releases.new else self.releases.withdrawn
         sender = simulation.machines[node].member

@@ -1,6 +1,6 @@
 """What commands say about a running node."""
 
-from consensus.evidence import Conviction, Evidence, SignedVote
+from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import Prepare
 from tests.cli.supply_commands import SupplyCommands
 
@@ -11,7 +11,7 @@ def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
     votes = [
         SignedVote("hospital-b", Prepare(7, 1, each), bytes(64)) for each in (b"x" * 32, b"y" * 32)
     ]
-    node.evidence = (Conviction(Evidence(*votes), bytes(32)),)
+    node.evidence = (VerifiedEvidence(Evidence(*votes), bytes(32)),)
     try:
         said = cli.output("evidence", "--as", "hospital-a")
         (found,) = cli.ok("evidence", "--as", "hospital-a")["evidence"]

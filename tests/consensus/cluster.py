@@ -444,7 +444,7 @@ class Cluster:
             return
         if not is_genuine(packet, self.validators(target)):
             if member_of(source) == packet.signed.sender:
-                said = node.replica.overhear(packet.signed.sender, message, self.now)
+                said = node.replica.receive_unverified(packet.signed.sender, message, self.now)
                 self._perform(target, said)
             return
         if isinstance(message, Status):

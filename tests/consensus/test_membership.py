@@ -61,8 +61,8 @@ def keys_used(effects: list[Effect], *names: str) -> set[str]:
     }
 
 
-def overhear(seat: Seat, member: str, message: Message) -> list[Effect]:
-    return seat.perform(seat.replica.overhear(member, message, seat.now))
+def receive_unverified(seat: Seat, member: str, message: Message) -> list[Effect]:
+    return seat.perform(seat.replica.receive_unverified(member, message, seat.now))
 
 
 def is_silent(effects: list[Effect]) -> bool:
@@ -151,17 +151,22 @@ class TestOverheard:
         adopt(seat, seat.block("a", b"x"))
         seat.perform(seat.replica.connected("z", seat.now))
         seat.sleep(1)
-        said = [*overhear(seat, "z", Prepare(1, 0, bytes(32))), *overhear(seat, "z", status(1))]
+        said = [
+            *receive_unverified(seat, "z", Prepare(1, 0, bytes(32))),
+            *receive_unverified(seat, "z", status(1)),
+        ]
         assert of(said, SendDecided) == [SendDecided("z", 1)]
-        assert overhear(seat, "y", Prepare(1, 0, bytes(32))) == [], "y is not connected"
+        assert receive_unverified(seat, "y", Prepare(1, 0, bytes(32))) == [], "y is not connected"
 
     def test_one_that_may_be_ahead_is_asked_once_a_second_and_not_believed(self) -> None:
         seat = Seat("b")
         far = Certificate(900, 0, bytes(32), ())
-        assert overhear(seat, "z", status(901, tip=far)) == [CatchUp(far, "z")]
-        assert overhear(seat, "y", status(901, tip=far)) == []
+        assert receive_unverified(seat, "z", status(901, tip=far)) == [CatchUp(far, "z")]
+        assert receive_unverified(seat, "y", status(901, tip=far)) == []
         seat.sleep(1)
-        assert of(overhear(seat, "y", status(901, tip=far)), CatchUp) == [CatchUp(far, "y")]
+        assert of(receive_unverified(seat, "y", status(901, tip=far)), CatchUp) == [
+            CatchUp(far, "y")
+        ]
         assert seat.replica.phase == "new"
 
     def test_its_votes_count_for_nothing(self) -> None:
@@ -169,9 +174,9 @@ class TestOverheard:
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
         for member in "acd":
-            overhear(seat, member, Prepare(1, 0, block.header.hash))
-            overhear(seat, member, Commit(1, 0, block.header.hash))
-            overhear(seat, member, ViewChange(1, 3, None))
+            receive_unverified(seat, member, Prepare(1, 0, block.header.hash))
+            receive_unverified(seat, member, Commit(1, 0, block.header.hash))
+            receive_unverified(seat, member, ViewChange(1, 3, None))
         assert (seat.replica.phase, seat.replica.view, seat.replica.height) == ("accepted", 0, 1)
 
 

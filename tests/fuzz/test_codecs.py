@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from chain.codec import Codec
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
-from p2p.hello import GREETING
+from p2p.handshake import HANDSHAKE
 from tests.fuzz.strategies import all_codecs, damaged, garbage, values
 from tests.support import campaign
 
@@ -40,7 +40,7 @@ def test_all_codecs_are_tried_here() -> None:
         "genesis",
         "action",
         "packet",
-        "greeting",
+        "handshake",
     } <= names
     assert len(CODECS) > 30
 
@@ -55,7 +55,7 @@ def check(codec: Codec[Any], raw: bytes) -> None:
     except InvalidMessage as error:
         refusal = error
     else:
-        assert codec.encode(value) == raw or codec is GREETING, "which later releases may extend"
+        assert codec.encode(value) == raw or codec is HANDSHAKE, "which later releases may extend"
         return
     assert refusal.code.startswith("codec.")
     assert refusal.field.startswith(codec.name)

@@ -34,7 +34,7 @@ from node.operator.config import SETTINGS, load_file
 from node.operator.errors import OperatorError
 from node.operator.tomlfile import node_toml
 from p2p import frames, wire
-from p2p.hello import GREETING, Refused, check_hello
+from p2p.handshake import HANDSHAKE, Refused, check_hello
 from tests.chain.harness import Harness
 from tests.client.epcis.event_harness import EVENTS, document, written
 from tests.fuzz.strategies import GARBAGE, damaged, garbage, values
@@ -83,13 +83,13 @@ def test_messages_of_the_bulk_channel(kind: int, payload: bytes) -> None:
 
 
 @BUDGET
-@given(damaged(values(GREETING.shape).map(GREETING.encode)) | garbage())
+@given(damaged(values(HANDSHAKE.shape).map(HANDSHAKE.encode)) | garbage())
 def test_greetings(raw: bytes) -> None:
     try:
         hello = check_hello(raw, member="a")
     except (InvalidMessage, Refused):
         return
-    assert GREETING.decode(GREETING.encode(hello)) == hello
+    assert HANDSHAKE.decode(HANDSHAKE.encode(hello)) == hello
 
 
 @BUDGET

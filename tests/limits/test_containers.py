@@ -118,7 +118,7 @@ GROWING = {
     "storage/state.py": {"StateTree._levels": CHAIN},
     "storage/memory.py": {"MemoryKeyValues._pairs": CHAIN, "MemoryKeyValues._keys": CHAIN},
     "storage/pending.py": {
-        "PendingAttachments.room": "uploads",
+        "PendingAttachments.budget": "uploads",
         "PendingAttachments._here": "uploads",
         "PendingAttachments._keys": "LOG_KEYS_MAX",
     },
@@ -167,7 +167,7 @@ GROWING = {
         "_Naming._later": "mempool",
         "_Settled.hashes": "SETTLED_MAX",
         "_Settled._blocks": "SETTLED_MAX",
-        "Mempool.room": "mempool",
+        "Mempool.budget": "mempool",
     },
     "node/blocks/receipts.py": {"ReceiptWriter._recent": CHAIN},
     "node/blocks/waiting.py": {

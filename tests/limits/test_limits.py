@@ -63,22 +63,22 @@ def test_a_queue_counts_what_is_scarce() -> None:
 def test_of_a_budget_there_is_always_room_for_the_next() -> None:
     budget = FairBudget(1_200)
     for party, most in (("a", 600), ("b", 300), ("c", 150)):
-        assert budget.room((party,)) == most
+        assert budget.available((party,)) == most
         budget.take((party,), most)
-    assert budget.room(("a",)) < 0, "others came since"
+    assert budget.available(("a",)) < 0, "others came since"
     budget.give_back(("a",), 600)
-    assert budget.room(("a",)) == (1_200 - 450) // 2
-    assert (budget.used, budget.held(("b",)), budget.room(())) == (450, 300, 750)
+    assert budget.available(("a",)) == (1_200 - 450) // 2
+    assert (budget.used, budget.used_by(("b",)), budget.available(())) == (450, 300, 750)
 
 
 def test_who_sends_many_takes_nothing_more_from_other_parties() -> None:
     budget = FairBudget(1_000)
     for number in range(1_000):
         path = ("greedy", number)
-        budget.take(path, max(0, budget.room(path)))
-    assert budget.held(("greedy",)) <= 500
-    assert budget.room(("honest",)) >= 250
-    assert budget.room(("honest", 0)) >= 125
+        budget.take(path, max(0, budget.available(path)))
+    assert budget.used_by(("greedy",)) <= 500
+    assert budget.available(("honest",)) >= 250
+    assert budget.available(("honest", 0)) >= 125
 
 
 def _replacing_s(size: int) -> float:

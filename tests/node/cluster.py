@@ -149,7 +149,7 @@ class Mesh:
             if self._board.linked(self._me, name)
         }
 
-    def punish(self, member: str, points: int, reason: str) -> None:
+    def penalize(self, member: str, points: int, reason: str) -> None:
         self._board.punished.append((self._me, member, reason))
 
     def cut(self, members: Collection[str]) -> None:

@@ -18,13 +18,13 @@ from ledger.schema.consortium import (
     Subject,
 )
 from ledger.schema.identity import PrincipalEnrol
-from node.active_parameters import InForce
+from node.active_parameters import ActiveParameters
 from node.backend import Busy
 from node.node_backend import NodeBackend
 from node.operator.errors import OperatorError
-from node.release import warnings_of
+from node.software import warnings_of
 from p2p.mesh import Channel, PeerView
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, _enrolment
 from simulator.simulation import Simulation
@@ -34,7 +34,7 @@ from tests.support import next_release
 from tests.support.next_release import NEW, OLD, NoticePost
 
 HOUR_MS = 3_600_000
-FAR_AHEAD = Release("0.3.0", 3, 2, 3)
+FAR_AHEAD = SoftwareVersion("0.3.0", 3, 2, 3)
 DEVICE = PrincipalEnrol(person("sensor"), "device", key("sensor").public, ENCRYPTION)
 
 
@@ -141,7 +141,7 @@ def test_a_transaction_is_not_repeated_after_its_validity_was_raised_and_lowered
         one.decide(one.executed(time_ms=begun_ms + hours * HOUR_MS + 60_000).block)
     store, repeated = one.node.parts.store, executed.prepared[0].id
     assert store.is_recent(repeated)
-    store.remember_recent(InForce(store, OLD).window_ms)
+    store.remember_recent(ActiveParameters(store, OLD).window_ms)
     assert store.is_recent(repeated), "also after a restart"
 
 
@@ -192,13 +192,13 @@ def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rule
 ) -> None:
     store = one.node.parts.store
     one.enact(RulesActivate(2, NEW.name, 2, forced=True))
-    one.node.in_force = InForce(store, OLD)
+    one.node.active = ActiveParameters(store, OLD)
     (warning,) = one.node.health.warnings()
     assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from height 3;")
     one.decide(one.executed().block)
     assert one.node.health.warnings() == ()
     with pytest.raises(OperatorError, match=r"E037.*from height 3; install it and start again"):
-        InForce(store, OLD)
+        ActiveParameters(store, OLD)
 
 
 def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(one: Voted) -> None:
@@ -232,6 +232,6 @@ def test_releases_too_far_apart_are_a_warning_that_names_the_older(ours, older: 
     peer = PeerView("b", (), None, None, 0, None, False, 0, 0, 0, None, None, None, theirs, b"g")
     (warning,) = warnings_of(ours, b"g", None, [peer])
     assert (warning.code, warning.fix) == (
-        "peer.other_release",
+        "peer.other_version",
         f"upgrade {older}; its store is kept",
     )

@@ -84,7 +84,7 @@ async def test_half_a_network_commits_nothing_and_says_why(tmp_path: Path) -> No
         backend = four.nodes["hospital-a"].backend
         transaction_id = await backend.submit(four.transaction(), ())
         assert await backend.committed(transaction_id, 0.5) is None
-        why = backend.why_stalled()
+        why = backend.consensus()
         assert why["stalled"]
         assert set(why["missing"]) >= {"manufacturer", "wholesaler"}
         assert any("cut" in sentence for sentence in why["explanation"])
@@ -194,7 +194,7 @@ async def test_where_too_few_vote_the_operators_override_is_the_way_out(tmp_path
         accept_loss(votes, override)
         votes.close()
         overridden = four.start("wholesaler").backend
-        assert override.sentence() in overridden.why_stalled()["explanation"]
+        assert override.sentence() in overridden.consensus()["explanation"]
         assert await backend.committed(waiting, 20) is not None
         assert overridden.status()["vote_override"] == override.document()
         assert backend.status()["vote_override"] is None
@@ -204,7 +204,7 @@ async def test_where_too_few_vote_the_operators_override_is_the_way_out(tmp_path
             await four.height(place.height)
         manufacturer = four.nodes["manufacturer"].node.engine.replica
         assert manufacturer.phase != "abstaining", "it got past its loss by itself"
-        assert override.sentence() not in overridden.why_stalled()["explanation"]
+        assert override.sentence() not in overridden.consensus()["explanation"]
 
 
 async def test_a_primary_with_a_wrong_clock_is_replaced(tmp_path: Path) -> None:
@@ -265,7 +265,7 @@ async def test_another_body_under_a_certified_header_costs_its_sender_and_stops_
 async def test_no_room_for_attachments_is_the_nodes_own_affair(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         full = four.nodes["wholesaler"]
-        full.node.parts.attachments._pending.room.total = 10
+        full.node.parts.attachments._pending.budget.total = 10
         with pytest.raises(Busy) as caught:
             await full.backend.submit(four.sealed(b"s" * 100), (b"s" * 100,))
         assert caught.value.code == "attachment.quota"
@@ -286,7 +286,7 @@ async def test_a_node_without_room_votes_where_its_vote_is_needed(tmp_path: Path
             four.nodes["wholesaler"].node.parts.attachments,
             four.nodes["hospital-a"].backend,
         )
-        full._pending.room.total = 10
+        full._pending.budget.total = 10
         uploaded = b"u" * 100
         desk.attachments.put(sha256(uploaded).digest(), uploaded)
         for content, along in ((b"t" * 100, (b"t" * 100,)), (uploaded, ())):
@@ -301,7 +301,7 @@ async def test_a_proposal_that_needs_room_has_been_decided_meanwhile(tmp_path: P
         for one, other in combinations(NAMES, 2):
             four.board.sever(one, other)
         author, full = four.nodes["hospital-a"], four.nodes["wholesaler"].node
-        full.parts.attachments._pending.room.total = 10
+        full.parts.attachments._pending.budget.total = 10
         raw = four.sealed(b"t" * 100)
         await author.backend.submit(raw, (b"t" * 100,))
         tip, parameters = full.engine.tip, full.parameters

@@ -5,7 +5,7 @@ from itertools import cycle, islice
 
 import pytest
 
-from node.blocks.pace import Pace
+from node.blocks.proposals import Pace
 
 
 def learnt(*blocks: tuple[int, float], count: int = 30) -> Pace:

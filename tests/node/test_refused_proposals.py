@@ -204,7 +204,7 @@ def an_attachment_without_room_when_the_height_is_decided(
     one: LoneValidator, faulty: bool
 ) -> Executed:
     """Until then, what a block names needs no room."""
-    one.node.parts.attachments._pending.room.total = 0
+    one.node.parts.attachments._pending.budget.total = 0
     raw = one.naming(b"sealed")
     one.node.gossip.offered("a", TransactionBatch((TransactionItem(raw, (b"sealed",)),)))
     tip, block, parameters = one.node.engine.tip, one.executed(raw).block, one.node.parameters

@@ -90,7 +90,7 @@ async def test_offers_take_a_part_of_the_room_and_leave_the_rest_to_transactions
 ) -> None:
     async with cluster(tmp_path) as four:
         kept = store(four, "wholesaler")
-        kept._pending.room.total = 4 * len(LARGE)
+        kept._pending.budget.total = 4 * len(LARGE)
         contents = {sha256(raw).digest(): raw for raw in (LARGE, LARGE[::-1])}
         for digest, raw in contents.items():
             store(four, "hospital-a").put(digest, raw)
@@ -292,7 +292,7 @@ async def test_a_peer_that_announces_without_end_is_not_listened_to_and_punished
             node.replication.announced("hospital-a", AttachmentHave(hashes))
         assert ("wholesaler", "hospital-a", "attachment.flood") in four.board.punished
         assert node.replication.holders(honest, NAMES) == 1
-        assert all(table.held <= table.limit for table in node.replication.usage())
+        assert all(table.used <= table.limit for table in node.replication.usage())
 
 
 async def test_a_vote_waits_for_an_attachment_until_its_height_is_decided(tmp_path: Path) -> None:

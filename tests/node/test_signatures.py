@@ -266,7 +266,7 @@ def believed(one: LoneValidator) -> object:
     votes = [
         here.ballots.vote(kind, each) for kind in (Prepare, Commit, ViewChange) for each in OTHERS
     ]
-    known = len(one.node.witness), len(one.node.parts.mempool)
+    known = len(one.node.evidence_pool), len(one.node.parts.mempool)
     return here.height, here.proposal, here.certificate, votes, *known
 
 

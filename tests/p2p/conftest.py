@@ -15,15 +15,15 @@ import pytest
 import uvloop
 
 from chain.keys import SigningKey
-from p2p.hello import GREETING, Greeting, Hello
+from p2p.handshake import HANDSHAKE, HandshakeMessage, Hello
 from p2p.limits import Limits
 from p2p.mesh import Channel, PeerAddress
 from p2p.network import Network
 from p2p.tls import Identity, TrustedPeers
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 
 GENESIS = b"g" * 32
-RELEASE = Release("0.1.0", 1, 1, 1)
+RELEASE = SoftwareVersion("0.1.0", 1, 1, 1)
 LIMITS = Limits(
     tick_s=0.02,
     close_s=0.2,
@@ -210,22 +210,22 @@ class RawPeer:
         head = await self.reader.readuntil(b"\r\n\r\n")
         assert b" 101 " in head, head
 
-    async def greet(
+    async def handshake(
         self,
         channel: Channel = Channel.BULK,
         *,
         member: str = "mallory",
         genesis: bytes = GENESIS,
         instance: bytes = b"i" * 16,
-    ) -> Greeting:
+    ) -> HandshakeMessage:
         await self.upgrade(channel)
         return await self.say(
-            GREETING.encode(Hello(genesis, member, channel.value, instance, RELEASE))
+            HANDSHAKE.encode(Hello(genesis, member, channel.value, instance, RELEASE))
         )
 
-    async def say(self, hello: bytes) -> Greeting:
+    async def say(self, hello: bytes) -> HandshakeMessage:
         self.message(hello)
-        return GREETING.decode(await self.read_message())
+        return HANDSHAKE.decode(await self.read_message())
 
     def message(self, payload: bytes, opcode: int = 2) -> None:
         """One masked WebSocket frame (the mask is zero)."""

@@ -2,8 +2,7 @@
 whom."""
 
 from p2p import wire
-from p2p.gossip import Gossip, GossipLimits, Reminders
-from p2p.seen import Seen
+from p2p.gossip import Gossip, GossipLimits, Reminders, Seen
 from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 
 A, B, C = (bytes([letter]) * 32 for letter in b"ABC")

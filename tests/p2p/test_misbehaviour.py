@@ -9,7 +9,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from p2p import frames
-from p2p.hello import Hello
+from p2p.handshake import Hello
 from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS
 
@@ -44,7 +44,7 @@ async def test_garbage_costs_points_and_the_connection(harness, wait_until, what
     raw, code = GARBAGE[what]
     node = await harness.node_that_knows("mallory", limits=SMALL)
     peer = await harness.raw_peer(node)
-    await peer.greet()
+    await peer.handshake()
     peer.message(raw)
     await peer.hung_up()
     await wait_until(lambda: node.view("mallory").score > 0)
@@ -90,7 +90,7 @@ async def _offend(peer, how: str) -> None:
 async def test_a_breach_of_websocket_costs_points_and_the_connection(harness, wait_until, how):
     node = await harness.node_that_knows("mallory", limits=SMALL)
     peer = await harness.raw_peer(node)
-    await peer.greet()
+    await peer.handshake()
     await _offend(peer, how)
     await peer.hung_up()
     await wait_until(lambda: node.view("mallory").score > 0)
@@ -107,7 +107,7 @@ async def test_what_the_node_finds_invalid_is_its_senders_fault(harness, wait_un
 
     node.events.answer = refuse
     peer = await harness.raw_peer(node)
-    await peer.greet()
+    await peer.handshake()
     peer.message(b"\x01\x20anything")
     await peer.hung_up()
     await wait_until(lambda: node.view("mallory").score == MALFORMED_POINTS)
@@ -118,21 +118,21 @@ async def test_a_ban_ends_both_connections_and_ends_itself_by_the_clock(harness,
     node = await harness.node_that_knows("mallory", clock="fake", limits={"ban_s": 60.0})
     both = [await harness.raw_peer(node) for _ in Channel]
     for peer, channel in zip(both, Channel, strict=True):
-        await peer.greet(channel)
+        await peer.handshake(channel)
     await wait_until(lambda: len(node.sees("mallory")) == 2)
-    node.network.punish("mallory", 99, "a reason")
+    node.network.penalize("mallory", 99, "a reason")
     assert len(node.sees("mallory")) == 2
-    node.network.punish("mallory", 1, "the last straw")
+    node.network.penalize("mallory", 1, "the last straw")
     assert node.sees("mallory") == ()
     assert node.view("mallory").banned_until == 60.0
     for peer in both:
         await peer.hung_up()
     node.now_s = 59.9
     refused = await harness.raw_peer(node)
-    assert (await refused.greet()).code == "hello.banned"
+    assert (await refused.handshake()).code == "hello.banned"
     node.now_s = 60.0
     forgiven = await harness.raw_peer(node)
-    assert isinstance(await forgiven.greet(), Hello)
+    assert isinstance(await forgiven.handshake(), Hello)
     assert node.view("mallory").banned_until is None
 
 
@@ -141,7 +141,7 @@ async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(harness, wait
     bob = await harness.node("bob")
     harness.introduce([alice, bob])
     await wait_until(lambda: len(alice.sees("bob")) == 2)
-    alice.network.punish("bob", 100, "a reason")
+    alice.network.penalize("bob", 100, "a reason")
     await wait_until(lambda: "hello.banned" in (bob.view("alice").last_error or ""))
     alice.now_s = 61.0
     await wait_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
@@ -150,7 +150,7 @@ async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(harness, wait
 async def test_a_full_consensus_queue_ends_the_connection(harness, wait_until):
     node = await harness.node_that_knows("mallory", limits={"consensus_queue_bytes_max": 1 << 20})
     peer = await harness.raw_peer(node)
-    await peer.greet(Channel.CONSENSUS)
+    await peer.handshake(Channel.CONSENSUS)
     await wait_until(lambda: node.sees("mallory"))
     peer.writer.transport.pause_reading()
     payload = bytes(100_000)
@@ -168,7 +168,7 @@ async def test_a_full_consensus_queue_ends_the_connection(harness, wait_until):
 async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(harness, wait_until):
     node = await harness.node_that_knows("mallory", limits={"bulk_queue_bytes_max": 1 << 20})
     peer = await harness.raw_peer(node)
-    await peer.greet()
+    await peer.handshake()
     await wait_until(lambda: node.sees("mallory"))
     peer.writer.transport.pause_reading()
     payload = bytes(100_000)
@@ -189,7 +189,7 @@ async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(harness, wai
 async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(harness, wait_until):
     node = await harness.node_that_knows("mallory", clock="fake")
     stuck = await harness.raw_peer(node)
-    await stuck.greet()
+    await stuck.handshake()
     await wait_until(lambda: node.sees("mallory"))
     stuck.writer.transport.pause_reading()
     for _ in range(400):
@@ -202,7 +202,7 @@ async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(harness, wa
     assert node.view("mallory").last_error == "takes no bytes"
 
     mute = await harness.raw_peer(node)
-    await mute.greet()
+    await mute.handshake()
     await wait_until(lambda: node.sees("mallory"))
     node.now_s += 10.1
     await wait_until(lambda: node.sees("mallory") == ())
@@ -213,7 +213,7 @@ async def test_reading_is_slowed_down_to_the_rate_limit(harness, wait_until):
     loop = asyncio.get_running_loop()
     node = await harness.node_that_knows("mallory", limits={"bulk_receive_bytes_per_s": 1_000_000})
     peer = await harness.raw_peer(node)
-    await peer.greet()
+    await peer.handshake()
     began = loop.time()
     for _ in range(15):
         peer.message(b"\x01\x20" + bytes(100_000))
@@ -227,7 +227,7 @@ async def test_frames_that_take_long_leave_the_event_loop_to_others(harness, wai
     node = await harness.node_that_knows("mallory", limits={"work_share": 0.2})
     node.events.answer = lambda kind, payload: time.sleep(0.01)
     peer = await harness.raw_peer(node)
-    await peer.greet()
+    await peer.handshake()
     began_s, turns = time.monotonic(), 0
     peer.message(batch(*[(32, b"")] * 50))
     while len(node.payloads) < 50:

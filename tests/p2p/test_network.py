@@ -43,7 +43,7 @@ async def test_frames_of_the_limit_arrive_whole(harness, wait_until):
 async def test_of_two_crossing_dials_both_sides_keep_the_same(harness, wait_until):
     def diallers(node, other):
         links = node.network._peers[other].links.values()
-        return {link.connection.dialler for link in links if link.connection}
+        return {link.connection.dialer for link in links if link.connection}
 
     async def delivered(sender, receiver, payload, channel):
         """Sends it until it arrives: a frame on a connection that is being replaced is lost."""
@@ -82,15 +82,15 @@ async def test_a_settled_connection_refuses_the_larger_ids_second_dial(harness, 
     duplicate."""
     node = await harness.node_that_knows("mallory")
     first = await harness.raw_peer(node)
-    await first.greet(instance=b"1" * 16)
+    await first.handshake(instance=b"1" * 16)
     await wait_until(lambda: node.sees("mallory"))
     link = node.network._peers["mallory"].links[Channel.BULK]
-    link.connection.dialler = "hospital"
+    link.connection.dialer = "hospital"
     second = await harness.raw_peer(node)
-    answer = await second.greet(instance=b"1" * 16)
+    answer = await second.handshake(instance=b"1" * 16)
     assert answer.code == "hello.duplicate"
     restarted = await harness.raw_peer(node)
-    await restarted.greet(instance=b"2" * 16)
+    await restarted.handshake(instance=b"2" * 16)
     await first.hung_up()
     assert node.sees("mallory") == (Channel.BULK,)
 
@@ -98,11 +98,11 @@ async def test_a_settled_connection_refuses_the_larger_ids_second_dial(harness, 
 async def test_a_dead_connection_gives_way_soon_after_its_peer_dials_again(harness, wait_until):
     node = await harness.node_that_knows("mallory", limits={"probe_s": 0.1, "silence_s": 60.0})
     dead = await harness.raw_peer(node)
-    await dead.greet(instance=b"1" * 16)
+    await dead.handshake(instance=b"1" * 16)
     await wait_until(lambda: node.sees("mallory"))
-    node.network._peers["mallory"].links[Channel.BULK].connection.dialler = "hospital"
+    node.network._peers["mallory"].links[Channel.BULK].connection.dialer = "hospital"
     again = await harness.raw_peer(node)
-    assert (await again.greet(instance=b"1" * 16)).code == "hello.duplicate"
+    assert (await again.handshake(instance=b"1" * 16)).code == "hello.duplicate"
     await wait_until(lambda: not node.sees("mallory"))
     assert node.view("mallory").last_error == "silent when asked"
 

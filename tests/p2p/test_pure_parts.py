@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from chain.errors import InvalidMessage
 from p2p import frames, wire
 from p2p.dialer import Backoff
-from p2p.hello import GREETING
+from p2p.handshake import HANDSHAKE
 from p2p.outbox import ENTRY_BYTES, Outbox
 from p2p.rate import Bucket
 from p2p.scores import Scores
@@ -70,10 +70,10 @@ def test_any_payload_is_a_message_or_refused(kind, payload):
 @given(st.binary(max_size=100))
 def test_any_bytes_are_a_greeting_or_refused(raw):
     try:
-        greeting = GREETING.decode(raw)
+        hello = HANDSHAKE.decode(raw)
     except InvalidMessage:
         return
-    assert GREETING.encode(greeting) == raw
+    assert HANDSHAKE.encode(hello) == raw
 
 
 @pytest.mark.parametrize(

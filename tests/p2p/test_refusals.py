@@ -15,10 +15,10 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.x509.oid import NameOID
 
 from chain.keys import SigningKey
-from p2p.hello import GREETING, Hello, Refusal
+from p2p.handshake import HANDSHAKE, Hello, Rejection
 from p2p.mesh import Channel, PeerAddress
 from p2p.tls import Identity
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 
 
 async def test_another_genesis_is_refused_by_name_and_without_points(harness, wait_until):
@@ -70,7 +70,7 @@ async def test_tls_1_2_is_refused_even_from_a_member(harness, wait_until):
     with pytest.raises(OSError):
         await harness.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_2)
     modern = await harness.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_3)
-    assert isinstance(await modern.greet(), Hello)
+    assert isinstance(await modern.handshake(), Hello)
 
 
 async def test_a_dialler_refuses_an_address_where_somebody_else_answers(
@@ -107,18 +107,20 @@ async def test_what_a_member_issued_for_somebody_else_leads_nowhere(harness, wai
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node, issued_by(identity("mallory"), "mallory"))
     with pytest.raises((OSError, asyncio.IncompleteReadError, AssertionError)):
-        await peer.greet()
+        await peer.handshake()
     await wait_until(lambda: node.network.refused_count == 1)
     assert node.events.ups == []
 
 
 HELLOS = {
     "another member's name": (
-        GREETING.encode(Hello(b"g" * 32, "bob", "bulk", b"i" * 16, Release("1", 1, 1, 1))),
+        HANDSHAKE.encode(Hello(b"g" * 32, "bob", "bulk", b"i" * 16, SoftwareVersion("1", 1, 1, 1))),
         "hello.wrong_member",
     ),
     "the other channel": (
-        GREETING.encode(Hello(b"g" * 32, "mallory", "consensus", b"i" * 16, Release("1", 1, 1, 1))),
+        HANDSHAKE.encode(
+            Hello(b"g" * 32, "mallory", "consensus", b"i" * 16, SoftwareVersion("1", 1, 1, 1))
+        ),
         "hello.wrong_channel",
     ),
     "no MessagePack": (b"\x01\xc1", "codec.malformed"),
@@ -135,7 +137,7 @@ async def test_a_false_hello_is_answered_with_its_code_and_points(harness, wait_
     peer = await harness.raw_peer(node)
     await peer.upgrade()
     answer = await peer.say(hello)
-    assert isinstance(answer, Refusal)
+    assert isinstance(answer, Rejection)
     assert answer.code == code
     await peer.hung_up()
     assert node.view("mallory").score > 0
@@ -157,7 +159,7 @@ async def test_text_instead_of_a_hello_is_refused(harness, wait_until):
     peer = await harness.raw_peer(node)
     await peer.upgrade()
     peer.message(b"hello", opcode=1)
-    assert GREETING.decode(await peer.read_message()).code == "hello.expected"
+    assert HANDSHAKE.decode(await peer.read_message()).code == "hello.expected"
     await peer.hung_up()
 
 
@@ -208,7 +210,7 @@ class TestSlowLoris:
         node = await harness.node_that_knows("mallory", limits=crowd_limits)
         crowd = [await asyncio.open_connection("127.0.0.1", node.port) for _ in range(12)]
         member = await harness.raw_peer(node)
-        assert isinstance(await member.greet(), Hello)
+        assert isinstance(await member.handshake(), Hello)
         assert await crowd[0][0].read() == b""
         assert node.sees("mallory") == (Channel.BULK,)
         for _, writer in crowd:

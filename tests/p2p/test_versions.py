@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from p2p.hello import GREETING, Hello
+from p2p.handshake import HANDSHAKE, Hello
 from p2p.mesh import Channel
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 from p2p.wire import Kind, TransactionBatch, TransactionItem, encode
 from tests.support import next_release
 from tests.support.next_release import NEW, OLD
@@ -29,11 +29,11 @@ async def test_two_nodes_speak_the_highest_version_that_both_have(
         await wait_until(lambda: bob.payloads == [BATCH])
         # The header, the batch, and in version 2 one byte for its new field.
         assert bob.view("alice").bytes_in == 2 + len(BATCH) + (version == 2)
-        assert (alice.view("bob").release, bob.view("alice").release) == releases[::-1]
+        assert (alice.view("bob").software, bob.view("alice").software) == releases[::-1]
 
 
 async def test_releases_too_far_apart_do_not_connect_and_both_know_why(harness, wait_until):
-    later = Release("0.3.0", 3, 2, 3)
+    later = SoftwareVersion("0.3.0", 3, 2, 3)
     alice, bob = await harness.node("alice", release=OLD), await harness.node("bob", release=later)
     alice.network.set_members([bob.card])
     bob.network.set_members([type(alice.card)("alice", alice.card.certificate_der, ())])
@@ -41,14 +41,14 @@ async def test_releases_too_far_apart_do_not_connect_and_both_know_why(harness, 
         await wait_until(lambda: "too far apart" in (node.view(peer).last_error or ""))  # noqa: B023
         assert node.view(peer).score == 0
         assert node.events.ups == []
-    assert (alice.view("bob").release, bob.view("alice").release) == (later, OLD)
+    assert (alice.view("bob").software, bob.view("alice").software) == (later, OLD)
 
 
 async def test_a_hello_with_fields_of_a_later_release_is_understood(harness, wait_until):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node)
     await peer.upgrade()
-    known = GREETING.encode(Hello(b"g" * 32, "mallory", "bulk", b"i" * 16, NEW))
+    known = HANDSHAKE.encode(Hello(b"g" * 32, "mallory", "bulk", b"i" * 16, NEW))
     longer = known[:1] + msgspec.msgpack.encode([*msgspec.msgpack.decode(known[1:]), ["more"]])
     assert isinstance(await peer.say(longer), Hello)
     await wait_until(lambda: node.events.ups)

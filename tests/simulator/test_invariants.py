@@ -432,14 +432,14 @@ def test_a_transaction_that_nobody_signed(simulation: Simulation) -> None:
 def test_s9_a_table_that_outgrows_its_limit(
     simulation: Simulation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("consensus.usage.HEIGHTS_AHEAD_MAX", -1)
+    monkeypatch.setattr("consensus.explain.HEIGHTS_AHEAD_MAX", -1)
     with pytest.raises(Violation, match="future votes holds 0") as caught:
         simulation.advance(2)
     assert caught.value.invariant == "S9"
 
 
 def test_blame_of_the_honest(simulation: Simulation) -> None:
-    simulation.machines["b"].process.mesh.punish("c", 1, "a whim")  # type: ignore[union-attr]
+    simulation.machines["b"].process.mesh.penalize("c", 1, "a whim")  # type: ignore[union-attr]
     assert found(simulation) == "blame"
 
 

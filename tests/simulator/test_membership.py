@@ -36,10 +36,10 @@ def decided(simulation: Simulation, *names: str) -> bool:
     return {simulation.height(name) for name in names} == {max(simulation.heights().values())}
 
 
-def lost_seat(simulation: Simulation, name: str) -> Any:
+def validator_removal(simulation: Simulation, name: str) -> Any:
     process = simulation.machines[name].process
     assert process is not None
-    return process.backend.status()["lost_seat"]
+    return process.backend.status()["validator_removal"]
 
 
 def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> None:
@@ -47,7 +47,7 @@ def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> Non
     with Simulation(2, spares=2) as simulation:
         simulation.start()
         simulation.advance(1)
-        assert lost_seat(simulation, "b") is None
+        assert validator_removal(simulation, "b") is None
         simulation.membership.remove("b", forced=True)
         replica = simulation.machines["b"].process.node.engine.replica
 
@@ -61,13 +61,13 @@ def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> Non
             return header is not None and header.validators_hash != header.next_validators_hash
 
         simulation.drop(is_lost)
-        simulation.until(lambda: lost_seat(simulation, "b") is not None)
+        simulation.until(lambda: validator_removal(simulation, "b") is not None)
         simulation.advance(5)
         height = simulation.height("b")
         assert simulation.height("a") == height - 1
-        assert lost_seat(simulation, "b") == {"height": height, "safe_to_stop": False}
+        assert validator_removal(simulation, "b") == {"height": height, "safe_to_stop": False}
         simulation.heal()
-        simulation.until(lambda: lost_seat(simulation, "b")["safe_to_stop"])
+        simulation.until(lambda: validator_removal(simulation, "b")["safe_to_stop"])
         simulation.crash("b")
         submission = simulation.submit("a")
         simulation.until(lambda: submission.state == "acknowledged")

@@ -27,7 +27,7 @@ from consensus.messages import (
 from ledger.actions import ACTION
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
-from limits.usage import Filler
+from limits.usage import Producer
 from p2p.mesh import Channel
 from p2p.wire import (
     ANNOUNCED_IDS_MAX,
@@ -290,7 +290,7 @@ def fullness(simulation: Simulation, table: str) -> float:
         process = simulation.machines[name].process
         if process is not None and name != FAULTY:
             tables = process.node.usage()
-            shares += [each.held / each.share for each in tables if each.name == table]
+            shares += [each.used / each.share for each in tables if each.name == table]
     return max(shares)
 
 
@@ -301,8 +301,8 @@ def begun(faulty: Adversary | None = None) -> Simulation:
     for machine in simulation.machines.values():
         assert machine.process is not None
         parts = machine.process.node.parts
-        parts.attachments._pending.room.total = UPLOADS_BYTES_MAX
-        parts.mempool.room.total = MEMPOOL_BYTES_MAX
+        parts.attachments._pending.budget.total = UPLOADS_BYTES_MAX
+        parts.mempool.budget.total = MEMPOOL_BYTES_MAX
     return simulation
 
 
@@ -338,7 +338,7 @@ def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
     with begun() as simulation:
         process = simulation.machines["a"].process
         assert process is not None
-        tables = {each.name for each in process.node.usage() if Filler.MEMBERS in each.filled_by}
+        tables = {each.name for each in process.node.usage() if Producer.MEMBERS in each.filled_by}
     assert tables == set(FILLERS)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from p2p.versions import WIRE_VERSIONS, Release, Translation
+from p2p.versions import WIRE_VERSIONS, SoftwareVersion, Translation
 from p2p.wire import Kind
 from simulator.checks.invariants import INVARIANTS
 from simulator.faults.filters import Filter
@@ -34,7 +34,7 @@ class Stage:
         self.simulation.start()
         self.simulation.advance(1)
 
-    def answer(self, node: str, release: Release) -> str:
+    def answer(self, node: str, release: SoftwareVersion) -> str:
         """What becomes of a transaction that only the rules of `release` take."""
         submission = self.samples.submit(self.simulation, node, release)
         self.simulation.until(lambda: submission.state != "pending")
@@ -100,7 +100,7 @@ def test_only_connections_of_two_new_nodes_translate(
 
 def test_releases_without_a_common_version_of_the_wire_do_not_connect(stage: Stage) -> None:
     simulation = stage.simulation
-    simulation.install("a", Release("0.3.0", 2, 2, 2))
+    simulation.install("a", SoftwareVersion("0.3.0", 2, 2, 2))
     simulation.advance(1)
     assert simulation.network.is_linked("a", "b")
     assert not simulation.network.is_linked("a", "d")

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from storage.known_keys import KnownKeys
+from storage.store import KnownKeys
 
 Chain = Any
 

@@ -7,7 +7,7 @@ import pytest
 
 from storage import keyspace
 from storage.blocks import ERA_TRANSACTIONS
-from storage.recent import RecentIds
+from storage.store import RecentIds
 
 Chain = Any
 IDS = [sha256(b"%d" % each).digest() for each in range(400)]

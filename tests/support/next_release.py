@@ -24,15 +24,15 @@ from ledger.schema.encoding import entry_codec
 from ledger.schema.identity import PrincipalEnrol
 from ledger.versions import RULE_SETS, RuleSet
 from ledger.wellformed import check_action
-from node import release
-from p2p.versions import WIRE_VERSIONS, Release, Translation
+from node import software
+from p2p.versions import WIRE_VERSIONS, SoftwareVersion, Translation
 from p2p.wire import CODECS, Kind, TransactionBatch
 from storage import keyspace
 from storage.formats import CONVERSIONS, Conversion
 from storage.protocols import KeyValues
 
-OLD: Final = release.this_release()
-NEW: Final = Release("0.2.0", 2, 1, 2)
+OLD: Final = software.installed_software()
+NEW: Final = SoftwareVersion("0.2.0", 2, 1, 2)
 STRICTER: Final = "principal.weak_device"
 """Version 2 refuses to enrol a device whose encryption key is X25519 alone."""
 CONVERTED: Final = b"m/converted"
@@ -99,7 +99,7 @@ def installed() -> Iterator[None]:
             patch.dict(WIRE_VERSIONS, {2: {Kind.TRANSACTIONS: Translation(_counted, _uncounted)}}),
             patch.dict(CONVERSIONS, {keyspace.FORMAT_VERSION: Conversion(2, _conversion)}),
             patch.object(actions, "ACTION", _ACTION),
-            patch.object(release, "VERSION", NEW.name),
+            patch.object(software, "VERSION", NEW.name),
         ):
             stack.enter_context(change)
         yield

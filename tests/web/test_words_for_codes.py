@@ -13,7 +13,7 @@ from ledger.supply.queries.evidence import EVIDENCE
 from node.api.routes.verdict import STEPS, FindingCode, ScannerFault, Step
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, Unaccepted, reasons
-from node.release import WARNING_CODES
+from node.software import WARNING_CODES
 from tests.web.test_source import WORDS
 
 ENGLISH = WORDS["en"]

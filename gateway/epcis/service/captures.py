@@ -30,7 +30,7 @@ from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from ledger.codes import REJECTIONS
 from limits.budget import FairBudget
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -108,7 +108,7 @@ class Captures:
             0,
             (),
         )
-        if self._room.room((caller,)) < _size(job):
+        if self._room.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have your share of the capture jobs under way")
         self._room.take((caller,), _size(job))
         try:
@@ -121,7 +121,7 @@ class Captures:
 
     def usage(self) -> Usage:
         """How much is under way."""
-        return self._room.usage("capture jobs", Filler.CALLERS)
+        return self._room.usage("capture jobs", Producer.CALLERS)
 
     def _read(
         self, raw: bytes, behaviour: Behaviour, options: CaptureOptions

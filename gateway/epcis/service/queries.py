@@ -19,7 +19,7 @@ from gateway.epcis.service.stored_queries import (
 )
 from gateway.submitter import Submitter
 from limits.budget import FairBudget
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 
 QUERIES_MAX: Final = 1_000
 
@@ -42,7 +42,7 @@ class Queries:
 
     def usage(self) -> Usage:
         """How many there are."""
-        return self._places().usage("named queries", Filler.CALLERS)
+        return self._places().usage("named queries", Producer.CALLERS)
 
     def _places(self) -> FairBudget:
         return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))
@@ -82,7 +82,7 @@ class Queries:
                 field="name",
                 fix="choose another name, or delete that query first",
             )
-        if self._places().room((query.caller,)) < 1:
+        if self._places().available((query.caller,)) < 1:
             raise EpcisProblem(
                 429,
                 "ImplementationException",

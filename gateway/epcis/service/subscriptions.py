@@ -39,7 +39,7 @@ from gateway.epcis.service.targets import check_target
 from gateway.submitter import Submitter
 from ledger import queries as ledger_queries
 from limits.budget import FairBudget
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.clock import Clock
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -129,7 +129,7 @@ class Subscriptions:
 
     def usage(self) -> Usage:
         """How many there are."""
-        return self._places().usage("subscriptions", Filler.CALLERS)
+        return self._places().usage("subscriptions", Producer.CALLERS)
 
     def _places(self) -> FairBudget:
         return FairBudget.among(SUBSCRIPTIONS_MAX, (each.caller for each in self._kept.values()))
@@ -156,7 +156,7 @@ class Subscriptions:
         return subscription
 
     def _check_capacity(self, caller: bytes) -> None:
-        if self._places().room((caller,)) < 1:
+        if self._places().available((caller,)) < 1:
             raise EpcisProblem(
                 429,
                 "ImplementationException",
@@ -375,7 +375,7 @@ class Subscriptions:
         receivers of one caller delay nobody else's."""
         path = (caller,)
         async with self._disconnected:
-            await self._disconnected.wait_for(lambda: self._connections.room(path) > 0)
+            await self._disconnected.wait_for(lambda: self._connections.available(path) > 0)
             self._connections.take(path, 1)
         try:
             yield

@@ -135,7 +135,7 @@ class ReplayGuard:
             raise refused(
                 "assertion_used", "this assertion was used before", "make one with a new jti"
             )
-        if self.budget.room((party,)) < 1:
+        if self.budget.available((party,)) < 1:
             raise Busy("auth.busy", "too many sign-ins; use a token until it expires", 60)
         # All rows are kept for the longest lifetime, so that they expire in order.
         keep_until_s = now_s + ASSERTION_LIFE_S_MAX + 2 * CLOCK_LEEWAY_S

@@ -4,7 +4,7 @@ from collections import OrderedDict
 
 from client.wallets.cosigning import Cosigning
 from limits.table import FairTable
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.api.auth.access import Party
 from node.api.server.limits import COSIGNINGS_MAX
 
@@ -41,7 +41,7 @@ class Cosignings:
     def usage(self) -> Usage:
         """How full the table is."""
         held = len(self._shares)
-        return Usage("co-signings", Filler.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
+        return Usage("co-signings", Producer.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
 
     def _drop_expired(self, now_ms: int) -> None:
         """All have the same lifetime, so the oldest expire first."""

@@ -7,7 +7,7 @@ from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
 from chain.document import from_document
-from consensus.evidence import Conviction, SignedVote
+from consensus.evidence import SignedVote, VerifiedEvidence
 from node.api.auth.access import Scope
 from node.api.auth.assertions import ALGORITHMS
 from node.api.auth.fhir_scopes import FHIR_SCOPES
@@ -54,19 +54,21 @@ async def evidence(call: Call) -> web.Response:
     """Who has signed two votes where one is allowed, with both."""
     genesis_hash = call.backend.genesis.hash
     return call.reply(
-        EvidencePage(tuple([_evidence(each, genesis_hash) for each in call.backend.convictions()]))
+        EvidencePage(
+            tuple([_evidence(each, genesis_hash) for each in call.backend.list_evidence()])
+        )
     )
 
 
-def _evidence(conviction: Conviction, genesis_hash: bytes) -> EvidenceDocument:
-    first, second = conviction.evidence.first, conviction.evidence.second
+def _evidence(verified: VerifiedEvidence, genesis_hash: bytes) -> EvidenceDocument:
+    first, second = verified.evidence.first, verified.evidence.second
     message = first.message
     return EvidenceDocument(
         first.sender,
         str(type(message).__struct_config__.tag),
         message.height,
         message.view,
-        conviction.key,
+        verified.key,
         (_vote(first, genesis_hash), _vote(second, genesis_hash)),
     )
 
@@ -78,7 +80,7 @@ def _vote(vote: SignedVote, genesis_hash: bytes) -> ContradictingVote:
 
 async def why_stalled(call: Call) -> web.Response:
     """Which votes are missing, and why."""
-    return call.reply(call.backend.why_stalled())
+    return call.reply(call.backend.consensus())
 
 
 async def healthy(call: Call) -> web.Response:

@@ -31,7 +31,7 @@ class BodyMemory:
     def change(self, client: Party, more: int) -> None:
         """Gives `client` more bytes, or takes some back; `Busy` where these are too many."""
         path = (client,)
-        if more > 0 and more > self.budget.room(path):
+        if more > 0 and more > self.budget.available(path):
             raise Busy("http.body_memory", "the memory for request bodies is in use", RETRY_S)
         self.budget.take(path, more)
 

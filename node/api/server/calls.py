@@ -17,7 +17,7 @@ from chain.codec import Record
 from chain.document import to_document
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from limits.budget import FairBudget
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.api.auth.access import Caller, Party, Scope
 from node.api.auth.assertions import ReplayGuard
 from node.api.auth.registered_keys import RegisteredKeys
@@ -56,7 +56,7 @@ class Slots:
         """Reserves a slot for `client`; raises `Problem` (429) if it has `client_max` already, or
         its share of all. The clients of a `group` divide one share."""
         path = (client,) if group is None else (group, client)
-        if self.budget.held(path) >= client_max or self.budget.room(path) < 1:
+        if self.budget.used_by(path) >= client_max or self.budget.available(path) < 1:
             raise Problem(
                 429,
                 "http.too_many_requests",
@@ -109,7 +109,7 @@ class ApiState:
 
     def usage(self) -> Iterator[Usage]:
         """How full the tables are that callers can fill."""
-        callers = Filler.CALLERS
+        callers = Producer.CALLERS
         requests = self.requests.budget.usage("HTTP requests", callers)
         yield requests._replace(share=CALLER_REQUESTS_MAX)
         streams = self.streams.budget.usage("event streams", callers)
@@ -117,7 +117,7 @@ class ApiState:
         yield self.body_memory.budget.usage("request bodies", callers)
         yield self.assertions.budget.usage("used assertions", callers)
         yield self.cosignings.usage()
-        yield Usage("tokens", Filler.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
+        yield Usage("tokens", Producer.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
 
     def base_url(self, request: web.Request) -> str:
         """The start of every absolute URL that the node gives out: `public_url`, else the node's

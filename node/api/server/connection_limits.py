@@ -19,7 +19,7 @@ from ssl import SSLContext
 from typing import Final, Protocol, cast
 
 from limits.table import FairTable
-from limits.usage import Filler, Usage
+from limits.usage import Producer, Usage
 from node.api.auth.access import Party
 from node.api.server.addresses import Network, forwarded_party, is_trusted, party_of
 from node.api.server.limits import (
@@ -145,10 +145,12 @@ class ConnectionLimiter:
         """How many slots are taken. Where there is no other slot left, whoever has the most loses
         one."""
         most, callers_max = self._anonymous_max, self._callers.entries_max
-        yield Usage("connections without a token", Filler.CALLERS, len(self._anonymous), most, most)
+        yield Usage(
+            "connections without a token", Producer.CALLERS, len(self._anonymous), most, most
+        )
         yield Usage(
             "connections with a token",
-            Filler.CALLERS,
+            Producer.CALLERS,
             len(self._callers),
             callers_max,
             callers_max,

@@ -267,7 +267,7 @@ async def test_who_signs_in_all_the_time_loses_only_their_own_sessions(
     greedy = Browser(harness, provider)
     for _ in range(SIGNING_KEYS_MAX + 2):
         assert await greedy.finish(await greedy.come_back("greedy")) == "ok"
-    held = {each.name: each.held for each in harness.a.gateway.usage()}
+    held = {each.name: each.used for each in harness.a.gateway.usage()}
     assert (held["staff sessions"], await browser.renew()) == (SIGNING_KEYS_MAX + 1, "ok")
 
 

@@ -54,10 +54,10 @@ def await_reports(directory: Directory, room: str) -> None:
 
     def rooms() -> set[str | None]:
         peers = medlock("peers", "--json", "--dir", directory.path).document["peers"]
-        return {each["disk"] and each["disk"]["room"] for each in peers}
+        return {each["disk"] and each["disk"]["level"] for each in peers}
 
     assert wait_until(lambda: rooms() == {room}, WAIT_S)
-    assert medlock("status", "--json", "--dir", directory.path).document["disk"]["room"] == room
+    assert medlock("status", "--json", "--dir", directory.path).document["disk"]["level"] == room
 
 
 async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(

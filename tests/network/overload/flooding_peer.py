@@ -15,7 +15,7 @@ from pathlib import Path
 
 from node.operator.config import split_address
 from node.operator.directory import Directory
-from node.release import this_release
+from node.software import installed_software
 from p2p.limits import Limits
 from p2p.mesh import Channel, PeerAddress
 from p2p.network import Network
@@ -64,7 +64,7 @@ async def talk(path: Path) -> None:
         keys.member,
         keys.transport,
         genesis.hash,
-        this_release(),
+        installed_software(),
         split_address(config.p2p_listen),
         time.monotonic,
         lambda: time.time_ns() // 1_000_000,

@@ -71,7 +71,7 @@ async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
             async def is_full(table: str = table, api: Client = api) -> bool:
                 tables = (await api.get_json("/v1/status"))["tables"]
                 (row,) = [each for each in tables if each["name"] == table]
-                return bool(row["held"] >= 0.9 * row["limit"] / PEERS)
+                return bool(row["used"] >= 0.9 * row["limit"] / PEERS)
 
             await until(is_full)
         assert await commit_s(own) <= 2 * quiet_s + NOISE_S

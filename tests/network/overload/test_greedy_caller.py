@@ -112,7 +112,7 @@ async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(networ
             async def is_full() -> bool:
                 rows = (await api.get_json("/v1/status"))["tables"]
                 return all(
-                    each["held"] >= SHARES.get(each["name"], 0.0) * each["limit"] for each in rows
+                    each["used"] >= SHARES.get(each["name"], 0.0) * each["limit"] for each in rows
                 )
 
             await until(is_full)
@@ -146,7 +146,7 @@ async def tables(api: Client) -> dict[str, Table]:
         if "callers" in each["filled_by"]:
             # Where members have shares, that of the node's own is for all of its callers.
             share = each["share"] // 2 if "members" in each["filled_by"] else each["share"]
-            found[each["name"]] = Table(each["held"], share, each["limit"])
+            found[each["name"]] = Table(each["used"], share, each["limit"])
     return found
 
 

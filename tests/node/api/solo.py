@@ -21,7 +21,7 @@ from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryKey, Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
-from consensus.evidence import Conviction
+from consensus.evidence import VerifiedEvidence
 from ledger import queries
 from ledger.ids import organization_owner
 from ledger.schema.identity import VALIDATORS_KEY
@@ -145,7 +145,7 @@ class Solo:
     cut: list[str] = field(default_factory=list)
     offers: list[tuple[bytes, int]] = field(default_factory=list)
     is_ready: bool = True
-    evidence: tuple[Conviction, ...] = ()
+    evidence: tuple[VerifiedEvidence, ...] = ()
     busy: Busy | None = None
     failure: Exception | None = None
     groups: list[int] = field(default_factory=list)
@@ -297,13 +297,10 @@ class Solo:
     def peers(self) -> list[dict[str, Any]]:
         return []
 
-    def why_stalled(self) -> dict[str, Any]:
-        return {"missing": []}
-
     def reasons(self) -> tuple[Reason, ...]:
         return () if self.is_ready else (Reason("quorum.out_of_reach", "the test says so", "wait"),)
 
-    def convictions(self) -> tuple[Conviction, ...]:
+    def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         return self.evidence
 
     def can_commit(self) -> bool:

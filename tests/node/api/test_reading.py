@@ -10,7 +10,7 @@ from chain.certificate import Certificate, check_certificate
 from chain.document import from_document
 from chain.keys import Domain, SigningKey, verify
 from chain.state_proof import StateProof, verify_state_proof
-from consensus.evidence import Conviction, Evidence, SignedVote
+from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import OrganizationEntry, PrincipalEntry, principal_key
 from ledger.schema.record import CategoryEntry, RecordEntry
@@ -199,7 +199,7 @@ async def test_evidence_can_be_checked_with_what_the_answer_has(node: Node) -> N
         message = Prepare(7, 1, block_hash)
         signature = key.sign(genesis_hash, Domain.PREPARE, MESSAGE.encode(message))
         votes.append(SignedVote("hospital-b", message, signature))
-    node.solo.evidence = (Conviction(Evidence(*votes), key.public),)
+    node.solo.evidence = (VerifiedEvidence(Evidence(*votes), key.public),)
     answer = await node.get("/v1/evidence", node.cast.administrator)
     (found,) = from_document(EvidencePage, answer.document).evidence
     assert (found.member, found.kind, found.height, found.view) == ("hospital-b", "prepare", 7, 1)

@@ -248,7 +248,7 @@ def test_r13_votes_for_endless_distinct_views_and_heights(perturbation: Perturba
             said = kind(height, view, rng.randbytes(32))
         seat.take(signed(sender, said))
         for table in seat.replica.usage():
-            assert table.held <= table.limit, table
+            assert table.used <= table.limit, table
 
 
 def test_r16_a_quorum_timed_out_and_all_restart(perturbation: Perturbation) -> None:

@@ -13,7 +13,7 @@ from consensus.abstention import Abstention
 from consensus.candidates import Candidates
 from consensus.relay import RelayTable
 from consensus.replica import Replica
-from node.evidence_pool import Witness
+from node.evidence_pool import EvidencePool
 from node.network.replication import Replication
 from node.network.sync import Sync
 from p2p.wire import BlockRange
@@ -84,7 +84,7 @@ def _late_answer_blamed(patch: pytest.MonkeyPatch) -> None:
 
     def strict(self: Sync, member: str, answer: BlockRange) -> None:
         if BLOCK.decode(answer.blocks[0].block).header.height != self._height():
-            self._mesh.punish(member, 50, "sync.other_height")
+            self._mesh.penalize(member, 50, "sync.other_height")
         told(self, member, answer)
 
     patch.setattr(Sync, "told", strict)
@@ -107,7 +107,9 @@ def _far_heights_kept(patch: pytest.MonkeyPatch) -> None:
 
 def _all_evidence_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("consensus.evidence.EVIDENCE_AUTHOR_MAX", 1 << 60)
-    patch.setattr(Witness, "_is_news", lambda self, each: each.slot not in self._known[each.author])
+    patch.setattr(
+        EvidencePool, "_is_news", lambda self, each: each.slot not in self._known[each.author]
+    )
 
 
 BUGS: Final = (

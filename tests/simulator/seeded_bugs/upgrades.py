@@ -19,11 +19,11 @@ from ledger.queries import parameters_in
 from ledger.schema.consortium import ActivationEntry
 from ledger.state import EntryReader
 from ledger.versions import RULE_SETS
-from node import release
-from node.active_parameters import InForce
+from node import software
+from node.active_parameters import ActiveParameters
 from node.blocks.waiting import Waiting
 from p2p.mesh import Channel
-from p2p.versions import Release
+from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.checks.invariants import INVARIANTS
 from simulator.checks.violation import Violation
@@ -156,14 +156,14 @@ def _dropped_in_silence(patch: pytest.MonkeyPatch) -> None:
 
 
 def _never_stops(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("node.active_parameters.check_release", lambda *_: None)
+    patch.setattr("node.active_parameters.check_software", lambda *_: None)
 
 
 def _stops_at_the_vote(patch: pytest.MonkeyPatch) -> None:
-    def hasty(own: Release, version: int, activation: ActivationEntry | None) -> None:
-        release.check_release(own, activation.version if activation else version, activation)
+    def hasty(own: SoftwareVersion, version: int, activation: ActivationEntry | None) -> None:
+        software.check_software(own, activation.version if activation else version, activation)
 
-    patch.setattr("node.active_parameters.check_release", hasty)
+    patch.setattr("node.active_parameters.check_software", hasty)
 
 
 def _converts_at_once(patch: pytest.MonkeyPatch) -> None:
@@ -198,7 +198,9 @@ def _limit_of_genesis(patch: pytest.MonkeyPatch) -> None:
 
 
 def _window_follows(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(InForce, "window_ms", property(lambda self: 2 * self.parameters.validity_ms_max))
+    patch.setattr(
+        ActiveParameters, "window_ms", property(lambda self: 2 * self.parameters.validity_ms_max)
+    )
 
 
 BUGS: Final = (

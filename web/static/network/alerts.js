@@ -81,12 +81,12 @@ async function alertsFor(session) {
 const someOf = (names) =>
   names.slice(0, GOODS_SHOWN).map(goodsName).join(", ") + (names.length > GOODS_SHOWN ? ", …" : "");
 
-/** @param {Session} session @param {{equivocators: string[], lost_seat: any, gateway: any, warnings: {code: string}[], rules: any}} status @returns {Alert[]} */
-function nodeAlerts(session, { equivocators, lost_seat, gateway, warnings, rules }) {
+/** @param {Session} session @param {{equivocators: string[], validator_removal: any, gateway: any, warnings: {code: string}[], rules: any}} status @returns {Alert[]} */
+function nodeAlerts(session, { equivocators, validator_removal, gateway, warnings, rules }) {
   const texts = equivocators.map((each) =>
     t("network.alerts.equivocation", { who: session.nameOf(each) }),
   );
-  if (lost_seat) texts.push(t("network.alerts.lost_seat"));
+  if (validator_removal) texts.push(t("network.alerts.validator_removal"));
   for (const code of new Set(warnings.map((each) => each.code)))
     texts.push(t(`network.warnings.${code}`, rules.activation ?? {}));
   if (gateway?.failures.count) texts.push(t("network.alerts.failures", gateway.failures));

@@ -11,10 +11,10 @@ from ledger.schema.consortium import ActivationEntry
 from ledger.versions import RULE_SETS
 from node.operator.errors import OperatorError
 from p2p.mesh import PeerView
-from p2p.versions import WIRE_VERSIONS, Release, common_version
+from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 
 VERSION: Final = version("medlock")
-WarningCode = Literal["release.too_old", "peer.other_genesis", "peer.other_release"]
+WarningCode = Literal["software.too_old", "peer.other_genesis", "peer.other_version"]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 
 
@@ -26,15 +26,17 @@ class NodeWarning(Value, frozen=True):
     fix: str
 
 
-def this_release() -> Release:
+def installed_software() -> SoftwareVersion:
     """What this installation has."""
-    return Release(VERSION, max(RULE_SETS), min(WIRE_VERSIONS), max(WIRE_VERSIONS))
+    return SoftwareVersion(VERSION, max(RULE_SETS), min(WIRE_VERSIONS), max(WIRE_VERSIONS))
 
 
-def check_release(release: Release, version: int, activation: ActivationEntry | None) -> None:
-    """Raises `OperatorError` (E037) if `release` lacks the rules of `version`, which is that of the
+def check_software(
+    software: SoftwareVersion, version: int, activation: ActivationEntry | None
+) -> None:
+    """Raises `OperatorError` (E037) if `software` lacks the rules of `version`, which is that of the
     next block; `activation` is the latest one."""
-    if version > release.rules_version:
+    if version > software.rules_version:
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:
             needs = _needs(activation)
@@ -42,16 +44,16 @@ def check_release(release: Release, version: int, activation: ActivationEntry | 
 
 
 def warnings_of(
-    release: Release,
+    software: SoftwareVersion,
     genesis_hash: bytes,
     activation: ActivationEntry | None,
     peers: Sequence[PeerView],
 ) -> Iterator[NodeWarning]:
-    """For a node of `release`, whose state has `activation` as its latest one."""
-    if activation is not None and activation.version > release.rules_version:
+    """For a node of `software`, whose state has `activation` as its latest one."""
+    if activation is not None and activation.version > software.rules_version:
         yield NodeWarning(
-            "release.too_old",
-            f"{_needs(activation)}; this node runs {release.name}, and will stop there",
+            "software.too_old",
+            f"{_needs(activation)}; this node runs {software.name}, and will stop there",
             "stop the node, install that release, and start the node again",
         )
     for peer in peers:
@@ -63,12 +65,12 @@ def warnings_of(
                 "compare the fingerprints of medlock genesis show with the other members; whoever "
                 "differs needs the consortium's genesis.json, and an empty data/",
             )
-        elif peer.release is not None and common_version(release, peer.release) is None:
-            older = peer.member if peer.release.wire_max < release.wire_min else "this node"
+        elif peer.software is not None and common_version(software, peer.software) is None:
+            older = peer.member if peer.software.wire_max < software.wire_min else "this node"
             yield NodeWarning(
-                "peer.other_release",
-                f"{peer.member} runs Medlock {peer.release.name}, and this node runs "
-                f"{release.name}: they are too far apart to connect",
+                "peer.other_version",
+                f"{peer.member} runs Medlock {peer.software.name}, and this node runs "
+                f"{software.name}: they are too far apart to connect",
                 f"upgrade {older}; its store is kept",
             )
 

@@ -10,7 +10,7 @@ from consensus.evidence import EVIDENCE, EVIDENCE_AUTHOR_MAX, Evidence, SignedVo
 from consensus.messages import MESSAGE, PACKET, Packet, Prepare, Signed
 from node.blocks.overrides import VoteOverride, accept_loss
 from node.clock import SystemClock
-from node.evidence_pool import Witness
+from node.evidence_pool import EvidencePool
 from p2p.wire import EvidenceShare
 from storage.votes import VoteStore
 from tests.node.cluster import NAMES, Cluster, cluster
@@ -31,7 +31,7 @@ def twice(four: Cluster, height: int = 1, view: int = 0, key: str = LIAR) -> Evi
 
 
 def tell(four: Cluster, name: str, evidence: Evidence, by: str = "manufacturer") -> None:
-    four.nodes[name].node.witness.told(by, EvidenceShare((EVIDENCE.encode(evidence),)))
+    four.nodes[name].node.evidence_pool.told(by, EvidenceShare((EVIDENCE.encode(evidence),)))
 
 
 def accused(four: Cluster, name: str) -> list[str]:
@@ -54,9 +54,9 @@ async def test_who_signs_twice_is_known_to_all_for_good(tmp_path: Path) -> None:
         assert accused(four, "hospital-a") == [LIAR], "a restart forgets nothing"
         four.start("hospital-b")
         await four.until(lambda: accused(four, "hospital-b") == [LIAR])
-        (conviction,) = four.nodes["hospital-b"].backend.convictions()
-        assert conviction.key == four.keys[LIAR].public
-        assert conviction.evidence.slot == twice(four).slot
+        (verified,) = four.nodes["hospital-b"].backend.list_evidence()
+        assert verified.key == four.keys[LIAR].public
+        assert verified.evidence.slot == twice(four).slot
 
 
 async def test_the_member_concerned_stops_voting_where_it_was_not_itself(tmp_path: Path) -> None:
@@ -113,14 +113,14 @@ async def test_of_heights_to_come_it_waits_until_their_validators_are_known(tmp_
         backend = four.nodes["hospital-a"].backend
         assert await backend.committed(await backend.submit(four.transaction(), ()), 10)
         await four.until(lambda: accused(four, "hospital-b") == [LIAR])
-        assert len(four.nodes["hospital-a"].node.witness) == 1, "the forged one is dropped"
+        assert len(four.nodes["hospital-a"].node.evidence_pool) == 1, "the forged one is dropped"
 
 
 async def test_each_author_has_a_share_of_what_is_kept(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
-        witness: Witness = four.nodes["hospital-a"].node.witness
+        pool: EvidencePool = four.nodes["hospital-a"].node.evidence_pool
         for view in range(2 * EVIDENCE_AUTHOR_MAX):
             tell(four, "hospital-a", twice(four, view=view))
-        assert len(witness) == EVIDENCE_AUTHOR_MAX
+        assert len(pool) == EVIDENCE_AUTHOR_MAX
         assert len(four.nodes["hospital-a"].node.parts.store.evidence()) == EVIDENCE_AUTHOR_MAX
-        assert all(table.held <= table.limit for table in witness.usage())
+        assert all(table.used <= table.limit for table in pool.usage())

@@ -12,10 +12,10 @@ from msgspec import Meta
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.types import Hash, MemberId, Nonce
-from p2p.limits import GREETING_BYTES_MAX
-from p2p.versions import Release, common_version
+from p2p.limits import HANDSHAKE_BYTES_MAX
+from p2p.versions import SoftwareVersion, common_version
 
-RefusalCode = Annotated[str, Meta(max_length=64)]
+RejectionCode = Annotated[str, Meta(max_length=64)]
 
 
 class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
@@ -25,23 +25,23 @@ class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
     member: MemberId
     channel: Literal["consensus", "bulk"]
     instance: Nonce
-    release: Release
+    software: SoftwareVersion
 
 
-class Refusal(Record, frozen=True, tag="refusal"):
+class Rejection(Record, frozen=True, tag="refusal"):
     """Why the answering side does not want the connection (`hello.*`, `codec.*`)."""
 
-    code: RefusalCode
+    code: RejectionCode
     cause: Annotated[str, Meta(max_length=256)]
 
 
-Greeting = Hello | Refusal
-GREETING: Final = Codec[Greeting](
-    Greeting, name="greeting", bytes_max=GREETING_BYTES_MAX, open_ended=True
+HandshakeMessage = Hello | Rejection
+HANDSHAKE: Final = Codec[HandshakeMessage](
+    HandshakeMessage, name="handshake", bytes_max=HANDSHAKE_BYTES_MAX, open_ended=True
 )
 
 OTHER_GENESIS: Final = "hello.other_genesis"
-OTHER_RELEASE: Final = "hello.other_release"
+OTHER_VERSION: Final = "hello.other_version"
 WRONG_MEMBER: Final = "hello.wrong_member"
 WRONG_CHANNEL: Final = "hello.wrong_channel"
 NOT_HELLO: Final = "hello.expected"
@@ -64,23 +64,23 @@ def check_hello(raw: bytes, *, member: str, channel: str | None = None) -> Hello
     `channel` is the one that we dialled; None where the dialler chooses. Raises `Refused` where the
     other side refuses us, `InvalidMessage` where we refuse it.
     """
-    greeting = GREETING.decode(raw)
-    if isinstance(greeting, Refusal):
-        raise Refused(greeting.code, greeting.cause)
-    if greeting.member != member:
-        raise InvalidMessage(WRONG_MEMBER, "greeting.member", "the certificate is of another")
-    if channel is not None and greeting.channel != channel:
-        raise InvalidMessage(WRONG_CHANNEL, "greeting.channel", "not the channel asked for")
-    return greeting
+    hello = HANDSHAKE.decode(raw)
+    if isinstance(hello, Rejection):
+        raise Refused(hello.code, hello.cause)
+    if hello.member != member:
+        raise InvalidMessage(WRONG_MEMBER, "handshake.member", "the certificate is of another")
+    if channel is not None and hello.channel != channel:
+        raise InvalidMessage(WRONG_CHANNEL, "handshake.channel", "not the channel asked for")
+    return hello
 
 
 def agree(ours: Hello, theirs: Hello) -> int:
     """The version of the wire for a connection; `InvalidMessage` if there can be none. The other
     side comes to the same result."""
     if theirs.genesis_hash != ours.genesis_hash:
-        raise InvalidMessage(OTHER_GENESIS, "greeting.genesis_hash", "another chain")
-    version = common_version(ours.release, theirs.release)
+        raise InvalidMessage(OTHER_GENESIS, "handshake.genesis_hash", "another chain")
+    version = common_version(ours.software, theirs.software)
     if version is None:
-        cause = f"Medlock {theirs.release.name} and {ours.release.name} are too far apart"
-        raise InvalidMessage(OTHER_RELEASE, "greeting.release", cause)
+        cause = f"Medlock {theirs.software.name} and {ours.software.name} are too far apart"
+        raise InvalidMessage(OTHER_VERSION, "handshake.release", cause)
     return version
