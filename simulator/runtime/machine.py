@@ -175,7 +175,7 @@ class NodeProcess:
             self.power,
             machine.clock.wall_ms,
             self.processor,
-            software=machine.release,
+            release=machine.release,
         )
         self.mesh = MachineMesh(network, self.endpoint, machine.members)
         self.node: MemberNode
@@ -287,7 +287,7 @@ class Machine:
             workers,
             api_workers,
             metrics,
-            release=self.release,
+            software=self.release,
         )
         process.endpoint.slowness = self.slowness
         keys = tuple(_WatchedKey(self, key, self._listener) for key in self.keyring.held)
