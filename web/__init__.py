@@ -1,1 +1,1 @@
-"""The pages that a node serves at `/app`: ES modules in `static/`, served as they are written."""
+"""The web app that a node serves at `/app`: ES modules in `static/`, with no build step."""

@@ -1,4 +1,4 @@
-"""The files of the pages, and the policy under which browsers run them. Must not know HTTP."""
+"""The web app's files and its Content Security Policy, independent of the HTTP server."""
 
 import base64
 import gzip
@@ -16,7 +16,7 @@ from ledger.actions import Action
 from web.libraries import STATIC, VENDOR, import_map
 
 _MEDIA_TYPES: Final = {
-    "": "text/plain; charset=utf-8",  # licences
+    "": "text/plain; charset=utf-8",  # license files
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -29,7 +29,7 @@ _MEDIA_TYPES: Final = {
 
 
 class File:
-    """One file. `digest` is the SHA-256 of `content`, in hex."""
+    """A static file. `digest` is the SHA-256 hash of `content`, in hex."""
 
     def __init__(self, name: str, content: bytes) -> None:
         self.media_type = _MEDIA_TYPES[PurePosixPath(name).suffix]
@@ -38,16 +38,16 @@ class File:
 
     @cached_property
     def compressed(self) -> bytes:
-        """`content` in gzip format."""
+        """Returns `content` compressed with gzip."""
         return gzip.compress(self.content, mtime=0)
 
 
 @cache
 def files() -> Mapping[str, File]:
-    """All files by their path below `/app/`; none if the libraries are not installed.
+    """Returns all files by their path below `/app/`, or nothing if the libraries are missing.
 
-    Some are made here: the schemas by which the pages encode ledger actions and genesis files, and
-    `files.json`, the digests of all others.
+    Three files are generated: the schemas that the web app uses to encode ledger actions and
+    genesis files, and `files.json`, which lists the digests of all other files.
     """
     if not (STATIC / VENDOR).is_dir():
         return {}
@@ -65,7 +65,10 @@ def files() -> Mapping[str, File]:
 
 @cache
 def content_security_policy() -> str:
-    """Only the node's own files and API. WebAssembly is for Argon2id and the scanner."""
+    """Returns a policy that allows only this node's files and API.
+
+    WebAssembly is allowed because Argon2id and the barcode scanner need it.
+    """
     digest = base64.b64encode(sha256(import_map().encode()).digest()).decode()
     return (
         f"default-src 'none'; script-src 'self' 'wasm-unsafe-eval' 'sha256-{digest}'; "

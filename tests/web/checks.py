@@ -6,7 +6,7 @@ from tests.web.harness import ROOT
 
 expect.set_options(timeout=30_000)
 
-AXE = ROOT / "node_modules" / "axe-core" / "axe.min.js"
+AXE = ROOT / "web" / "node_modules" / "axe-core" / "axe.min.js"
 PHONE = {"width": 375, "height": 740}
 FINDINGS = """async (options) => (await axe.run({...options, resultTypes: ["violations"]}))
     .violations.flatMap((rule) => rule.nodes.map((node) => `${rule.id}: ${node.html}`))"""

@@ -9,7 +9,7 @@ from playwright.sync_api import Browser
 from cli.dev.sample_goods import PRODUCT, SamplePack
 from tests.web.harness import ROOT
 
-ZXING = ROOT / "node_modules" / "zxing-wasm" / "dist"
+ZXING = ROOT / "web" / "node_modules" / "zxing-wasm" / "dist"
 DRAW = """async (wasm) => {
     const wasmBinary = Uint8Array.from(atob(wasm), (each) => each.charCodeAt(0));
     ZXingWASM.prepareZXingModule({overrides: {wasmBinary}});

@@ -152,7 +152,7 @@ def test_a_validator_is_removed_and_admitted_with_proofs_of_readiness(
         vote(page)
         expect(page.get_by_role("alert")).to_contain_text("Yours is the deciding vote")
         expect(page.get_by_text("3 in favour so far; 4 of 5 needed.")).to_be_visible()
-        page.get_by_label("Proofs of readiness").set_input_files(ROOT / "package.json")
+        page.get_by_label("Proofs of readiness").set_input_files(ROOT / "web" / "package.json")
         vote(page)
         expect(page.get_by_role("alert")).to_contain_text("not a proof of readiness")
         check(page)

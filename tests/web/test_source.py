@@ -54,6 +54,6 @@ def test_no_text_is_ever_read_as_markup() -> None:
 @pytest.mark.long
 def test_types_and_format() -> None:
     done = subprocess.run(
-        [*npm(), "run", "check"], cwd=STATIC.parents[1], capture_output=True, text=True, check=False
+        [*npm(), "run", "check"], cwd=STATIC.parent, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr

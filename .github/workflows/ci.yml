@@ -1,0 +1,30 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "0 2 * * *"
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:bookworm
+      options: --privileged # The partition tests create network namespaces.
+    timeout-minutes: 360
+    env:
+      # Hosted runners lack the third-party test data, so the tests that need it are skipped.
+      MEDLOCK_REQUIRE_TEST_DATA: ""
+    steps:
+      - run: apt-get update -qq && apt-get install -qq --yes ca-certificates git
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run
+      - name: Nightly campaign
+        if: github.event_name == 'schedule'
+        run: scripts/campaign --seeds ${{ github.run_number }}..${{ github.run_number }}

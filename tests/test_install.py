@@ -1,0 +1,156 @@
+"""How `scripts/environment.bash` chooses a Python, installs Medlock and reports problems."""
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+ROOT = Path(__file__).parents[1]
+BASH = shutil.which("bash") or "bash"
+TOOLS = ("bash", "cat", "cksum", "dirname", "grep", "rm", "tail", "tee")
+FILES = (
+    "scripts/environment.bash",
+    "pyproject.toml",
+    "constraints.txt",
+    "web/package-lock.json",
+    "web/static/index.html",
+)
+
+
+class Machine:
+    """A checkout with its own PATH and home directory, and only the programs that a test adds."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.checkout = path / "checkout"
+        (path / "bin").mkdir()
+        for tool in TOOLS:
+            (path / "bin" / tool).symlink_to(shutil.which(tool) or tool)
+        for file in FILES:
+            (self.checkout / file).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / file, self.checkout / file)
+
+    def add(self, name: str, script: str) -> str:
+        program = self.path / name
+        program.parent.mkdir(parents=True, exist_ok=True)
+        program.write_text(f"#!{BASH}\n{script}\n", "utf-8")
+        program.chmod(0o755)
+        return str(program)
+
+    def add_python(self, name: str, minor: int, setup: str = "") -> str:
+        """Adds a real interpreter that reports version 3.`minor` to the code given with `-c`."""
+        prelude = f"import sys, sysconfig; sysconfig.get_paths(); sys.version_info = (3, {minor})"
+        return self.add(name, f'exec {sys.executable} -I -c "{prelude}; {setup}\n$2"')
+
+    def run(self, command: str, **environ: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [BASH, "-euc", f"source scripts/environment.bash; {command}"],
+            cwd=self.checkout,
+            env={"PATH": str(self.path / "bin"), "HOME": str(self.path), **environ},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+    def error(self, command: str, **environ: str) -> str:
+        """Returns the output of a command that must fail with exactly one error and one fix."""
+        done = self.run(command, **environ)
+        assert done.returncode == 1
+        assert (done.stderr.count("error: "), done.stderr.count("fix: ")) == (1, 1), done.stderr
+        return done.stderr
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Machine:
+    return Machine(tmp_path)
+
+
+@pytest.mark.parametrize("minor", [11, 12, 13, 14])
+def test_finds_each_supported_version(machine: Machine, minor: int) -> None:
+    machine.add_python("bin/python3", 10)
+    machine.add_python(f"bin/python3.{minor}", minor)
+    machine.add("bin/c++", "cat")
+    assert machine.run("find_python").stdout == f"python3.{minor}\n"
+
+
+def test_prefers_the_requested_python(machine: Machine) -> None:
+    machine.add_python("bin/python3", 11)
+    requested = machine.add_python("mine", 12)
+    assert machine.run("find_python", PYTHON=requested).stdout.strip() == requested
+
+
+def test_falls_back_to_pyenv_when_plyvel_cannot_be_compiled(machine: Machine) -> None:
+    machine.add_python("bin/python3", 14)
+    older = machine.add_python(".pyenv/versions/3.12.1/bin/python3", 12)
+    done = machine.run("find_python")
+    assert done.stdout.strip() == older
+    assert "python3 lacks the tools to compile plyvel" in done.stderr
+
+
+def test_falls_back_to_a_python_that_uv_installs(machine: Machine) -> None:
+    machine.add_python("bin/python3", 13)
+    machine.add("bin/uv", 'if [ "$2" = install ]; then echo /uv/python >found; else cat found; fi')
+    assert machine.run("find_python").stdout == "/uv/python\n"
+
+
+def test_names_the_command_that_installs_the_headers(machine: Machine) -> None:
+    machine.add_python("bin/python3", 13)
+    assert "apt-get install g++ libleveldb-dev" in machine.error('install ""')
+
+
+def test_names_the_package_that_provides_venv(machine: Machine) -> None:
+    machine.add_python("bin/python3", 11, "sys.modules['ensurepip'] = None")
+    assert "apt-get install python3-venv" in machine.error('install ""')
+
+
+@pytest.mark.parametrize("minor", [10, 15])
+def test_rejects_unsupported_versions(machine: Machine, minor: int) -> None:
+    python = machine.add_python("bin/python3", minor)
+    assert "requires Python 3.11, 3.12, 3.13 or 3.14" in machine.error('install ""')
+    machine.add_python("bin/python3.12", 12)
+    assert f"PYTHON={python} is not" in machine.error('install ""', PYTHON=python)
+
+
+@pytest.mark.slow
+def test_replaces_a_partial_venv_and_reports_an_unreachable_registry(machine: Machine) -> None:
+    venv = machine.checkout / ".venv"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        output = machine.error(
+            'install ""',
+            PYTHON=sys.executable,
+            PATH=f"{machine.path / 'bin'}{os.pathsep}{os.defpath}",
+            PIP_INDEX_URL=f"http://127.0.0.1:{closed.getsockname()[1]}",
+            PIP_RETRIES="1",
+        )
+    assert "Replacing .venv" in output
+    assert "[1/2] Python packages" in output
+    assert "a package registry could not be reached" in output
+    assert not (venv / ".medlock-installed").exists()
+
+
+def test_installs_with_uv_when_it_is_available(machine: Machine) -> None:
+    machine.add("bin/uv", 'echo "$@"')
+    assert machine.run("install_packages x").stdout.split() == [
+        *("pip", "install", "--python", ".venv/bin/python", "--constraint", "constraints.txt", "x")
+    ]
+
+
+def test_constraints_pin_every_dependency_to_an_allowed_version() -> None:
+    lines = (ROOT / "constraints.txt").read_text("utf-8").splitlines()
+    pins = [Requirement(line) for line in lines if not line.startswith("#")]
+    versions = {canonicalize_name(pin.name): str(pin.specifier).removeprefix("==") for pin in pins}
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    for group in (project["dependencies"], *project["optional-dependencies"].values()):
+        for required in map(Requirement, group):
+            version = versions.get(canonicalize_name(required.name))
+            assert version is not None, f"{required.name} is not pinned: run scripts/constraints"
+            assert version in required.specifier
