@@ -64,8 +64,8 @@ def check_card_content(card: Card, field: str) -> None:
         raise InvalidMessage("card.too_many_principals", f"{field}.principals", cause)
     for index, principal in enumerate(card.principals):
         if principal.kind in {"patient", "proxy"}:
-            here = f"{field}.principals[{index}].kind"
-            raise InvalidMessage("card.not_staff", here, "staff, devices and services only")
+            pointer = f"{field}.principals[{index}].kind"
+            raise InvalidMessage("card.not_staff", pointer, "staff, devices and services only")
     check_member(card, field, set())
 
 
@@ -77,8 +77,10 @@ def check_card_signatures(card: Card, field: str) -> None:
     message = payload(_NO_NETWORK, Domain.CARD, MEMBER.encode(card.member))
     for index, (public, signature) in enumerate(zip(signers, card.signatures, strict=True)):
         if not verify(public, signature, message):
-            here = f"{field}.signatures[{index}]"
-            raise InvalidMessage("card.altered", here, "the card was changed after it was signed")
+            pointer = f"{field}.signatures[{index}]"
+            raise InvalidMessage(
+                "card.altered", pointer, "the card was changed after it was signed"
+            )
 
 
 def _signers(member: Member) -> list[bytes]:

@@ -18,8 +18,8 @@ from chain.errors import InvalidMessage
 FORMAT_VERSION: Final = 1
 _VERSION_BYTE: Final = bytes([FORMAT_VERSION])
 _INDEX: Final = re.compile(r"\[(\d+|\.\.\.)\]")
-_ECHOING: Final = ("Invalid enum value", "Invalid value", "Object contains unknown field")
-_MEANINGLESS: Final = "a value with no meaning here"
+_QUOTES_INPUT: Final = ("Invalid enum value", "Invalid value", "Object contains unknown field")
+_INVALID_VALUE: Final = "a value with no meaning here"
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -64,7 +64,7 @@ class Codec(Generic[T]):
         if not raw:
             raise InvalidMessage("codec.malformed", self.name, "no bytes")
         if raw[0] != FORMAT_VERSION:
-            raise _version_refused(raw[0], self.name)
+            raise _version_error(raw[0], self.name)
         body = raw[1:]
         try:
             value = self._decoder.decode(body)
@@ -102,7 +102,7 @@ def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
     """The cause in msgspec's words, and its index path. Where those words quote what was sent (it
     does so for values that no literal or tag allows), they are replaced."""
     cause, _, path = str(error).partition(" - at `$")
-    return (_MEANINGLESS if cause.startswith(_ECHOING) else cause), path
+    return (_INVALID_VALUE if cause.startswith(_QUOTES_INPUT) else cause), path
 
 
 def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
@@ -113,7 +113,7 @@ def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
     return "".join((name, *_field_names(inspect.type_info(shape), path, packed))).lstrip(".")
 
 
-def _version_refused(version: int, name: str) -> InvalidMessage:
+def _version_error(version: int, name: str) -> InvalidMessage:
     if FORMAT_VERSION < version < 0x80:
         return InvalidMessage(
             "codec.version_unsupported",
@@ -126,7 +126,7 @@ def _version_refused(version: int, name: str) -> InvalidMessage:
 def _field_names(kind: inspect.Type, path: str, packed: bytes) -> Iterator[str]:
     for match in _INDEX.finditer(path):
         index, items = match.group(1), _items(packed)
-        kind = _chosen(kind, items)
+        kind = _resolve(kind, items)
         packed = items[int(index)] if index != "..." and int(index) < len(items) else b""
         if isinstance(kind, inspect.StructType) and index != "...":
             position = int(index) - (kind.tag is not None)
@@ -151,7 +151,7 @@ def _items(packed: bytes) -> list[bytes]:
         return []
 
 
-def _chosen(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
+def _resolve(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
     """The type without its annotations; of a union, the shape that the array of `items` has."""
     while isinstance(kind, inspect.Metadata):
         kind = kind.type

@@ -59,7 +59,7 @@ def _is_hex(kind: inspect.Type) -> bool:
     return bool(extra and extra.get("form") == "hex")
 
 
-def _bare(kind: inspect.Type) -> inspect.Type:
+def _unwrap(kind: inspect.Type) -> inspect.Type:
     while isinstance(kind, inspect.Metadata):
         kind = kind.type
     return kind
@@ -67,9 +67,9 @@ def _bare(kind: inspect.Type) -> inspect.Type:
 
 def _item_type(kind: inspect.Type) -> inspect.Type:
     """The type of the items of a list, also of one that may be missing."""
-    bare = _bare(kind)
+    bare = _unwrap(kind)
     options = bare.types if isinstance(bare, inspect.UnionType) else (bare,)
-    for each in map(_bare, options):
+    for each in map(_unwrap, options):
         if isinstance(each, inspect.VarTupleType | inspect.ListType):
             return each.item_type
     return inspect.AnyType()
@@ -97,7 +97,7 @@ def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any
 
 def _from(document: Any, kind: inspect.Type, field: str) -> Any:
     """Rebuilds the nested plain form that `msgspec.convert` takes for array-like structs."""
-    bare = _bare(kind)
+    bare = _unwrap(kind)
     match bare:
         case inspect.StructType():
             return _struct_from(document, bare, field)
@@ -132,13 +132,13 @@ def _struct_from(document: Any, kind: inspect.StructType, field: str) -> list[An
             )
     values: list[Any] = [] if kind.tag is None else [kind.tag]
     for each in kind.fields:
-        here = f"{field}.{each.name}" if field else each.name
+        pointer = f"{field}.{each.name}" if field else each.name
         if each.name in document:
-            values.append(_from(document[each.name], each.type, here))
+            values.append(_from(document[each.name], each.type, pointer))
         elif not each.required:
             values.append(_default(each))
         else:
-            raise InvalidMessage("document.missing_field", here)
+            raise InvalidMessage("document.missing_field", pointer)
     return values
 
 
@@ -150,7 +150,7 @@ def _default(field: inspect.Field) -> Any:
 def _union_from(document: Any, kind: inspect.UnionType, field: str) -> Any:
     if document is None and kind.includes_none:
         return None
-    structs = [each for each in map(_bare, kind.types) if isinstance(each, inspect.StructType)]
+    structs = [each for each in map(_unwrap, kind.types) if isinstance(each, inspect.StructType)]
     if len(structs) == 1 and structs[0].tag is None:
         return _struct_from(document, structs[0], field)
     if structs and isinstance(document, Mapping):
@@ -159,7 +159,7 @@ def _union_from(document: Any, kind: inspect.UnionType, field: str) -> Any:
                 return _struct_from(document, struct, field)
         raise InvalidMessage("document.unknown_type", f"{field}.{TYPE_FIELD}".lstrip("."))
     for each in kind.types:
-        if not isinstance(_bare(each), inspect.NoneType):
+        if not isinstance(_unwrap(each), inspect.NoneType):
             return _from(document, each, field)
     return document
 
@@ -186,7 +186,7 @@ def _unbase64url(text: str) -> bytes:
 
 
 def _schema(kind: inspect.Type) -> dict[str, Any]:  # noqa: C901, PLR0911 - one visible match
-    bare = _bare(kind)
+    bare = _unwrap(kind)
     match bare:
         case inspect.StructType():
             return _struct_schema(bare)
@@ -194,15 +194,15 @@ def _schema(kind: inspect.Type) -> dict[str, Any]:  # noqa: C901, PLR0911 - one 
             return {"anyOf": [_schema(each) for each in bare.types]}
         case inspect.VarTupleType() | inspect.ListType():
             bounds = {"minItems": bare.min_length, "maxItems": bare.max_length}
-            return {"type": "array", "items": _schema(bare.item_type)} | _stated(bounds)
+            return {"type": "array", "items": _schema(bare.item_type)} | _without_none(bounds)
         case inspect.BytesType():
             return _bytes_schema(bare, hexadecimal=_is_hex(kind))
         case inspect.IntType():
-            return {"type": "integer"} | _stated({"minimum": bare.ge, "maximum": bare.le})
+            return {"type": "integer"} | _without_none({"minimum": bare.ge, "maximum": bare.le})
         case inspect.StrType():
             bounds = {"minLength": bare.min_length, "maxLength": bare.max_length}
             pattern = bare.pattern and bare.pattern.replace(r"\Z", "$")
-            return {"type": "string"} | _stated(bounds | {"pattern": pattern})
+            return {"type": "string"} | _without_none(bounds | {"pattern": pattern})
         case inspect.LiteralType():
             return {"enum": list(bare.values)}
         case inspect.BoolType():
@@ -237,5 +237,5 @@ def _bytes_schema(kind: inspect.BytesType, *, hexadecimal: bool) -> dict[str, An
     return {"type": "string", "pattern": f"^[0-9a-f]{{{bounds}}}$"}
 
 
-def _stated(bounds: dict[str, Any]) -> dict[str, Any]:
+def _without_none(bounds: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in bounds.items() if value is not None}

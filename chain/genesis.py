@@ -217,12 +217,12 @@ def check_member(member: Member, field: str, principals: set[bytes]) -> None:
         check_node(member.node, f"{field}.node")
     check_encryption_key(member.encryption_key, f"{field}.encryption_key")
     for index, principal in enumerate(member.principals):
-        here = f"{field}.principals[{index}]"
+        pointer = f"{field}.principals[{index}]"
         if principal.id in principals:
-            raise InvalidMessage("genesis.repeated_principal", f"{here}.id")
+            raise InvalidMessage("genesis.repeated_principal", f"{pointer}.id")
         principals.add(principal.id)
-        check_public_key(principal.signing_key, f"{here}.signing_key")
-        check_encryption_key(principal.encryption_key, f"{here}.encryption_key")
+        check_public_key(principal.signing_key, f"{pointer}.signing_key")
+        check_encryption_key(principal.encryption_key, f"{pointer}.encryption_key")
     if not any(principal.kind == "administrator" for principal in member.principals):
         raise InvalidMessage(
             "genesis.no_administrator", f"{field}.principals", "a member needs one"

@@ -57,14 +57,14 @@ def _check_step(
     certificate: Certificate,
     validators: ValidatorSet,
     genesis: Genesis,
-    place: str,
+    prefix: str,
 ) -> None:
     if header.chain_id != genesis.chain_id:
-        raise InvalidMessage("lineage.other_chain", f"{place}header.chain_id")
+        raise InvalidMessage("lineage.other_chain", f"{prefix}header.chain_id")
     if (certificate.height, certificate.block_hash) != (header.height, header.hash):
-        raise InvalidMessage("lineage.other_block", f"{place}certificate", "of another block")
+        raise InvalidMessage("lineage.other_block", f"{prefix}certificate", "of another block")
     if header.validators_hash != validators.hash:
         raise InvalidMessage(
-            "lineage.other_validators", f"{place}header.validators_hash", "not the lineage's"
+            "lineage.other_validators", f"{prefix}header.validators_hash", "not the lineage's"
         )
     check_certificate(certificate, validators, genesis.hash)

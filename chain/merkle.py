@@ -73,7 +73,7 @@ def verify_path(leaf: bytes, sides: int, path: Sequence[bytes], root: bytes) -> 
     if sides >> len(path):
         return False
     digest = leaf_hash(leaf)
-    for place, sibling in enumerate(path):
-        pair = sibling + digest if sides >> place & 1 else digest + sibling
+    for depth, sibling in enumerate(path):
+        pair = sibling + digest if sides >> depth & 1 else digest + sibling
         digest = sha256(b"\1" + pair).digest()
     return digest == root

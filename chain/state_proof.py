@@ -56,8 +56,8 @@ def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | No
     digest = sha256(b"\0" + proof.bucket).digest()
     index = bucket_index(key_digest, levels)
     for siblings in proof.siblings:
-        place = index % ARITY * DIGEST_BYTES
-        digest = sha256(b"\1" + siblings[:place] + digest + siblings[place:]).digest()
+        offset = index % ARITY * DIGEST_BYTES
+        digest = sha256(b"\1" + siblings[:offset] + digest + siblings[offset:]).digest()
         index //= ARITY
     if digest != root:
         raise InvalidMessage("state_proof.wrong_root", "siblings", "leads to another root")
@@ -74,8 +74,8 @@ def _pairs(bucket: bytes, key_digest: bytes, levels: int) -> dict[bytes, bytes]:
     digests = [bucket[i : i + DIGEST_BYTES] for i in range(0, len(bucket), PAIR_BYTES)]
     if any(digests[i] >= digests[i + 1] for i in range(len(digests) - 1)):
         raise InvalidMessage("state_proof.pairs", "bucket", "not in order")
-    home = bucket_index(key_digest, levels)
-    if any(bucket_index(digest, levels) != home for digest in digests):
+    index = bucket_index(key_digest, levels)
+    if any(bucket_index(digest, levels) != index for digest in digests):
         raise InvalidMessage("state_proof.pairs", "bucket", "a key of another bucket")
     values = range(DIGEST_BYTES, len(bucket), PAIR_BYTES)
     return {digest: bucket[i : i + DIGEST_BYTES] for digest, i in zip(digests, values, strict=True)}

@@ -9,7 +9,7 @@ from unicodedata import normalize, ucd_3_2_0
 
 from chain.errors import InvalidMessage
 
-_UNCLEAR: Final = re.compile(
+_FORBIDDEN: Final = re.compile(
     "["
     "\u0000-\u001f\u007f-\u00a0"  # control characters, and the first of many other spaces
     "\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\uffa0"  # invisible
@@ -25,7 +25,7 @@ _UNCLEAR: Final = re.compile(
 def check_text(text: str, field: str) -> None:
     """Raises `InvalidMessage` for a text with characters that are invisible or change the direction
     of others, with spaces at an end, or in another form than NFC."""
-    if _UNCLEAR.search(text) or text != text.strip(" ") or not _is_composed(text):
+    if _FORBIDDEN.search(text) or text != text.strip(" ") or not _is_composed(text):
         raise InvalidMessage("text.unclear", field, "visible characters in NFC expected")
 
 

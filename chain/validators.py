@@ -111,13 +111,13 @@ class ValidatorSet:
             raise InvalidMessage("codec.not_canonical", "validators", "not in order")
         return result
 
-    def successor(self, member: str, places: int) -> str:
-        """The member `places` after `member`, cyclic.
+    def successor(self, member: str, offset: int) -> str:
+        """The member `offset` after `member`, cyclic.
 
-        Where `member` has left, counting starts so that `places` 0 is its successor in the order.
+        Where `member` has left, counting starts so that `offset` 0 is its successor in the order.
         """
         members = self.members
-        return members[(bisect_left(members, member) + places) % len(members)]
+        return members[(bisect_left(members, member) + offset) % len(members)]
 
     def primary(self, height: int, view: int, parent_proposer: str, term_blocks: int) -> str:
         """The primary of (`height`, `view`), sticky on `parent_proposer`, the proposer in the

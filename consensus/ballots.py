@@ -25,19 +25,19 @@ class Ballots:
         self._views: dict[str, int] = {}
         self._highest_view = -1
 
-    def hear(self, member: str, view: int) -> None:
+    def observe_view(self, member: str, view: int) -> None:
         """`member` is in `view` at least: some signed message of it says so (rules 6 and 7)."""
         if member in self._validators and view > self._views.get(member, -1):
             self._views[member] = view
             self._highest_view = max(self._highest_view, view)
 
-    def hear_new_view(self, sender: str, new_view: NewView) -> None:
+    def observe_new_view(self, sender: str, new_view: NewView) -> None:
         """A NewView counts as its sender and as everyone inside who asked for exactly its view."""
-        self.hear(sender, new_view.view)
+        self.observe_view(sender, new_view.view)
         for nested in new_view.view_changes:
-            asked = nested.view_change
-            if asked.height == new_view.height and asked.view == new_view.view:
-                self.hear(nested.sender, asked.view)
+            view_change = nested.view_change
+            if view_change.height == new_view.height and view_change.view == new_view.view:
+                self.observe_view(nested.sender, view_change.view)
 
     def add(self, signed: Signed) -> None:
         """Keeps a vote unless its slot holds one of the same view or a higher one."""
@@ -45,11 +45,11 @@ class Ballots:
         assert isinstance(message, _KINDS), "only votes have slots"
         if signed.sender not in self._validators:
             return
-        self.hear(signed.sender, message.view)
+        self.observe_view(signed.sender, message.view)
         slots = self._slots[type(message)]
-        held = slots.get(signed.sender)
+        previous = slots.get(signed.sender)
         # `<`: of two votes for one view the first counts, whatever an equivocator sends later.
-        if held is None or _view(held) < message.view:
+        if previous is None or _view(previous) < message.view:
             slots[signed.sender] = signed
 
     def vote(self, kind: type[Vote], member: str) -> Signed | None:
@@ -75,13 +75,13 @@ class Ballots:
         return tuple(
             SignedPrepare(member, signed.signature)
             for member, signed in sorted(self._slots[Prepare].items())
-            if _names(signed, view, block_hash)
+            if _votes_for(signed, view, block_hash)
         )
 
     def voters(self, kind: type[Prepare | Commit], view: int, block_hash: bytes) -> set[str]:
         """Whose vote of `kind` is for exactly this proposal."""
         slots = self._slots[kind]
-        return {member for member, signed in slots.items() if _names(signed, view, block_hash)}
+        return {member for member, signed in slots.items() if _votes_for(signed, view, block_hash)}
 
     def view_changes(self, view: int) -> tuple[SignedViewChange, ...]:
         """The ViewChanges that ask for exactly `view`, ordered by validator."""
@@ -123,7 +123,7 @@ def _view(signed: Signed) -> int:
     return signed.message.view
 
 
-def _names(signed: Signed, view: int, block_hash: bytes) -> bool:
+def _votes_for(signed: Signed, view: int, block_hash: bytes) -> bool:
     message = signed.message
     return (
         isinstance(message, _WITH_HASH)

@@ -54,7 +54,7 @@ class Candidates:
         """The shell built and executed this block itself."""
         self._verdicts[block_hash] = _Verdict(ok=True, fresh=True)
 
-    def judge(self, block_hash: bytes, ok: bool) -> None:  # noqa: FBT001 - the shell's one answer
+    def record_verdict(self, block_hash: bytes, ok: bool) -> None:  # noqa: FBT001 - the shell's one answer
         """The answer to `Validate`; ignored where nothing was asked."""
         fresh = self._checking.pop(block_hash, None)
         if fresh is not None:
@@ -83,7 +83,7 @@ class Candidates:
         self._fetching[block_hash] = Backoff(now + interval_s, interval_s)
         self._emit(FetchBlock(self._tip.header.height + 1, block_hash))
 
-    def fetch_again(self, now: float) -> None:
+    def retry_fetches(self, now: float) -> None:
         """Asks once more for what has been missing for long enough."""
         for block_hash, backoff in self._fetching.items():
             if backoff.passed(now, self._timing.backoff_s_max):
@@ -91,7 +91,7 @@ class Candidates:
 
     @property
     def deadline(self) -> float | None:
-        """When to call `fetch_again`."""
+        """When to call `retry_fetches`."""
         if not self._fetching:
             return None
         return min(backoff.next_at for backoff in self._fetching.values())

@@ -20,7 +20,7 @@ WATCHED_MEMBER_MAX: Final = 256
 PASSED_OVER_BLOCKS: Final = 2
 
 
-class Held(NamedTuple):
+class WatchedTransaction(NamedTuple):
     """An admissible transaction that has been here since `received_s`, signed for `member`. A lower
     `lane` goes first. `weight` is in the ledger's unit."""
 
@@ -45,14 +45,14 @@ class CommittedBlock:
     received_s: Mapping[tuple[str, int], float]
     weights: Mapping[str, int]
     weight_max: int
-    room_transactions: int
-    room_bytes: int
-    room_weight: int
+    free_transactions: int
+    free_bytes: int
+    free_weight: int
 
 
 @dataclass(slots=True)
 class _Watched:
-    held: Held
+    transaction: WatchedTransaction
     primary: str = ""
     blocks: int = 0
     passed_at: float = 0.0
@@ -69,16 +69,19 @@ class CensorshipWatch:
         """Of those watched, by member."""
         self._passed: dict[bytes, _Watched] = {}
 
-    def hold(self, held: Held) -> None:
+    def watch(self, transaction: WatchedTransaction) -> None:
         """No other transaction of its sender goes before this one."""
-        if held.id not in self._watched and self._counts[held.member] < WATCHED_MEMBER_MAX:
-            self._watched[held.id] = _Watched(held)
-            self._counts[held.member] += 1
+        if (
+            transaction.id not in self._watched
+            and self._counts[transaction.member] < WATCHED_MEMBER_MAX
+        ):
+            self._watched[transaction.id] = _Watched(transaction)
+            self._counts[transaction.member] += 1
 
-    def release(self, transaction_id: bytes) -> None:
+    def unwatch(self, transaction_id: bytes) -> None:
         """It expired, or is admissible no longer."""
         if (watched := self._watched.pop(transaction_id, None)) is not None:
-            self._counts[watched.held.member] -= 1
+            self._counts[watched.transaction.member] -= 1
         self._passed.pop(transaction_id, None)
 
     def committed(self, block: CommittedBlock, now: float) -> None:
@@ -86,22 +89,22 @@ class CensorshipWatch:
         if not self._watched:
             return
         for transaction_id in block.transaction_ids:
-            self.release(transaction_id)
+            self.unwatch(transaction_id)
         # Thousands may be watched, of a few members: what these are compared with is found once.
         overtakers: dict[tuple[str, int], float] = {}
         most_weight = max(block.weights.values(), default=0)
         for transaction_id, watched in self._watched.items():
-            held = watched.held
-            place = held.member, held.lane
-            if place not in overtakers:
-                overtakers[place] = _latest_from(place, block.received_s)
-            later_s = overtakers[place] - held.received_s
+            transaction = watched.transaction
+            group = transaction.member, transaction.lane
+            if group not in overtakers:
+                overtakers[group] = _latest_from(group, block.received_s)
+            later_s = overtakers[group] - transaction.received_s
             # An honest primary always takes next what is of the member that has got the least
             # weight, as far as it knows and it fits: others may be ahead by one transaction, or by
             # the weight of this one, and not by several times as much.
-            ahead = max(block.weight_max, held.weight)
-            is_slighted = most_weight > 2 * (block.weights.get(held.member, 0) + ahead)
-            if later_s >= self.timeout_s or _fits(held, block) or is_slighted:
+            ahead = max(block.weight_max, transaction.weight)
+            is_starved = most_weight > 2 * (block.weights.get(transaction.member, 0) + ahead)
+            if later_s >= self.timeout_s or _fits(transaction, block) or is_starved:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
     def suspect(self, now: float) -> str | None:
@@ -131,17 +134,17 @@ class CensorshipWatch:
         return len(self._watched)
 
 
-def _fits(held: Held, block: CommittedBlock) -> bool:
+def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
     return (
-        block.room_transactions > 0
-        and block.room_bytes >= held.size_bytes
-        and block.room_weight >= held.weight
+        block.free_transactions > 0
+        and block.free_bytes >= transaction.size_bytes
+        and block.free_weight >= transaction.weight
     )
 
 
-def _latest_from(place: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
+def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
     """When the youngest carried transaction of that member, of no higher priority than that lane,
     was received."""
-    member, lane = place
+    member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

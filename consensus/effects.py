@@ -73,7 +73,7 @@ class CatchUp(Value, frozen=True):
     source: str
 
 
-class AskAround(Value, frozen=True):
+class PollPeers(Value, frozen=True):
     """Ask the peers for the block of this height: there may be one, though nothing proves it."""
 
 
@@ -103,7 +103,7 @@ Effect = (
     | Finalize
     | FetchBlock
     | CatchUp
-    | AskAround
+    | PollPeers
     | SendDecided
     | Regossip
     | Distrust

@@ -51,14 +51,14 @@ class Evidence(Record, frozen=True):
     def slot(self) -> bytes:
         """Height, view and kind: an author has one piece of evidence for each."""
         message = self.first.message
-        place = message.height.to_bytes(8, "big") + message.view.to_bytes(8, "big")
-        return place + bytes([_KINDS.index(type(message))])
+        position = message.height.to_bytes(8, "big") + message.view.to_bytes(8, "big")
+        return position + bytes([_KINDS.index(type(message))])
 
     @property
     def is_contradiction(self) -> bool:
         """Whether this is evidence at all: what others pass on may be anything."""
         one, other = self.first, self.second
-        return one.message != other.message and _place(one) == _place(other)
+        return one.message != other.message and _identity(one) == _identity(other)
 
 
 class VerifiedEvidence(NamedTuple):
@@ -113,7 +113,7 @@ class EvidenceLog:
         return first
 
 
-def _place(vote: SignedVote) -> tuple[str, type, int, int]:
+def _identity(vote: SignedVote) -> tuple[str, type, int, int]:
     return vote.sender, type(vote.message), vote.message.height, vote.message.view
 
 

@@ -98,7 +98,7 @@ def explain(
     view_at, idle_at = timers.view, timers.idle
     timer: Timer = "view" if view_at is not None else "idle" if idle_at is not None else "none"
     waiting = _waiting_for(state, phase, work_pending=work_pending)
-    had = _votes_had(state, waiting)
+    received = _votes_received(state, waiting)
     return Explanation(
         me=state.me,
         height=state.height,
@@ -106,9 +106,9 @@ def explain(
         phase=phase,
         primary=state.primary_of(state.view),
         quorum=state.quorum,
-        needed=max(0, state.quorum - len(had)) if had is not None else 0,
+        needed=max(0, state.quorum - len(received)) if received is not None else 0,
         waiting_for=waiting,
-        missing=_missing(state, waiting, had),
+        missing=_missing(state, waiting, received),
         timer=timer,
         timer_at=view_at if view_at is not None else idle_at,
         abstains_until=abstains_until,
@@ -134,11 +134,11 @@ def _waiting_for(state: HeightState, phase: Stage, *, work_pending: bool) -> Wai
 
 
 def _block_wanted(state: HeightState, named: Proposal | Certificate) -> Waiting:
-    is_here = state.candidates.block(named.block_hash) is not None
-    return "validation" if is_here else "block"
+    has_block = state.candidates.block(named.block_hash) is not None
+    return "validation" if has_block else "block"
 
 
-def _votes_had(state: HeightState, waiting: Waiting) -> set[str] | None:
+def _votes_received(state: HeightState, waiting: Waiting) -> set[str] | None:
     """Whose votes of the kind that is waited for are here; None where no votes are."""
     if waiting == "view-changes":
         return {signed.sender for signed in state.ballots.view_changes(state.view)}
@@ -149,13 +149,13 @@ def _votes_had(state: HeightState, waiting: Waiting) -> set[str] | None:
     return None
 
 
-def _missing(state: HeightState, waiting: Waiting, had: set[str] | None) -> tuple[str, ...]:
+def _missing(state: HeightState, waiting: Waiting, received: set[str] | None) -> tuple[str, ...]:
     """The validators whose message has not arrived."""
     if waiting in {"proposal", "new-view"}:
         return (state.primary_of(state.view),)
-    if had is None:
+    if received is None:
         return ()
-    return tuple(member for member in state.tip.validators.members if member not in had)
+    return tuple(member for member in state.tip.validators.members if member not in received)
 
 
 def _voter(member: str, state: HeightState, peers: Peers) -> Voter:

@@ -27,7 +27,7 @@ from consensus.messages import (
 )
 from consensus.timing import Timing
 from consensus.tip import Tip
-from consensus.view_change import highest_prepared, is_sound
+from consensus.view_change import highest_prepared, is_valid_view_change
 from consensus.votes import Accepted, VoteRecord
 
 
@@ -87,7 +87,7 @@ class HeightState:
         return self._primaries[view % len(self._primaries)]
 
     @property
-    def leads(self) -> bool:
+    def is_primary(self) -> bool:
         """True where this replica is the primary of the current view."""
         return self.primary_of(self.view) == self.me
 
@@ -121,13 +121,13 @@ class HeightState:
         return proposal is not None and proposal.message.view == self.view
 
     @property
-    def has_quorum_here(self) -> bool:
+    def has_quorum_in_view(self) -> bool:
         """True where a quorum is known to be in this view or above (PBFT §4.5.2)."""
         return self.ballots.others_at(self.view, self.me) + 1 >= self.quorum
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
         """The fresh block that a voting replica has to propose now (rules 2 and 8)."""
-        if not self.leads or self.has_proposed:
+        if not self.is_primary or self.has_proposed:
             return None
         if self.view == 0:
             has_reason = work_pending and self.accepted is None
@@ -146,7 +146,7 @@ class HeightState:
             or self.candidates.block(signed.view_change.prepared.block_hash) is not None
         )
 
-    def is_proper(self, block: Block) -> bool:
+    def is_valid_fresh_block(self, block: Block) -> bool:
         """A fresh block is its sender's own, and empty only where it begins a view."""
         is_own = block.header.proposer == self.primary_of(self.view)
         return is_own and (self.view > 0 or len(block.transactions) > 0)
@@ -176,23 +176,23 @@ class HeightState:
         if self.proposal is None:
             self.proposal = proposal
         if self.proposal.block_hash == proposal.block_hash:
-            self.shelve(proposal.block_hash, block)
+            self.store_block(proposal.block_hash, block)
 
-    def shelve(self, block_hash: bytes, block: Block | None) -> None:
+    def store_block(self, block_hash: bytes, block: Block | None) -> None:
         """Keeps the block that travelled beside a message, if it is the one named there."""
         if block is not None and block.header.hash == block_hash:
             self.candidates.add(block)
 
-    def take_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
+    def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
         """An unsound one tells where its sender is, and never takes the slot of a sound one."""
-        if not is_sound(asked, self.height, self.tip.validators):
-            self.ballots.hear(signed.sender, asked.view)
+        if not is_valid_view_change(asked, self.height, self.tip.validators):
+            self.ballots.observe_view(signed.sender, asked.view)
             return
         self.ballots.add(signed)
         if asked.prepared is not None and self.ballots.vote(ViewChange, signed.sender) == signed:
-            self.shelve(asked.prepared.block_hash, block)
+            self.store_block(asked.prepared.block_hash, block)
 
-    def demanded(self, now: float) -> PreparedCertificate | None:
+    def required_certificate(self, now: float) -> PreparedCertificate | None:
         """What this view must propose again, once a quorum of its view changes can be used; the
         blocks that some of them still lack are asked for (rule 8)."""
         for signed in self.ballots.view_changes(self.view):
@@ -221,7 +221,7 @@ class HeightState:
         if isinstance(message, Prepare | Commit | ViewChange):
             self.ballots.add(signed)
 
-    def lacking(self, status: Status) -> Packet | None:
+    def missing_proposal(self, status: Status) -> Packet | None:
         """The own proposal with its block, where `status` shows that its sender lacks it (rule 11).
         Repeated without a block, it is fetched by whoever does not say what he lacks."""
         own = self.own.get(NewView if self.view > 0 else PrePrepare)
@@ -245,7 +245,7 @@ class HeightState:
             and vote.message.view >= status.view + isinstance(vote.message, ViewChange)
         )
 
-    def seek(self) -> CatchUp:
+    def catch_up(self) -> CatchUp:
         """What the certificate of this height proves to be elsewhere: there is no doubt of it."""
         certificate = self.certificate
         assert certificate is not None, "nothing proves that this replica is behind"

@@ -12,8 +12,8 @@ from chain.validators import ValidatorSet
 from consensus.messages import Status
 from consensus.timing import Backoff, Timing
 
-ANSWERS_PER_PEER_MAX: Final = 16
-HEIGHTS_JUST_DECIDED_MAX: Final = 1_000
+RESPONSES_PER_PEER_MAX: Final = 16
+RECENT_HEIGHTS_MAX: Final = 1_000
 T = TypeVar("T")
 
 
@@ -26,7 +26,7 @@ class Peers:
         self._lost_at: dict[str, float] = {}
         self._heard_at: dict[str, float] = {}
         self._status: dict[str, Status] = {}
-        self._answered: dict[str, dict[int, float]] = {}
+        self._responded: dict[str, dict[int, float]] = {}
         self._pushes: dict[str, Backoff] = {}
         self._decided_at: OrderedDict[int, float] = OrderedDict()
         self._asked_at: float | None = None
@@ -41,7 +41,7 @@ class Peers:
         """The link is down."""
         self._connected.discard(member)
         self._lost_at[member] = now
-        self._answered.pop(member, None)
+        self._responded.pop(member, None)
 
     def is_connected(self, member: str) -> bool:
         """True while the link is up."""
@@ -56,7 +56,7 @@ class Peers:
         """When the link went down; None while it is up, or before it ever was."""
         return self._lost_at.get(member)
 
-    def hear(self, member: str, now: float) -> None:
+    def mark_alive(self, member: str, now: float) -> None:
         """`member` lives: something that it has just said arrived."""
         self._heard_at[member] = now
 
@@ -64,7 +64,7 @@ class Peers:
         """When `member` last gave a sign of life."""
         return self._heard_at.get(member)
 
-    def take_status(self, member: str, status: Status) -> bool:
+    def update_status(self, member: str, status: Status) -> bool:
         """Keeps the newest Status; False for one that is not newer."""
         held = self._status.get(member)
         if held is not None and status.sequence <= held.sequence:
@@ -76,25 +76,27 @@ class Peers:
         """The newest Status."""
         return self._status.get(member)
 
-    def near(self, validators: ValidatorSet, height: int) -> int:
+    def count_not_ahead(self, validators: ValidatorSet, height: int) -> int:
         """How many of these are connected and, by their last Status, not above `height`."""
-        said = [self._status.get(each) for each in validators.members if each in self._connected]
-        return sum(status is not None and status.height <= height for status in said)
+        statuses = [
+            self._status.get(each) for each in validators.members if each in self._connected
+        ]
+        return sum(status is not None and status.height <= height for status in statuses)
 
-    def beyond(self, validators: ValidatorSet, height: int) -> int:
+    def count_ahead(self, validators: ValidatorSet, height: int) -> int:
         """How many of these have decided `height`, by their last Status."""
-        said = [self._status.get(each) for each in validators.members]
-        return sum(status is not None and status.height > height for status in said)
+        statuses = [self._status.get(each) for each in validators.members]
+        return sum(status is not None and status.height > height for status in statuses)
 
-    def may_ask(self, now: float) -> bool:
-        """True at most once each `answer_s`: a hint that nobody vouches for is worth no more."""
-        if self._asked_at is not None and now - self._asked_at < self._timing.answer_s:
+    def may_follow_hint(self, now: float) -> bool:
+        """True at most once each `response_s`: a hint that nobody vouches for is worth no more."""
+        if self._asked_at is not None and now - self._asked_at < self._timing.response_s:
             return False
         self._asked_at = now
         return True
 
-    def may_answer(self, member: str, height: int, now: float) -> bool:
-        """True at most once each `answer_s` for a height and a connected peer, and for few heights
+    def may_send_decided(self, member: str, height: int, now: float) -> bool:
+        """True at most once each `response_s` for a height and a connected peer, and for few heights
         at a time.
 
         The votes that a quorum did not need arrive after the decision, at every height. Their
@@ -106,11 +108,11 @@ class Peers:
             return False
         recent = {
             at_height: at
-            for at_height, at in self._answered.get(member, {}).items()
-            if now - at < self._timing.answer_s
+            for at_height, at in self._responded.get(member, {}).items()
+            if now - at < self._timing.response_s
         }
-        self._answered[member] = recent
-        if height in recent or len(recent) >= ANSWERS_PER_PEER_MAX:
+        self._responded[member] = recent
+        if height in recent or len(recent) >= RESPONSES_PER_PEER_MAX:
             return False
         recent[height] = now
         return True
@@ -130,18 +132,18 @@ class Peers:
     def decided(self, height: int, next_validators: ValidatorSet, now: float) -> None:
         """`height` is behind; who neither votes any more nor is connected is forgotten."""
         self._decided_at[height] = now
-        while len(self._decided_at) > HEIGHTS_JUST_DECIDED_MAX:
+        while len(self._decided_at) > RECENT_HEIGHTS_MAX:
             self._decided_at.popitem(last=False)
         self._keep(next_validators)
 
     def _keep(self, validators: ValidatorSet) -> None:
         known = {*validators.members, *self._connected}
-        self._lost_at = _only(known, self._lost_at)
-        self._heard_at = _only(known, self._heard_at)
-        self._status = _only(known, self._status)
-        self._answered = _only(known, self._answered)
-        self._pushes = _only(known, self._pushes)
+        self._lost_at = _filtered(known, self._lost_at)
+        self._heard_at = _filtered(known, self._heard_at)
+        self._status = _filtered(known, self._status)
+        self._responded = _filtered(known, self._responded)
+        self._pushes = _filtered(known, self._pushes)
 
 
-def _only(known: Container[str], table: dict[str, T]) -> dict[str, T]:
+def _filtered(known: Container[str], table: dict[str, T]) -> dict[str, T]:
     return {member: value for member, value in table.items() if member in known}

@@ -20,26 +20,26 @@ class RelayTable:
     def __init__(self, me: str) -> None:
         self._me = me
         self._heard: dict[str, tuple[str, ...] | None] = {}
-        self._wanting: dict[str, list[str]] = {}
+        self._unlinked: dict[str, list[str]] = {}
         """By author: the peers that do not hear him, as far as somebody has asked; in order."""
-        self._passed: FairTable[str, tuple[bytes, str], float] = FairTable(RELAYED_MESSAGES_MAX)
+        self._relayed: FairTable[str, tuple[bytes, str], float] = FairTable(RELAYED_MESSAGES_MAX)
         """By author."""
 
     def connected(self, peer: str) -> None:
         """A link is up. Until its first Status, a peer is taken to hear everyone."""
         self._heard.setdefault(peer, None)
-        self._wanting.clear()
+        self._unlinked.clear()
 
     def disconnected(self, peer: str) -> None:
         """The link is down."""
         self._heard.pop(peer, None)
-        self._wanting.clear()
+        self._unlinked.clear()
 
     def heard(self, peer: str, members: tuple[str, ...]) -> None:
         """`peer` says, directly, that it hears these members directly."""
         if peer in self._heard and self._heard[peer] != members:
             self._heard[peer] = members
-            self._wanting.clear()
+            self._unlinked.clear()
 
     def targets(self, author: str, source: str, signature: bytes, now: float) -> tuple[str, ...]:
         """The peers to which a message of `author` that came from `source` is passed on.
@@ -49,18 +49,18 @@ class RelayTable:
         """
         if author == self._me:
             return ()
-        wanting = self._wanting.get(author)
-        if wanting is None:
-            wanting = self._wanting[author] = self._who_wants(author)
+        unlinked = self._unlinked.get(author)
+        if unlinked is None:
+            unlinked = self._unlinked[author] = self._peers_without_link(author)
         chosen = []
-        for peer in wanting:
-            at = self._passed.get(author, (signature, peer))
+        for peer in unlinked:
+            at = self._relayed.get(author, (signature, peer))
             if peer != source and (at is None or now - at >= INTERVAL_S):
-                self._passed.put(author, (signature, peer), now)
+                self._relayed.put(author, (signature, peer), now)
                 chosen.append(peer)
         return tuple(chosen)
 
-    def _who_wants(self, author: str) -> list[str]:
+    def _peers_without_link(self, author: str) -> list[str]:
         return sorted(
             peer
             for peer, heard in self._heard.items()

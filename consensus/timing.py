@@ -15,7 +15,7 @@ class Timing:
 
     `base_s` doubles with every view up to `cap_s`. `idle_s` is how long a silent primary is borne
     with nothing to do. `retransmit_s` spaces own messages without progress (rule 11) and is the
-    first interval of what backs off, up to `backoff_s_max`. `answer_s` spaces answers about one
+    first interval of what backs off, up to `backoff_s_max`. `response_s` spaces answers about one
     decided height to one peer (rule 10). A primary tells that it lives every `primary_status_s`,
     the others every `status_s`, all of them `links_status_s` after a new link: until they say that
     they hear somebody, everyone relays to them.
@@ -26,7 +26,7 @@ class Timing:
     idle_s: float = 5.0
     retransmit_s: float = 1.0
     backoff_s_max: float = 8.0
-    answer_s: float = 1.0
+    response_s: float = 1.0
     primary_status_s: float = 1.0
     status_s: float = 3.0
     links_status_s: float = 0.2

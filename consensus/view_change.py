@@ -10,7 +10,7 @@ from chain.validators import ValidatorSet
 from consensus.messages import NewView, PreparedCertificate, SignedViewChange, ViewChange
 
 
-def is_sound(view_change: ViewChange, height: int, validators: ValidatorSet) -> bool:
+def is_valid_view_change(view_change: ViewChange, height: int, validators: ValidatorSet) -> bool:
     """True for an answerable ViewChange: its prepared certificate, if any, is a quorum of distinct
     validators for a view below the one asked for."""
     if view_change.height != height:
@@ -32,7 +32,7 @@ def highest_prepared(view_changes: Iterable[SignedViewChange]) -> PreparedCertif
     return max(certificates, key=lambda certificate: certificate.view, default=None)
 
 
-def new_view_holds(new_view: NewView, validators: ValidatorSet) -> bool:
+def is_valid_new_view(new_view: NewView, validators: ValidatorSet) -> bool:
     """Rule 9, the sender and the block's own checks aside: a quorum of distinct sound view changes
     for exactly this view, none unsound among them, and the block that follows from them."""
     senders = {signed.sender for signed in new_view.view_changes}
@@ -41,10 +41,10 @@ def new_view_holds(new_view: NewView, validators: ValidatorSet) -> bool:
     for signed in new_view.view_changes:
         if signed.sender not in validators or signed.view_change.view != new_view.view:
             return False
-        if not is_sound(signed.view_change, new_view.height, validators):
+        if not is_valid_view_change(signed.view_change, new_view.height, validators):
             return False
-    demanded = highest_prepared(new_view.view_changes)
-    return demanded is None or demanded.block_hash == new_view.block_hash
+    required_certificate = highest_prepared(new_view.view_changes)
+    return required_certificate is None or required_certificate.block_hash == new_view.block_hash
 
 
 def _has_quorum(prepared: PreparedCertificate, validators: ValidatorSet) -> bool:

@@ -20,7 +20,7 @@ class FairBudget:
 
     def __init__(self, total: int) -> None:
         self.total = total
-        self._held: dict[Path, int] = {}
+        self._used: dict[Path, int] = {}
         """By each beginning of a path; all of it under the empty one."""
 
     @classmethod
@@ -34,11 +34,11 @@ class FairBudget:
     @property
     def used(self) -> int:
         """What all have together."""
-        return self._held.get((), 0)
+        return self._used.get((), 0)
 
     def used_by(self, path: Path) -> int:
         """What a party has, or who of it."""
-        return self._held.get(path, 0)
+        return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:
         """How much of it is in use."""
@@ -46,20 +46,20 @@ class FairBudget:
 
     def available(self, path: Path) -> int:
         """How much more `path` can have now; may be negative."""
-        part, used = self.total, self._held.get((), 0)
-        for beginning in _beginnings(path)[1:]:
-            own = self._held.get(beginning, 0)
+        part, used = self.total, self._used.get((), 0)
+        for prefix in _prefixes(path)[1:]:
+            own = self._used.get(prefix, 0)
             part, used = (part - used + own) // 2, own
         return part - used
 
     def take(self, path: Path, amount: int) -> None:
         """`path` has so much more. The caller has asked for the `available`, or must have it anyway."""
-        for beginning in _beginnings(path):
-            used = self._held.get(beginning, 0) + amount
+        for prefix in _prefixes(path):
+            used = self._used.get(prefix, 0) + amount
             if used:
-                self._held[beginning] = used
+                self._used[prefix] = used
             else:
-                self._held.pop(beginning, None)
+                self._used.pop(prefix, None)
 
     def give_back(self, path: Path, amount: int) -> None:
         """And so much less."""
@@ -67,7 +67,7 @@ class FairBudget:
 
 
 @lru_cache(maxsize=4_096)
-def _beginnings(path: Path) -> tuple[Path, ...]:
+def _prefixes(path: Path) -> tuple[Path, ...]:
     """All of them, the empty one first; kept, for some budgets are asked thousands of times a
     second."""
     return tuple(path[:depth] for depth in range(len(path) + 1))

@@ -33,10 +33,10 @@ class FairQueue(Generic[Owner, Item]):
         self.size = 0
         """Of all that waits."""
         self._owners: dict[Owner, _Waiting[Item]] = {}
-        self._turns: list[tuple[int, int, Owner, _Waiting[Item]]] = []
-        """A heap, by what each owner has had (see `_had`), and then by who came first."""
+        self._heap: list[tuple[int, int, Owner, _Waiting[Item]]] = []
+        """A heap, by what each owner has had (see `_served`), and then by who came first."""
         self._numbers = count()
-        self._had = 0
+        self._served = 0
         """What whoever was served last had had before. Who comes has had as much as they."""
         self._count = 0
 
@@ -47,7 +47,7 @@ class FairQueue(Generic[Owner, Item]):
             return False
         if own is None:
             own = self._owners[owner] = _Waiting()
-            heappush(self._turns, (self._had, next(self._numbers), owner, own))
+            heappush(self._heap, (self._served, next(self._numbers), owner, own))
         own.items.append((item, size))
         own.size += size
         self.size += size
@@ -56,17 +56,17 @@ class FairQueue(Generic[Owner, Item]):
 
     def take(self) -> tuple[Owner, Item] | None:
         """The next item and whose it is; None where nothing waits."""
-        while self._turns:
-            had, _, owner, own = heappop(self._turns)
+        while self._heap:
+            served, _, owner, own = heappop(self._heap)
             if self._owners.get(owner) is not own:
                 continue  # it was dropped
             item, size = own.items.popleft()
-            self._had = had
+            self._served = served
             own.size -= size
             self.size -= size
             self._count -= 1
             if own.items:
-                heappush(self._turns, (had + size, next(self._numbers), owner, own))
+                heappush(self._heap, (served + size, next(self._numbers), owner, own))
             else:
                 del self._owners[owner]
             return owner, item

@@ -40,9 +40,9 @@ class FairTable(Generic[Owner, Key, Value]):
             return None
         largest = next(iter(self._by_size[self._largest]))
         # popitem is constant; deleting next(iter(...)) of a dict skips all that was deleted.
-        _, lost = self._owners[largest].popitem(last=False)
+        _, evicted = self._owners[largest].popitem(last=False)
         self._resized(largest, self._largest, self._largest - 1)
-        return lost
+        return evicted
 
     def get(self, owner: Owner, key: Key) -> Value | None:
         """The entry, or None."""
@@ -77,9 +77,9 @@ class FairTable(Generic[Owner, Key, Value]):
         """`owner` had so many entries, and has so many now."""
         self._count += now - before
         if before:
-            alike = self._by_size[before]
-            del alike[owner]
-            if not alike:
+            same_size = self._by_size[before]
+            del same_size[owner]
+            if not same_size:
                 del self._by_size[before]
         if now:
             self._by_size.setdefault(now, OrderedDict())[owner] = None

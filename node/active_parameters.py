@@ -50,7 +50,7 @@ class ActiveParameters:
         # becomes admissible again shortly before it expires.
         return 2 * self.highest.validity_ms_max
 
-    def fit(self, prepared: Prepared, wall_ms: int) -> Prepared:
+    def revalidate(self, prepared: Prepared, wall_ms: int) -> Prepared:
         """A transaction that was admitted earlier, as it is under these parameters. Raises
         `InvalidMessage` if the next block cannot carry it."""
         at_ms = next_block_ms(wall_ms, self._tip())

@@ -125,7 +125,11 @@ def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
         return (FORMER,)
     if not facts.is_admitted:
         return (NOT_ADMITTED,)
-    return (*_out_of_step(facts, behind_s), *_at_odds(facts), *_lacking(facts))
+    return (
+        *_participation_problems(facts, behind_s),
+        *_disagreements(facts),
+        *_missing_data(facts),
+    )
 
 
 def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
@@ -144,7 +148,7 @@ def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
     return 0 if middle[0] < 0 < middle[1] else min(middle, key=abs)
 
 
-def _out_of_step(facts: Facts, behind_s: float) -> Iterator[Reason]:
+def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
     """It cannot take part."""
     if facts.vote_record != "ok":
         until = "it is known how far the others are"
@@ -177,7 +181,7 @@ def _out_of_step(facts: Facts, behind_s: float) -> Iterator[Reason]:
         )
 
 
-def _at_odds(facts: Facts) -> Iterator[Reason]:
+def _disagreements(facts: Facts) -> Iterator[Reason]:
     """It takes part, and the others do not agree with it."""
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
@@ -217,7 +221,7 @@ def _at_odds(facts: Facts) -> Iterator[Reason]:
         )
 
 
-def _lacking(facts: Facts) -> Iterator[Reason]:
+def _missing_data(facts: Facts) -> Iterator[Reason]:
     """It does not hold what it should serve."""
     if missing := facts.attachments_missing:
         what = "attachment that a block names is" if missing == 1 else "attachments of blocks are"

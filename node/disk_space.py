@@ -44,14 +44,14 @@ WARN_PERCENT: Final = 15
 WARN_DAYS: Final = 30
 LOW_PERCENT: Final = 5
 FULL_PERCENT: Final = 1
-LOOK_S: Final = 2.0
+CHECK_S: Final = 2.0
 RETRY_S: Final = 60
 _HOUR_S: Final = 3_600
 _DAY_S: Final = 24 * _HOUR_S
 _WEEK_HOURS: Final = 7 * 24
 _ERASURES: Final = (ErasureRequest, ErasureApprove, ErasureAttest, HoldPlace, HoldRelease)
 _READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
-ALWAYS_TAKEN: Final = frozenset(
+ESSENTIAL_ACTIONS: Final = frozenset(
     (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
 )
 """Actions that are small, and without which nobody could decide, erase or read."""
@@ -110,7 +110,7 @@ class DiskSpace:
         missing and there is plenty of room."""
         if not self._reserve_bytes:
             return
-        total, free = disk_room(self._path, self._quota_bytes)
+        total, free = disk_capacity(self._path, self._quota_bytes)
         if not self._reserve.exists() and 100 * (free - self._reserve_bytes) > WARN_PERCENT * total:
             _allocate(self._reserve, self._reserve_bytes)
             free -= self._reserve_bytes
@@ -118,7 +118,7 @@ class DiskSpace:
         days_left = self._growth.days_for(free - LOW_PERCENT * total // 100)
         # Some network file systems report more free bytes than they have, which peers would refuse.
         percent = min(100 * free // total, 100)
-        self._became(DiskReport(self._judge(total, free, days_left), percent, days_left))
+        self._update(DiskReport(self._level_for(total, free, days_left), percent, days_left))
         if self.level == "full":
             raise OperatorError(
                 "E028",
@@ -126,13 +126,13 @@ class DiskSpace:
                 fix=f"make room on that disk; where that needs the node, rm {self._reserve} first",
             )
 
-    async def run(self, tell: Callable[[DiskReport], None]) -> None:
+    async def run(self, on_report: Callable[[DiskReport], None]) -> None:
         """Looks from time to time and tells the result, until cancelled. E028 ends the node in
         order."""
         while True:
             if self.report is not None:
-                tell(self.report)
-            await asyncio.sleep(LOOK_S)
+                on_report(self.report)
+            await asyncio.sleep(CHECK_S)
             await asyncio.to_thread(self.check)
 
     def check_writable(self) -> None:
@@ -140,7 +140,7 @@ class DiskSpace:
         if self.level in {"low", "full"}:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
 
-    def _judge(self, total: int, free: int, days_left: int | None) -> DiskLevel:
+    def _level_for(self, total: int, free: int, days_left: int | None) -> DiskLevel:
         full_bytes = FULL_PERCENT * total // 100
         if not self._reserve.exists():  # it was deleted to be used
             full_bytes = min(full_bytes, self._reserve_bytes // 4)
@@ -151,12 +151,12 @@ class DiskSpace:
         ends_soon = days_left is not None and days_left < WARN_DAYS
         return "scarce" if ends_soon or 100 * free < WARN_PERCENT * total else "enough"
 
-    def _became(self, report: DiskReport) -> None:
+    def _update(self, report: DiskReport) -> None:
         before, level = self.level, report.level
         self.report = report
         if level == before:
             return
-        sentence = {
+        message = {
             "enough": "the disk has room again",
             "scarce": "the disk fills up",
             "low": "the disk is nearly full: writes of clients are refused",
@@ -165,7 +165,7 @@ class DiskSpace:
         log_level = logging.INFO if level == "enough" else logging.WARNING
         _LOG.log(
             log_level,
-            sentence,
+            message,
             extra={"free_percent": report.free_percent, "days_left": report.days_left},
         )
 
@@ -184,23 +184,23 @@ class DiskAwareBackend(NodeBackend):
         try:
             self._space.check_writable()
         except Busy as busy:
-            taken = [each for each in submissions if is_always_taken(each[0])]
+            taken = [each for each in submissions if is_essential(each[0])]
             outcomes = iter(await super().submit_many(taken) if taken else ())
-            return [next(outcomes) if is_always_taken(raw) else busy for raw, _ in submissions]
+            return [next(outcomes) if is_essential(raw) else busy for raw, _ in submissions]
         return await super().submit_many(submissions)
 
 
-def is_always_taken(raw: bytes) -> bool:
+def is_essential(raw: bytes) -> bool:
     """Whether the signed transaction is taken on a disk that is nearly full. What is none is left
     to admission, which says what is wrong with it."""
     try:
         kinds = {kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions}
     except InvalidMessage:
         return True
-    return kinds <= ALWAYS_TAKEN
+    return kinds <= ESSENTIAL_ACTIONS
 
 
-def disk_room(path: Path, quota_bytes: int) -> tuple[int, int]:
+def disk_capacity(path: Path, quota_bytes: int) -> tuple[int, int]:
     """Bytes of the disk below `path`, and those that are free; of a quota for that directory, where
     there is one."""
     if not quota_bytes:

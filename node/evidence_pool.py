@@ -41,15 +41,15 @@ class EvidencePool:
         store: Store,
         mesh: Mesh,
         metrics: Metrics,
-        show: Callable[[str, bytes], None],
+        deliver: Callable[[str, bytes], None],
     ) -> None:
-        """`show` gives the engine a packet that a member has passed on."""
+        """`deliver` gives the engine a packet that a member has passed on."""
         self._me = me
         self._genesis = genesis
         self._store = store
         self._mesh = mesh
         self._metrics = metrics
-        self._show = show
+        self._deliver = deliver
         self._early: defaultdict[str, deque[tuple[float, Evidence]]] = defaultdict(
             lambda: deque(maxlen=EVIDENCE_ITEMS_MAX)
         )
@@ -94,23 +94,23 @@ class EvidencePool:
 
     def found(self, evidence: Evidence) -> None:
         """This node has seen both messages."""
-        self._hear_again(self._me, [evidence])
+        self._add_valid(self._me, [evidence])
 
     def on_connect(self, member: str) -> None:
         """Tells a member that has just connected what it may have missed."""
         every = [each for slots in self._known.values() for each in slots.values()]
         for start in range(0, len(every), EVIDENCE_ITEMS_MAX):
             self._mesh.send(
-                member, Channel.BULK, *_shared(every[start : start + EVIDENCE_ITEMS_MAX])
+                member, Channel.BULK, *_share_frame(every[start : start + EVIDENCE_ITEMS_MAX])
             )
 
-    def told(self, member: str, share: EvidenceShare) -> None:
+    def on_share(self, member: str, share: EvidenceShare) -> None:
         """`member` passes evidence on. `InvalidMessage` where it is none."""
         for raw in share.items:
             evidence = EVIDENCE.decode(raw)
             if not evidence.is_contradiction:
                 raise InvalidMessage("evidence.none", "items", "honest members may say both")
-            self._hear(member, evidence)
+            self._add(member, evidence)
 
     def decided(self) -> None:
         """A block is committed: the validators of one more height are known."""
@@ -118,7 +118,7 @@ class EvidencePool:
             due = [each for each in early if self._can_check(each[1])]
             for each in due:
                 early.remove(each)
-            self._hear_again(member, [evidence for _, evidence in due])
+            self._add_valid(member, [evidence for _, evidence in due])
 
     def expire(self) -> None:
         """Drops evidence for heights that have not come in time."""
@@ -132,14 +132,14 @@ class EvidencePool:
         assert tip is not None, "a running node has a genesis block"
         return evidence.height <= tip.header.height + 1
 
-    def _hear_again(self, member: str, waiting: Iterable[Evidence]) -> None:
+    def _add_valid(self, member: str, waiting: Iterable[Evidence]) -> None:
         for evidence in waiting:
             # Signed for a height that came to have other validators, or keys, it convicts nobody.
             with suppress(InvalidMessage):
-                self._hear(member, evidence)
+                self._add(member, evidence)
 
-    def _hear(self, member: str, evidence: Evidence) -> None:
-        if not self._is_news(evidence):
+    def _add(self, member: str, evidence: Evidence) -> None:
+        if not self._is_new(evidence):
             return
         if not self._can_check(evidence):
             self._early[member].append((asyncio.get_running_loop().time(), evidence))
@@ -155,9 +155,9 @@ class EvidencePool:
         if evidence.author == self._me:
             # At the present height, the own vote record may show that it was not this node.
             for signed in votes:
-                self._show(member, PACKET.encode(Packet(signed, None)))
+                self._deliver(member, PACKET.encode(Packet(signed, None)))
 
-    def _is_news(self, evidence: Evidence) -> bool:
+    def _is_new(self, evidence: Evidence) -> bool:
         known = self._known.get(evidence.author, {})
         return evidence.slot not in known and len(known) < EVIDENCE_AUTHOR_MAX
 
@@ -174,8 +174,8 @@ class EvidencePool:
             evidence.height,
             evidence.first.message.view,
         )
-        self._mesh.broadcast(Channel.BULK, *_shared([evidence]))
+        self._mesh.broadcast(Channel.BULK, *_share_frame([evidence]))
 
 
-def _shared(evidence: Sequence[Evidence]) -> tuple[int, bytes]:
+def _share_frame(evidence: Sequence[Evidence]) -> tuple[int, bytes]:
     return encode(EvidenceShare(tuple([EVIDENCE.encode(each) for each in evidence])))

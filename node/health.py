@@ -27,7 +27,7 @@ from storage.votes import Condition
 _LOG: Final = logging.getLogger("medlock.node")
 MOVING_S: Final = 1.0
 """While blocks come, nobody needs to look at what waits."""
-LOOKED_AT_MAX: Final = 100
+SAMPLED_MAX: Final = 100
 """Waiting transactions that are looked at: one that could be proposed is enough."""
 
 
@@ -74,7 +74,7 @@ class Health:
             if reason.code in SILENT:
                 raise NotReady(reason.cause)
 
-    def is_level(self) -> bool:
+    def is_caught_up(self) -> bool:
         """True if a quorum is connected, and not ahead of this node."""
         return not is_any(reasons(self._facts(), behind_s=0.0), CUT_OFF)
 
@@ -99,7 +99,7 @@ class Health:
     # What the node notices.
 
     @contextmanager
-    def judging(self, header: Header) -> Iterator[None]:
+    def recording_verdict(self, header: Header) -> Iterator[None]:
         """Around the validation of a proposal: notes the verdict. It may be the proposal that is
         wrong, or this node."""
         try:
@@ -111,10 +111,10 @@ class Health:
             if tip.header.height < header.height:
                 self._refused(header, error)
             raise
-        self._observed.judged(header.hash, None)
+        self._observed.record_verdict(header.hash, None)
 
     def _refused(self, header: Header, error: InvalidBlock) -> None:
-        self._observed.judged(header.hash, error.code)
+        self._observed.record_verdict(header.hash, error.code)
         self._metrics.refused_proposals.labels(error.code).inc()
         # As text: the log omits messages of exceptions, unless it knows them as harmless.
         _LOG.warning("proposal for height %d refused: %s", header.height, str(error))
@@ -139,10 +139,12 @@ class Health:
             if Channel.CONSENSUS in peer.channels and peer.member in validators
         ]
         is_behind = (
-            self._syncing() or replica.phase == "syncing" or replica.in_step < validators.quorum
+            self._syncing()
+            or replica.phase == "syncing"
+            or replica.validators_in_sync < validators.quorum
         )
         offsets_ms = self._mesh.clock_offsets_ms()
-        told_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
+        reported_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
         attachments = self._attachments
         return Facts(
             quorum=validators.quorum,
@@ -156,7 +158,7 @@ class Health:
             abstains_until=replica.abstains_until,
             timeout_s=parameters.timeout_base_ms / 1_000,
             stalled_s=self._stalled_s(now_s),
-            clock_ms=common_offset(told_ms, validators.f),
+            clock_ms=common_offset(reported_ms, validators.f),
             clock_ms_max=parameters.timestamp_drift_ms_max,
             refused=observed.refused(now_s),
             unaccepted=observed.unaccepted(now_s),
@@ -166,11 +168,11 @@ class Health:
     def _stalled_s(self, now_s: float) -> float | None:
         """How long neither the chain nor the oldest transaction has moved that this node answers
         for: one that it could propose, or that was submitted to it."""
-        still_s = self._observed.still_s(now_s)
-        if still_s < MOVING_S:
+        idle_s = self._observed.idle_s(now_s)
+        if idle_s < MOVING_S:
             return None
-        waiting = [*self._mempool.longest_held(now_s, LOOKED_AT_MAX)]
+        waiting = [*self._mempool.oldest_per_sender(now_s, SAMPLED_MAX)]
         if (own := self._mempool.oldest_own) is not None:
             waiting.append(own)
         waiting_s = max((now_s - entry.received_s for entry in waiting), default=None)
-        return None if waiting_s is None else min(still_s, waiting_s)
+        return None if waiting_s is None else min(idle_s, waiting_s)

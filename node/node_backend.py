@@ -82,7 +82,7 @@ class NodeBackend:
             if entry is not None:
                 outcomes.append(entry.id)
                 continue
-            outcomes.append(self._take(next(admitted), attachments, fresh))
+            outcomes.append(self._add_to_mempool(next(admitted), attachments, fresh))
         if fresh:
             node.gossip.spread(fresh)
             node.work_arrived()
@@ -96,7 +96,7 @@ class NodeBackend:
         if self._node.parts.mempool.backlog(self.me) >= backlog:
             await self._node.waiting.next_height(BACKLOG_S)
 
-    def _take(
+    def _add_to_mempool(
         self,
         outcome: Outcome,
         attachments: Sequence[bytes],
@@ -136,12 +136,12 @@ class NodeBackend:
 
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
         """See `Backend.committed`."""
-        place = self._place(transaction_id)
-        if place is not None:
-            return place
+        commit = self._find_commit(transaction_id)
+        if commit is not None:
+            return commit
         return await self._node.waiting.transaction(transaction_id, timeout_s)
 
-    def _place(self, transaction_id: bytes) -> Committed | None:
+    def _find_commit(self, transaction_id: bytes) -> Committed | None:
         found = self.store.find_transaction(transaction_id)
         if found is None:
             return None

@@ -12,7 +12,7 @@ from node.condition import Refused, Unaccepted
 
 ATTACHMENT_GRACE_S: Final = 10.0
 """A block may be decided without this node's vote, while its attachments are on their way."""
-YOUNG_ATTACHMENTS_MAX: Final = 256
+RECENT_ATTACHMENTS_MAX: Final = 256
 """Above that, those of the latest blocks count as late at once."""
 
 
@@ -21,7 +21,7 @@ class Observations:
 
     def __init__(self, now_s: float) -> None:
         self._behind_since: float | None = float("-inf")
-        self._moved_s = now_s
+        self._last_block_s = now_s
         self._verdicts: dict[bytes, str | None] = {}
         """Of the height being decided: why this node refused a block, or None where it did not."""
         self._refused: tuple[int, str, float] | None = None
@@ -29,9 +29,9 @@ class Observations:
         """The own block for the height being decided."""
         self._unaccepted_count = 0
         self._unaccepted_s = now_s
-        self._young: deque[tuple[float, bytes]] = deque(maxlen=YOUNG_ATTACHMENTS_MAX)
+        self._recent: deque[tuple[float, bytes]] = deque(maxlen=RECENT_ATTACHMENTS_MAX)
 
-    def judged(self, block_hash: bytes, code: str | None) -> None:
+    def record_verdict(self, block_hash: bytes, code: str | None) -> None:
         """This node would vote for the block, or refuses it as `code` says. The last word counts:
         a block that is proposed again may be judged anew."""
         self._verdicts[block_hash] = code
@@ -44,7 +44,7 @@ class Observations:
         self, height: int, block_hash: bytes, missing: Sequence[bytes], now_s: float
     ) -> None:
         """A block is committed, and `missing` are those of its attachments that are not here."""
-        self._moved_s = now_s
+        self._last_block_s = now_s
         if block_hash in self._verdicts:
             code = self._verdicts[block_hash]
             self._refused = None if code is None else (height, code, now_s)
@@ -53,7 +53,7 @@ class Observations:
             is_accepted = self._proposed == block_hash
             self._unaccepted_count = 0 if is_accepted else self._unaccepted_count + 1
             self._unaccepted_s, self._proposed = now_s, None
-        self._young.extend((now_s, each) for each in missing)
+        self._recent.extend((now_s, each) for each in missing)
 
     def behind_s(self, now_s: float, *, is_behind: bool) -> float | None:
         """How long the node has been behind, as far as it was asked; None where it is not."""
@@ -64,9 +64,9 @@ class Observations:
             self._behind_since = now_s
         return now_s - self._behind_since
 
-    def still_s(self, now_s: float) -> float:
+    def idle_s(self, now_s: float) -> float:
         """How long no block has come."""
-        return now_s - self._moved_s
+        return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
         """The latest decided block, if this node had refused it; of those that it judged."""
@@ -83,6 +83,6 @@ class Observations:
 
     def late(self, missing: int, is_awaited: Callable[[bytes], bool], now_s: float) -> int:
         """How many of the `missing` attachments have been so for longer than a moment."""
-        while self._young and self._young[0][0] < now_s - ATTACHMENT_GRACE_S:
-            self._young.popleft()
-        return missing - sum(is_awaited(each) for _, each in self._young) if missing else 0
+        while self._recent and self._recent[0][0] < now_s - ATTACHMENT_GRACE_S:
+            self._recent.popleft()
+        return missing - sum(is_awaited(each) for _, each in self._recent) if missing else 0

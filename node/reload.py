@@ -96,7 +96,7 @@ class Reloader:
             prepared = await asyncio.to_thread(self._prepare)
             changed, restart = self._apply(prepared)
         except Exception as error:  # noqa: BLE001 - a node goes on whatever is wrong with its files
-            explained = _explained(error)
+            explained = _as_operator_error(error)
             _LOG.error(
                 "the configuration was not reloaded, and nothing has changed: %s",
                 explained.cause,
@@ -133,10 +133,10 @@ class Reloader:
         self._readdress(new.peers)
         logs.use(prepared.sink, new.log_level)
         self._config = replace(old, **{name: getattr(new, name) for name in changed})
-        return _spelled(changed), _spelled(differing - changed)
+        return _toml_names(changed), _toml_names(differing - changed)
 
 
-def _spelled(names: Set[str]) -> tuple[str, ...]:
+def _toml_names(names: Set[str]) -> tuple[str, ...]:
     return tuple(setting.toml for name, setting in SETTINGS.items() if name in names)
 
 
@@ -147,7 +147,7 @@ def tls_files(config: NodeConfig) -> TlsFiles | None:
     return TlsFiles(config.api_tls_certificate, config.api_tls_key)
 
 
-def _explained(error: Exception) -> OperatorError:
+def _as_operator_error(error: Exception) -> OperatorError:
     if isinstance(error, OperatorError):
         return error
     return OperatorError("E099", f"unexpected {type(error).__name__}")

@@ -38,7 +38,7 @@ class RemovalStatus:
         height = self._seen[1]
         if height is None:
             return None
-        return {"height": height, "safe_to_stop": replica.is_past(height)}
+        return {"height": height, "safe_to_stop": replica.quorum_has_decided(height)}
 
     def _lost_at(self, validators: ValidatorSet, tip_height: int) -> int | None:
         if self._me in validators:

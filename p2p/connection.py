@@ -130,8 +130,8 @@ class Connection:
         try:
             async with asyncio.TaskGroup() as tasks:
                 parts = [
-                    tasks.create_task(self._ending(self._read())),
-                    tasks.create_task(self._ending(self._write())),
+                    tasks.create_task(self._close_on_error(self._read())),
+                    tasks.create_task(self._close_on_error(self._write())),
                 ]
                 # No exception ends this group: in Python 3.11 one that meets a cancellation from
                 # outside would swallow it, and the node could not be stopped.
@@ -140,9 +140,9 @@ class Connection:
                     part.cancel()
         finally:
             self.close("cancelled")
-            await self._say_goodbye()
+            await self._close_socket()
 
-    async def _ending(self, part: Coroutine[Any, Any, None]) -> None:
+    async def _close_on_error(self, part: Coroutine[Any, Any, None]) -> None:
         try:
             await part
         except InvalidMessage as fault:
@@ -150,7 +150,7 @@ class Connection:
         except (ClientError, OSError) as error:
             self.close(f"lost: {type(error).__name__}")
 
-    async def _say_goodbye(self) -> None:
+    async def _close_socket(self) -> None:
         reason = (self.ended or "").encode()[:100]
         with suppress(ClientError, OSError):  # a time-out is an OSError too
             async with asyncio.timeout(self._limits.close_s):
@@ -184,10 +184,10 @@ class Connection:
             self._pong(payload)
         elif self.ended is None:
             began_s = self._clock()
-            held = self._frame(self, kind, versions.incoming(self.version, kind, payload))
+            pending = self._frame(self, kind, versions.incoming(self.version, kind, payload))
             took_s = self._clock() - began_s
-            if held is not None:
-                await held
+            if pending is not None:
+                await pending
             wait_s = self._work.take(took_s, began_s)
             if wait_s or took_s > LONG_S:
                 await asyncio.sleep(wait_s)
@@ -232,14 +232,14 @@ class Connection:
             self._wake.set()
 
     def _pong(self, payload: bytes) -> None:
-        token, told = payload[:PING_TOKEN_BYTES], payload[PING_TOKEN_BYTES:]
+        token, remote = payload[:PING_TOKEN_BYTES], payload[PING_TOKEN_BYTES:]
         latest = self._ping_count.to_bytes(PING_TOKEN_BYTES, "big")
         if not self._ping_open or token > latest:
             raise InvalidMessage("frame.unasked_pong", "frame", "answers no ping")
         if token == latest:
             self.rtt_s = self._clock() - self._ping_sent
-            told_ms = int.from_bytes(told, "big") + round(500 * self.rtt_s)
-            self.clock_offset_ms = told_ms - self._wall_ms()
+            remote_ms = int.from_bytes(remote, "big") + round(500 * self.rtt_s)
+            self.clock_offset_ms = remote_ms - self._wall_ms()
             self._ping_open = False
 
     def _due_s(self) -> float:

@@ -37,7 +37,7 @@ class GossipLimits:
     bytes_per_s: int = 64 << 20
     """Of transactions for one peer, after one second's worth at once: it may ask again and again
     for what it has."""
-    answer_s: float = 2.0
+    response_s: float = 2.0
     """How long an announcer may take before the next one is asked."""
 
 
@@ -49,7 +49,7 @@ class _Peer:
     announced: OrderedDict[bytes, None] = field(default_factory=OrderedDict)
     requested: OrderedDict[bytes, None] = field(default_factory=OrderedDict)
     asked_count: int = 0
-    paid_until_s: float = -math.inf
+    throttled_until_s: float = -math.inf
     """What it has got is within its `bytes_per_s` from then on."""
 
 
@@ -92,7 +92,7 @@ class Gossip:
         self.disconnected(member)
         self._peers[member] = _Peer()
         for identifier in held_ids:
-            self._wait(self._peers[member].announced, identifier)
+            self._enqueue(self._peers[member].announced, identifier)
 
     def disconnected(self, member: str) -> None:
         """A peer has disconnected; what was requested from it is requested from others."""
@@ -111,13 +111,13 @@ class Gossip:
             self._settle(identifier)
         for member in self._peers:
             if member != source and (source is None or member not in direct):
-                self._tell(member, identifier)
+                self._queue_for(member, identifier)
 
     def offer(self, ids: Collection[bytes]) -> None:
         """Announces `ids` to all peers, whatever the size of the mesh: most of them have these."""
         for peer in self._peers.values():
             for identifier in ids:
-                self._wait(peer.announced, identifier)
+                self._enqueue(peer.announced, identifier)
 
     def announced(self, member: str, ids: Iterable[bytes], now_s: float) -> None:
         """A peer announces `ids`, none of which this node has seen."""
@@ -126,7 +126,7 @@ class Gossip:
         for identifier in ids:
             wanted = self._wanted.get(identifier)
             if wanted is None:
-                self._ask(member, identifier, [], now_s + self._limits.answer_s)
+                self._ask(member, identifier, [], now_s + self._limits.response_s)
             elif member != wanted.asked and member not in wanted.others:
                 wanted.others.append(member)
 
@@ -135,7 +135,7 @@ class Gossip:
         peer = self._peers.get(member)
         if peer is not None:
             for identifier in ids:
-                self._wait(peer.full, identifier)
+                self._enqueue(peer.full, identifier)
 
     def forget(self, identifier: bytes) -> None:
         """The transaction is committed, refused or expired: it is not requested any more."""
@@ -163,12 +163,12 @@ class Gossip:
         """The number of requested ids."""
         return len(self._wanted)
 
-    def _tell(self, member: str, identifier: bytes) -> None:
+    def _queue_for(self, member: str, identifier: bytes) -> None:
         peer = self._peers[member]
         whole = self._members_count <= self._limits.full_push_members_max
-        self._wait(peer.full if whole else peer.announced, identifier)
+        self._enqueue(peer.full if whole else peer.announced, identifier)
 
-    def _wait(self, row: OrderedDict[bytes, None], identifier: bytes) -> None:
+    def _enqueue(self, row: OrderedDict[bytes, None], identifier: bytes) -> None:
         if identifier not in row and len(row) == self._limits.waiting_ids_max:
             row.popitem(last=False)
         row[identifier] = None
@@ -205,7 +205,7 @@ class Gossip:
             identifier, wanted = next(iter(self._wanted.items()))
             if wanted.due_s > now_s:
                 return
-            due_s = now_s + self._limits.answer_s
+            due_s = now_s + self._limits.response_s
             if identifier in self._arriving:
                 # The peer is not slow, this node is: another copy would make it slower.
                 wanted.due_s = due_s
@@ -239,17 +239,17 @@ class Gossip:
     ) -> None:
         """Peers that get the same batch get the same bytes, encoded once (`encoded`)."""
         for ids, items in self._batches(tuple(peer.full)):
-            if peer.paid_until_s > now_s:
+            if peer.throttled_until_s > now_s:
                 return
-            told = tuple(i for i, item in zip(ids, items, strict=True) if item is not None)
-            if told:
-                if told not in encoded:
+            present_ids = tuple(i for i, item in zip(ids, items, strict=True) if item is not None)
+            if present_ids:
+                if present_ids not in encoded:
                     present = tuple(item for item in items if item is not None)
-                    encoded[told] = wire.encode(TransactionBatch(present))
-                if not send(member, *encoded[told]):
+                    encoded[present_ids] = wire.encode(TransactionBatch(present))
+                if not send(member, *encoded[present_ids]):
                     return
-                took_s = len(encoded[told][1]) / self._limits.bytes_per_s
-                peer.paid_until_s = max(peer.paid_until_s, now_s - 1) + took_s
+                took_s = len(encoded[present_ids][1]) / self._limits.bytes_per_s
+                peer.throttled_until_s = max(peer.throttled_until_s, now_s - 1) + took_s
             for identifier in ids:
                 del peer.full[identifier]
 
@@ -294,10 +294,10 @@ class Reminders:
         while self._rows and self._rows[0][0] <= now_s and len(due) < count_max:
             due_s, ids = self._rows.popleft()
             waiting = [each for each in ids if each in held]
-            room = count_max - len(due)
-            due += waiting[:room]
-            if waiting[room:]:
-                self._rows.appendleft((due_s, waiting[room:]))
+            remaining = count_max - len(due)
+            due += waiting[:remaining]
+            if waiting[remaining:]:
+                self._rows.appendleft((due_s, waiting[remaining:]))
         self.add(due, now_s)
         return due
 

@@ -42,7 +42,7 @@ class _Link:
     backoff: Backoff
     connection: Connection | None = None
     wanted: asyncio.Event = field(default_factory=asyncio.Event)
-    hurry: asyncio.Event = field(default_factory=asyncio.Event)
+    dial_now: asyncio.Event = field(default_factory=asyncio.Event)
     dialing: asyncio.Task[None] | None = None
 
 
@@ -237,7 +237,7 @@ class Network:
         for peer in self._peers.values():
             for link in peer.links.values():
                 link.backoff.reset()
-                link.hurry.set()
+                link.dial_now.set()
         self._refresh_all()
 
     # -- members -------------------------------------------------------------------------------
@@ -472,7 +472,7 @@ class Network:
             await asyncio.sleep(2 * self._limits.dial_base_s)  # the dial that would win goes first
         while True:
             await link.wanted.wait()
-            link.hurry.clear()
+            link.dial_now.clear()
             connection = await self._dial(peer, link)
             if connection is not None:
                 await self._serve(connection)
@@ -480,7 +480,7 @@ class Network:
                     link.backoff.reset()
             try:
                 async with asyncio.timeout(link.backoff.next_s()):
-                    await link.hurry.wait()
+                    await link.dial_now.wait()
             except TimeoutError:
                 pass
 
@@ -497,19 +497,19 @@ class Network:
                 socket, certificate = await dial(
                     self._session, address, link.channel, context, self._limits
                 )
-                connection = await self._introduce(peer, link, socket, certificate, address)
+                connection = await self._send_hello(peer, link, socket, certificate, address)
         except InvalidMessage as fault:
             self._report_bad_hello(peer.address.member, fault)
         except Refused as rejection:
             peer.last_error = str(rejection)
         except (ClientError, OSError) as error:
-            peer.last_error = f"cannot reach {address}: {_sentence(error)}"
+            peer.last_error = f"cannot reach {address}: {_describe(error)}"
         finally:
             if connection is None and socket is not None:
                 await socket.close()
         return connection
 
-    async def _introduce(
+    async def _send_hello(
         self,
         peer: _Peer,
         link: _Link,
@@ -538,7 +538,7 @@ class Network:
                     connection.tick()
 
 
-def _sentence(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return "no answer in time"
     if isinstance(error, OSError) and error.strerror:

@@ -65,8 +65,8 @@ class Outbox:
 
     def next_due_s(self) -> float | None:
         """When the next frame may leave; None where nothing waits."""
-        row = self._next_row()
-        return row[0].due_s if row else None
+        queue = self._next_queue()
+        return queue[0].due_s if queue else None
 
     def take(self, now_s: float, bytes_max: int, frames_max: int) -> list[Frame]:
         """The frames of the next message, due by now: one of any size, or several that fit
@@ -74,15 +74,15 @@ class Outbox:
         taken: list[Frame] = []
         size = 0
         while len(taken) < frames_max:
-            row = self._next_row()
-            if not row or row[0].due_s > now_s:
+            queue = self._next_queue()
+            if not queue or queue[0].due_s > now_s:
                 break
-            if taken and (row is self._control or size + row[0].size > bytes_max):
+            if taken and (queue is self._control or size + queue[0].size > bytes_max):
                 break
-            entry = self._pop(row)
+            entry = self._pop(queue)
             size += entry.size
             taken.append(entry.frame)
-            if row is self._control:
+            if queue is self._control:
                 break
         return taken
 
@@ -93,20 +93,20 @@ class Outbox:
     def _full(self, entry: _Entry) -> bool:
         return self.bytes + entry.size > self._bytes_max
 
-    def _append(self, row: deque[_Entry], entry: _Entry) -> None:
-        row.append(entry)
+    def _append(self, queue: deque[_Entry], entry: _Entry) -> None:
+        queue.append(entry)
         self.bytes += entry.size
-        if row is self._droppable:
+        if queue is self._droppable:
             self._droppable_bytes += entry.size
 
-    def _pop(self, row: deque[_Entry]) -> _Entry:
-        entry = row.popleft()
+    def _pop(self, queue: deque[_Entry]) -> _Entry:
+        entry = queue.popleft()
         self.bytes -= entry.size
-        if row is self._droppable:
+        if queue is self._droppable:
             self._droppable_bytes -= entry.size
         return entry
 
-    def _next_row(self) -> deque[_Entry]:
+    def _next_queue(self) -> deque[_Entry]:
         if self._control:
             return self._control
         if not self._droppable:

@@ -51,11 +51,11 @@ class TrustedPeers:
         self.unusable: dict[str, str] = {}
         """Why a member's certificate cannot be trusted. Such a member cannot connect; the others
         can."""
-        self._prints: list[tuple[bytes, str]] = []
+        self._fingerprints: list[tuple[bytes, str]] = []
         for member, der in certificates.items():
             error = self._trust(der) if der != identity.certificate_der else "is our own"
             if error is None:
-                self._prints.append((sha256(der).digest(), member))
+                self._fingerprints.append((sha256(der).digest(), member))
             else:
                 self.unusable[member] = f"the certificate {error}"
 
@@ -75,7 +75,7 @@ class TrustedPeers:
         """Whose certificate it is; None for nobody's. Takes as long for every answer."""
         presented = sha256(certificate_der or b"").digest()
         found = None
-        for fingerprint, member in self._prints:
+        for fingerprint, member in self._fingerprints:
             if compare_digest(fingerprint, presented):
                 found = member
         return found

@@ -29,8 +29,8 @@ from storage.packs import (
     LARGE_BYTES_MIN,
     OWN_FILE,
     PACK_BYTES_MAX,
+    Location,
     PackFiles,
-    Place,
 )
 from storage.pending import NOBODY, PendingAttachment, PendingAttachments
 from storage.protocols import Disk, DiskFile, KeyValues
@@ -83,7 +83,7 @@ class AttachmentStore:
         self._claimed: set[bytes] = set()
         """Named by blocks that may still be decided."""
         self._missing = 0
-        self._came: set[bytes] = set()
+        self._arrived: set[bytes] = set()
         """Were awaited until they came, and the index does not know it yet."""
         self._incoming = 0
         self._packs: dict[int, _Pack] = {}
@@ -157,7 +157,7 @@ class AttachmentStore:
         # The list may be longer than memory allows, and is empty nearly always.
         return (
             self._missing > 0
-            and digest not in self._came
+            and digest not in self._arrived
             and self._index.get(keyspace.AWAITED + digest) is not None
         )
 
@@ -172,33 +172,33 @@ class AttachmentStore:
 
     def size(self, digest: bytes) -> int:
         """Bytes. Raises `AttachmentMissing` or `AttachmentErased`."""
-        return self._place(digest).size
+        return self._location(digest).size
 
     def read(self, digest: bytes) -> bytes:
         """The whole of it, checked. Raises `AttachmentMissing`, `…Erased` or `…Damaged`."""
-        place = self._place(digest)
-        raw = self._files.read(place, 0, place.size)
+        location = self._location(digest)
+        raw = self._files.read(location, 0, location.size)
         if sha256(raw).digest() != digest:
-            raise self._unreadable(digest, place)
+            raise self._unreadable(digest, location)
         return raw
 
     def read_range(self, digest: bytes, start: int, size: int) -> bytes:
         """A part for a peer, who checks the whole; its bytes are not checked here."""
-        return self._files.read(self._place(digest), start, size)
+        return self._files.read(self._location(digest), start, size)
 
     def stream(self, digest: bytes, chunk_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
         """The whole of it in chunks. The last one comes only where all of them have the hash, so
         damage ends in `AttachmentDamaged` and a stream that is visibly short."""
-        place = self._place(digest)
+        location = self._location(digest)
         running = sha256()
         held: bytes | None = None
-        for chunk in self._files.chunks(place, chunk_bytes):
+        for chunk in self._files.chunks(location, chunk_bytes):
             if held is not None:
                 yield held
             running.update(chunk)
             held = chunk
         if running.digest() != digest:
-            raise self._unreadable(digest, place)
+            raise self._unreadable(digest, location)
         if held is not None:
             yield held
 
@@ -221,7 +221,7 @@ class AttachmentStore:
             offered = dict(items)
             fresh = {digest: offered[digest] for digest in self._wanted(offered)}
             more: dict[bytes, int] = {}
-            for digest in self._needing_room(fresh):
+            for digest in self._subject_to_quota(fresh):
                 owner = owners.get(digest, NOBODY)
                 more[owner] = more.get(owner, 0) + len(fresh[digest])
             self._pending.check(more)
@@ -239,7 +239,7 @@ class AttachmentStore:
         known at the end only. Raises `AttachmentErased` or `QuotaExceeded` at once."""
         with self._lock:
             reserved = size
-            if digest is not None and not self._needing_room(self._wanted([digest])):
+            if digest is not None and not self._subject_to_quota(self._wanted([digest])):
                 reserved = 0
             self._pending.check({owner: reserved})
             self._pending.reserve(owner, reserved)
@@ -266,15 +266,15 @@ class AttachmentStore:
                 self._files.sync()
                 changes.append(self._grown_pack())
             prefix = keyspace.ATTACHMENT
-            changes += [(prefix + digest, place) for digest, place in self._unsynced.items()]
-            changes += [(keyspace.AWAITED + digest, None) for digest in self._came]
+            changes += [(prefix + digest, location) for digest, location in self._unsynced.items()]
+            changes += [(keyspace.AWAITED + digest, None) for digest in self._arrived]
             changes += self._pending.arrivals(self._unsynced)
             # The tail of a pack says itself what is in it, so a crash may take its index.
             self._index.write_batch(changes, sync=large)
             self._failed = False
             self._unsynced = {}
             self._unsynced_files = set()
-            self._came = set()
+            self._arrived = set()
             self._unsynced_bytes = 0
 
     def mark_committed(self, hashes: Iterable[bytes]) -> list[bytes]:
@@ -324,7 +324,7 @@ class AttachmentStore:
         with self._lock:
             pairs = self._index.scan(start, keyspace.after_prefix(keyspace.AWAITED))
             hashes = (key[len(keyspace.AWAITED) :] for key, _ in pairs)
-            return list(islice((each for each in hashes if each not in self._came), count_max))
+            return list(islice((each for each in hashes if each not in self._arrived), count_max))
 
     def pending(self) -> list[PendingAttachment]:
         """Those that no block names yet, the oldest first."""
@@ -345,14 +345,14 @@ class AttachmentStore:
         They may come again."""
         with self._lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
-            self._destroy(pending, leave=None)
+            self._destroy(pending, marker=None)
 
     def erase(self, hashes: Iterable[bytes]) -> None:
         """Overwrites attachments, committed or not, and refuses them ever after, also those that
         were never here. Done, on disk, at return; a crash in between is made good by `open`."""
         with self._lock:
             self._destroy(
-                [each for each in dict.fromkeys(hashes) if not self.erased(each)], leave=_ERASED
+                [each for each in dict.fromkeys(hashes) if not self.erased(each)], marker=_ERASED
             )
 
     def close(self) -> None:
@@ -374,13 +374,13 @@ class AttachmentStore:
             return True
         return self.is_awaited(digest)
 
-    def _place(self, digest: bytes) -> Place:
+    def _location(self, digest: bytes) -> Location:
         raw = self._unsynced.get(digest) or self._index.get(keyspace.ATTACHMENT + digest)
         if raw is None:
             raise AttachmentMissing(digest.hex())
         if raw == _ERASED:
             raise AttachmentErased(digest.hex())
-        return Place.decode(raw)
+        return Location.decode(raw)
 
     def _await_missing(self, named: Iterable[bytes]) -> Changes:
         changes: Changes = []
@@ -391,7 +391,7 @@ class AttachmentStore:
         self._missing += len(changes)
         return changes
 
-    def _needing_room(self, hashes: Collection[bytes]) -> list[bytes]:
+    def _subject_to_quota(self, hashes: Collection[bytes]) -> list[bytes]:
         """All but what a block names, decided or not: no quota may keep that out."""
         claimed, awaited = self._claimed, set(self.awaited_among(hashes))
         return [each for each in hashes if each not in claimed and each not in awaited]
@@ -425,31 +425,33 @@ class AttachmentStore:
         finally:
             writer.close()
 
-    def _add_one(self, place: Place, owner: bytes) -> None:
-        digest = place.hash
-        self._add(place.pack, {digest: place.encode()}, {digest: place.size}, {digest: owner})
+    def _add_one(self, location: Location, owner: bytes) -> None:
+        digest = location.hash
+        self._add(
+            location.pack, {digest: location.encode()}, {digest: location.size}, {digest: owner}
+        )
 
     def _add(
         self,
         pack: int,
-        places: Mapping[bytes, bytes],
+        locations: Mapping[bytes, bytes],
         sizes: Mapping[bytes, int],
         owners: Mapping[bytes, bytes],
     ) -> None:
-        """Enters new bytes in `pack`, unsynced; `places` are encoded."""
+        """Enters new bytes in `pack`, unsynced; `locations` are encoded."""
         now_ms = self._clock_ms()
-        self._unsynced.update(places)
+        self._unsynced.update(locations)
         self._unsynced_files.add(pack)
         self._unsynced_bytes += sum(sizes.values())
         if pack != OWN_FILE:
-            self._packs[pack].live += len(places)
-        came = set(self.awaited_among(places))
-        self._came |= came
-        self._missing -= len(came)
+            self._packs[pack].live += len(locations)
+        arrived = set(self.awaited_among(locations))
+        self._arrived |= arrived
+        self._missing -= len(arrived)
         self._pending.add(
             (digest, size, now_ms, owners.get(digest, NOBODY))
             for digest, size in sizes.items()
-            if digest not in came
+            if digest not in arrived
         )
 
     def _limit_unsynced(self) -> None:
@@ -459,42 +461,42 @@ class AttachmentStore:
     def _adopt(self, digest: bytes, size: int, path: Path, owner: bytes) -> None:
         """Enters a finished, synced file. Called by a writer."""
         with self._lock:
-            place = Place(OWN_FILE, 0, size, digest)
+            location = Location(OWN_FILE, 0, size, digest)
             if self._wanted([digest]):
-                self._disk.replace(path, self._files.path(place))
-                self._add_one(place, owner)
+                self._disk.replace(path, self._files.path(location))
+                self._add_one(location, owner)
                 self._limit_unsynced()
 
     def _release(self, owner: bytes, reserved: int) -> None:
         with self._lock:
             self._pending.release(owner, reserved)
 
-    def _destroy(self, hashes: Sequence[bytes], leave: bytes | None) -> None:
+    def _destroy(self, hashes: Sequence[bytes], marker: bytes | None) -> None:
         """First the index says so, then the bytes go, then the index forgets the places."""
         if not hashes:
             return
         self.sync()
         changes: Changes = []
-        places: list[Place] = []
+        locations: list[Location] = []
         for digest in hashes:
             raw = self._index.get(keyspace.ATTACHMENT + digest)
             if raw:
-                places.append(Place.decode(raw))
+                locations.append(Location.decode(raw))
                 changes.append((keyspace.DOOMED + raw, b""))
             self._missing -= self.is_awaited(digest)
-            changes.append((keyspace.ATTACHMENT + digest, leave))
+            changes.append((keyspace.ATTACHMENT + digest, marker))
             changes.append((keyspace.AWAITED + digest, None))
         changes += self._pending.departures(self._pending.remove(hashes))
         self._index.write_batch(changes)
-        self._overwrite(places)
+        self._overwrite(locations)
 
-    def _overwrite(self, places: list[Place]) -> None:
+    def _overwrite(self, locations: list[Location]) -> None:
         self._failed = True
-        self._files.overwrite(places)
-        changes: Changes = [(keyspace.DOOMED + place.encode(), None) for place in places]
-        for number in sorted({place.pack for place in places} - {OWN_FILE}):
+        self._files.overwrite(locations)
+        changes: Changes = [(keyspace.DOOMED + location.encode(), None) for location in locations]
+        for number in sorted({location.pack for location in locations} - {OWN_FILE}):
             pack = self._packs[number]
-            pack.live -= sum(place.pack == number for place in places)
+            pack.live -= sum(location.pack == number for location in locations)
             changes.append((keyspace.pack(number), pack.encode()))
         self._index.write_batch(changes)
         self._failed = False
@@ -507,16 +509,16 @@ class AttachmentStore:
                 self._files.remove_pack(number)
                 del self._packs[number]
 
-    def _unreadable(self, digest: bytes, place: Place) -> Exception:
+    def _unreadable(self, digest: bytes, location: Location) -> Exception:
         """Why bytes did not have their hash; where they are damaged, they are awaited again."""
         with self._lock:
             try:
-                if self._place(digest) != place:
+                if self._location(digest) != location:
                     return AttachmentMissing(digest.hex())
             except (AttachmentMissing, AttachmentErased) as gone:
                 return gone
             committed = digest not in self._pending
-            self._destroy([digest], leave=None)
+            self._destroy([digest], marker=None)
             if committed:
                 self.mark_committed([digest])
             return AttachmentDamaged(digest.hex())
@@ -544,7 +546,7 @@ class AttachmentStore:
         return ((key[len(prefix) :], raw) for key, raw in pairs)
 
     def _finish_overwriting(self) -> None:
-        doomed = [Place.decode(key) for key, _ in self._scan(keyspace.DOOMED)]
+        doomed = [Location.decode(key) for key, _ in self._scan(keyspace.DOOMED)]
         if doomed:
             self._overwrite(doomed)
 
@@ -561,9 +563,9 @@ class AttachmentStore:
             self._files.remove_pack(number)
         self._start_pack(max(self._packs, default=1))
         pack = self._packs[self._files.number]
-        for place in self._files.repair_tail(self._files.number, pack.size):
-            if self._index.get(keyspace.ATTACHMENT + place.hash) is None:
-                self._add_one(place, NOBODY)
+        for location in self._files.repair_tail(self._files.number, pack.size):
+            if self._index.get(keyspace.ATTACHMENT + location.hash) is None:
+                self._add_one(location, NOBODY)
         self._files.append_to(self._files.number)
         self.sync()
 

@@ -22,7 +22,7 @@ from storage.protocols import KeyValueReader
 Changes = list[tuple[bytes, bytes | None]]
 ERA_TRANSACTIONS: Final = 1 << 17
 """Transactions of an era, of which finding one costs a read each. A block belongs to one era."""
-_PLACE: Final = Struct(">QI")
+_POSITION: Final = Struct(">QI")
 _ID_BYTES: Final = 32
 
 
@@ -48,7 +48,7 @@ def block_changes(
     assert len(transaction_ids) == len(block.transactions) == len(results)
     prefix = keyspace.transaction(transactions_before // ERA_TRANSACTIONS, b"")
     count = transactions_before + len(transaction_ids)
-    pack = _PLACE.pack
+    pack = _POSITION.pack
     changes: Changes = [
         (prefix + each, pack(height, index)) for index, each in enumerate(transaction_ids)
     ]
@@ -125,7 +125,7 @@ class BlockReader:
         for era in range(latest, from_era - 1, -1):
             raw = self._pairs.get(keyspace.transaction(era, transaction_id))
             if raw is not None:
-                return _PLACE.unpack(raw)
+                return _POSITION.unpack(raw)
         return None
 
     def transaction_ids(self, height: int) -> list[bytes]:

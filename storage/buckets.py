@@ -45,10 +45,10 @@ RUN_BUCKETS: Final = 1_024
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
 """Above so many changes of one bucket, those that later ones undo are dropped."""
-_GONE: Final = bytes(DIGEST_BYTES)
+_DELETED: Final = bytes(DIGEST_BYTES)
 """The digest of no value that anybody could find."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
-_BEGINNING: Final = Struct(f">I{PAIR_BYTES - 4}x")
+_PREFIX: Final = Struct(f">I{PAIR_BYTES - 4}x")
 """Of a pair, the bits that number its bucket."""
 
 Pairs = bytes
@@ -90,7 +90,7 @@ class Buckets:
         self._next: BucketFile | None = None
         self._covered = -1
         """The tip's height when the first bucket of `_next` was written."""
-        self._owed = 0
+        self._credit = 0
         """The part of a bucket that is due for what changed, in the cycle's changes."""
         self._journal: dict[int, int] = {}
         """How many changes each height's key in the journal holds, in the order of heights."""
@@ -132,7 +132,7 @@ class Buckets:
         happened that a second attempt would not do again."""
         journal = b"".join(changes.values())
         # `height - 1`: the block's own changes are not in memory yet, so its journal has to stay.
-        self._go_on(height - 1, len(journal) // PAIR_BYTES)
+        self._write_due(height - 1, len(journal) // PAIR_BYTES)
         batch: Changes = []
         file = self._next
         if file is not None and file.finished:
@@ -151,8 +151,8 @@ class Buckets:
     def apply(self, step: Step, changes: Mapping[int, Pairs]) -> None:
         """The batch of `step` is written, with its `changes`."""
         if step.file is not None:
-            self._take(step.file)
-        self._wait(changes)
+            self._switch_to(step.file)
+        self._add_pending(changes)
         if count := sum(map(len, changes.values())) // PAIR_BYTES:
             self._journal[step.height] = count
             self._journal_changes += count
@@ -163,13 +163,13 @@ class Buckets:
             if file is not None:
                 file.close()
 
-    def _go_on(self, tip: int, more: int) -> None:
+    def _write_due(self, tip: int, more: int) -> None:
         """Writes as many buckets of the next file as are due when `more` pairs change."""
         if self._folder is None:
             return
         cycle_changes = self._folder.cycle_changes
-        self._owed += more * self._count
-        due, self._owed = divmod(self._owed, cycle_changes)
+        self._credit += more * self._count
+        due, self._credit = divmod(self._credit, cycle_changes)
         if self._journal_changes + more > _JOURNAL_CYCLES_MAX * cycle_changes:
             due = self._count
         if due and self._next is None:
@@ -202,7 +202,7 @@ class Buckets:
         file = self._file
         return [b""] * (stop - first) if file is None else file.read_run(first, stop)
 
-    def _take(self, file: BucketFile) -> None:
+    def _switch_to(self, file: BucketFile) -> None:
         """`file` is the one that the store names. Its predecessor is removed with the next one, so
         that whoever copies a store that runs has the time to find what it names."""
         if self._retired is not None:
@@ -212,7 +212,7 @@ class Buckets:
         for height in [each for each in self._journal if each <= self._covered]:
             self._journal_changes -= self._journal.pop(height)
 
-    def _wait(self, changes: Mapping[int, Pairs]) -> None:
+    def _add_pending(self, changes: Mapping[int, Pairs]) -> None:
         """`changes` by bucket are in the journal, and not in its file."""
         pending = self._pending
         for index, more in changes.items():
@@ -239,13 +239,13 @@ class Buckets:
             self._journal_changes += count
             for change in split(raw):
                 found.setdefault(int.from_bytes(change[:4], "big") >> shift, []).append(change)
-        self._wait({index: b"".join(changes) for index, changes in found.items()})
+        self._add_pending({index: b"".join(changes) for index, changes in found.items()})
 
 
 def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
     """The change that each of `writes` makes; None is for a key that is gone."""
     return [
-        sha256(key).digest() + (_GONE if value is None else sha256(value).digest())
+        sha256(key).digest() + (_DELETED if value is None else sha256(value).digest())
         for key, value in writes.items()
     ]
 
@@ -255,8 +255,8 @@ def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
     pairs, shift = b"".join(sorted(changes)), 33 - count.bit_length()
     # Sorted, those of a bucket lie together, and end with the last of them.
     ends = {
-        beginning >> shift: number * PAIR_BYTES
-        for number, (beginning,) in enumerate(_BEGINNING.iter_unpack(pairs), start=1)
+        prefix >> shift: number * PAIR_BYTES
+        for number, (prefix,) in enumerate(_PREFIX.iter_unpack(pairs), start=1)
     }
     spans = pairwise([0, *ends.values()])
     return {index: pairs[start:end] for index, (start, end) in zip(ends, spans, strict=True)}
@@ -268,20 +268,20 @@ def with_changes(bucket: bytes, changes: Pairs) -> bytes:
     for change in split(changes):
         key_digest = change[:DIGEST_BYTES]
         # A pair is longer than the digest that it begins with, so it comes after it.
-        place = bisect_left(pairs, key_digest)
-        if place < len(pairs) and pairs[place][:DIGEST_BYTES] == key_digest:
-            del pairs[place]
-        if change[DIGEST_BYTES:] != _GONE:
-            pairs.insert(place, change)
+        position = bisect_left(pairs, key_digest)
+        if position < len(pairs) and pairs[position][:DIGEST_BYTES] == key_digest:
+            del pairs[position]
+        if change[DIGEST_BYTES:] != _DELETED:
+            pairs.insert(position, change)
     return b"".join(pairs)
 
 
 def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
     """The digest of the value that a key has; None where it has none."""
     pairs = split(bucket)
-    place = bisect_left(pairs, key_digest)
-    if place < len(pairs) and pairs[place].startswith(key_digest):
-        return pairs[place][DIGEST_BYTES:]
+    position = bisect_left(pairs, key_digest)
+    if position < len(pairs) and pairs[position].startswith(key_digest):
+        return pairs[position][DIGEST_BYTES:]
     return None
 
 

@@ -186,12 +186,12 @@ def _check_bodies(store: LedgerStore, tip: Header) -> None:
             raise StoreDamaged("store.block_lost", f"a part of block {height} is gone")
         signed = [SIGNED.decode(raw) for raw in block.transactions]
         leaves = [merkle_leaf(each.id, each.signature) for each in signed]
-        whole = (
+        intact = (
             block.header == header
             and certificate.block_hash == header.hash
             and MerkleTree(leaves).root == header.transaction_root
             and result_tree(results).root == header.result_root
             and store.transaction_ids(height) == [each.id for each in signed]
         )
-        if not whole:
+        if not intact:
             raise StoreDamaged("store.block_damaged", f"block {height} is not what its header says")

@@ -35,7 +35,7 @@ _OPEN_HERE: Final[set[Path]] = set()
 """Directories that this process has open. LevelDB's own second attempt at one would release the
 lock against other processes (closing any descriptor of a locked file does)."""
 _OPENING: Final = Lock()
-_REFUSALS: Final = (
+_KNOWN_ERRNOS: Final = (
     errno.ENOSPC,
     errno.EDQUOT,
     errno.EFBIG,
@@ -104,7 +104,7 @@ class LevelKeyValues:
         except plyvel.CorruptionError as error:
             raise _damaged(self.path, error) from error
         except plyvel.IOError as error:
-            raise _refused(error) from error
+            raise _os_error(error) from error
 
     @contextmanager
     def snapshot(self) -> Iterator[KeyValueReader]:
@@ -134,7 +134,7 @@ class _Reader:
         except plyvel.CorruptionError as error:
             raise _damaged(self._path, error) from error
         except plyvel.IOError as error:
-            raise _refused(error) from error
+            raise _os_error(error) from error
         return value
 
     def scan(
@@ -149,7 +149,7 @@ class _Reader:
         except plyvel.CorruptionError as error:
             raise _damaged(self._path, error) from error
         except plyvel.IOError as error:
-            raise _refused(error) from error
+            raise _os_error(error) from error
 
 
 def _open(
@@ -185,15 +185,15 @@ def _open_alone(
             raise _busy(path, f"process {holder}" if holder else "another process") from error
         if "No such file" in str(error):
             raise _damaged(path, error) from error
-        raise _refused(error) from error
+        raise _os_error(error) from error
     except plyvel.Error as error:
         raise _damaged(path, error) from error
 
 
-def _busy(path: Path, who: str) -> StoreBusy:
+def _busy(path: Path, holder: str) -> StoreBusy:
     return StoreBusy(
         "store.busy",
-        f"{path} is in use by {who}",
+        f"{path} is in use by {holder}",
     )
 
 
@@ -201,19 +201,19 @@ def _lock_holder(lock: Path) -> int | None:
     """The other process that holds LevelDB's lock; None where it cannot be told."""
     try:
         with lock.open("rb+") as file:
-            asked = _FLOCK.pack(fcntl.F_WRLCK, 0, 0, 0, 0)
-            kind, _, _, _, pid = _FLOCK.unpack(fcntl.fcntl(file, fcntl.F_GETLK, asked))
+            query = _FLOCK.pack(fcntl.F_WRLCK, 0, 0, 0, 0)
+            kind, _, _, _, pid = _FLOCK.unpack(fcntl.fcntl(file, fcntl.F_GETLK, query))
     except (OSError, struct.error):
         return None
     return int(pid) if kind != fcntl.F_UNLCK and pid > 0 else None
 
 
-def _refused(error: Exception) -> OSError:
+def _os_error(error: Exception) -> OSError:
     """The operating system's refusal, which LevelDB passes on in words: "IO error: FILE: WORDS"."""
-    words = error.args[0].decode(errors="replace") if error.args else ""
-    place, _, reason = words.removeprefix("IO error: ").rpartition(": ")
-    number = next((each for each in _REFUSALS if os.strerror(each) == reason), errno.EIO)
-    return OSError(number, reason or os.strerror(number), place or None)
+    text = error.args[0].decode(errors="replace") if error.args else ""
+    filename, _, reason = text.removeprefix("IO error: ").rpartition(": ")
+    number = next((each for each in _KNOWN_ERRNOS if os.strerror(each) == reason), errno.EIO)
+    return OSError(number, reason or os.strerror(number), filename or None)
 
 
 def _damaged(path: Path, error: Exception) -> StoreDamaged:

@@ -42,15 +42,15 @@ class HighWaterMark:
                 f"{path} does not exist",
             ) from None
         slots = [_decode(self._file.read_at(i * _SLOT_BYTES, _SLOT_BYTES)) for i in range(2)]
-        whole = [(mark, i) for i, mark in enumerate(slots) if mark is not None]
-        if not whole:
+        intact = [(mark, i) for i, mark in enumerate(slots) if mark is not None]
+        if not intact:
             self._file.close()
             raise StoreDamaged(
                 "mark.damaged",
                 f"{path} holds no readable mark",
             )
         self._file.sync()
-        self._mark, self._slot = max(whole)
+        self._mark, self._slot = max(intact)
 
     @staticmethod
     def create(disk: Disk, path: Path, mark: Mark) -> "HighWaterMark":
@@ -70,7 +70,7 @@ class HighWaterMark:
         """The highest that is durable."""
         return self._mark
 
-    def rise(self, mark: Mark) -> None:
+    def advance(self, mark: Mark) -> None:
         """Durable at return. A number below the present one changes nothing."""
         if mark.number < self._mark.number or mark == self._mark:
             return

@@ -23,10 +23,10 @@ OWN_FILE: Final = 0
 _MAGIC: Final = b"MLA\1"
 _HEAD: Final = struct.Struct(">4s32sQ")
 _HEAD_BYTES: Final = _HEAD.size + 4
-_PLACE: Final = struct.Struct(">IQQ32s")
+_LOCATION: Final = struct.Struct(">IQQ32s")
 
 
-class Place(Value, frozen=True):
+class Location(Value, frozen=True):
     """Where `size` bytes lie: at `offset` of pack number `pack`, or in the file of `hash`."""
 
     pack: int
@@ -36,12 +36,12 @@ class Place(Value, frozen=True):
 
     def encode(self) -> bytes:
         """Fixed-size bytes."""
-        return _PLACE.pack(self.pack, self.offset, self.size, self.hash)
+        return _LOCATION.pack(self.pack, self.offset, self.size, self.hash)
 
     @staticmethod
-    def decode(raw: bytes) -> "Place":
+    def decode(raw: bytes) -> "Location":
         """What `encode` wrote."""
-        return Place(*_PLACE.unpack(raw))
+        return Location(*_LOCATION.unpack(raw))
 
 
 class PackFiles:
@@ -89,84 +89,88 @@ class PackFiles:
         hash, encoded: most only go into the index, and are not read before."""
         assert self._current is not None
         parts: list[bytes] = []
-        places = {}
+        locations = {}
         number, end = self.number, self.end
         for digest, raw in items:
             size = len(raw)
             head = _HEAD.pack(_MAGIC, digest, size)
             parts += (head, crc32(head).to_bytes(4, "big"), raw)
             end += _HEAD_BYTES
-            places[digest] = _PLACE.pack(number, end, size, digest)
+            locations[digest] = _LOCATION.pack(number, end, size, digest)
             end += size
         self._current.write_at(self.end, b"".join(parts))
         self.end = end
-        return places
+        return locations
 
     def sync(self) -> None:
         """What was appended is on disk at return."""
         assert self._current is not None
         self._current.sync()
 
-    def repair_tail(self, number: int, start: int) -> list[Place]:
+    def repair_tail(self, number: int, start: int) -> list[Location]:
         """Whole records from `start` on; the first one that is not, and all after it, are cut."""
         file = self._disk.open(self._pack(number))
         try:
-            places, end = [], start
-            while (place := _record_at(file, number, end)) is not None:
-                places.append(place)
-                end = place.offset + place.size
+            locations, end = [], start
+            while (location := _record_at(file, number, end)) is not None:
+                locations.append(location)
+                end = location.offset + location.size
             if file.size() != end:
                 file.truncate(end)
             file.sync()
         finally:
             file.close()
-        return places
+        return locations
 
-    def path(self, place: Place) -> Path:
-        """The file that holds `place`."""
-        return self.large / place.hash.hex() if place.pack == OWN_FILE else self._pack(place.pack)
+    def path(self, location: Location) -> Path:
+        """The file that holds `location`."""
+        return (
+            self.large / location.hash.hex()
+            if location.pack == OWN_FILE
+            else self._pack(location.pack)
+        )
 
-    def read(self, place: Place, start: int, size: int) -> bytes:
+    def read(self, location: Location, start: int, size: int) -> bytes:
         """Up to `size` bytes from `start` on, unchecked; none where the file is gone."""
-        start = min(start, place.size)
+        start = min(start, location.size)
         try:
-            file = self._disk.open(self.path(place))
+            file = self._disk.open(self.path(location))
         except FileNotFoundError:
             return b""
         try:
-            return file.read_at(place.offset + start, min(size, place.size - start))
+            return file.read_at(location.offset + start, min(size, location.size - start))
         finally:
             file.close()
 
-    def chunks(self, place: Place, chunk_bytes: int) -> Iterator[bytes]:
+    def chunks(self, location: Location, chunk_bytes: int) -> Iterator[bytes]:
         """All of it, unchecked, in pieces; fewer bytes where the file is cut or gone."""
-        for start in range(0, place.size, chunk_bytes):
-            yield self.read(place, start, chunk_bytes)
+        for start in range(0, location.size, chunk_bytes):
+            yield self.read(location, start, chunk_bytes)
 
-    def overwrite(self, places: list[Place]) -> None:
+    def overwrite(self, locations: list[Location]) -> None:
         """Zeros in place of the bytes, on disk at return; a file of one attachment is removed.
 
         Doing it again is harmless.
         """
-        by_file: dict[Path, list[Place]] = {}
-        for place in places:
-            by_file.setdefault(self.path(place), []).append(place)
+        by_file: dict[Path, list[Location]] = {}
+        for location in locations:
+            by_file.setdefault(self.path(location), []).append(location)
         for path, here in by_file.items():
             self._overwrite_in(path, here)
             if here[0].pack == OWN_FILE:
                 self._disk.remove(path)
-        if any(place.pack == OWN_FILE for place in places):
+        if any(location.pack == OWN_FILE for location in locations):
             self._disk.sync_directory(self.large)
 
-    def _overwrite_in(self, path: Path, places: list[Place]) -> None:
+    def _overwrite_in(self, path: Path, locations: list[Location]) -> None:
         try:
             file = self._disk.open(path)
         except FileNotFoundError:
             return
         try:
-            for place in places:
-                end = min(place.offset + place.size, file.size())
-                for start in range(place.offset, end, CHUNK_BYTES):
+            for location in locations:
+                end = min(location.offset + location.size, file.size())
+                for start in range(location.offset, end, CHUNK_BYTES):
                     file.write_at(start, bytes(min(CHUNK_BYTES, end - start)))
             file.sync()
         finally:
@@ -186,7 +190,7 @@ class PackFiles:
         return self._packs / f"{number:08}.pack"
 
 
-def _record_at(file: DiskFile, number: int, start: int) -> Place | None:
+def _record_at(file: DiskFile, number: int, start: int) -> Location | None:
     head = file.read_at(start, _HEAD_BYTES)
     if len(head) < _HEAD_BYTES or crc32(head[:-4]).to_bytes(4, "big") != head[-4:]:
         return None
@@ -196,4 +200,4 @@ def _record_at(file: DiskFile, number: int, start: int) -> Place | None:
     raw = file.read_at(start + _HEAD_BYTES, size)
     if sha256(raw).digest() != digest:
         return None
-    return Place(number, start + _HEAD_BYTES, size, digest)
+    return Location(number, start + _HEAD_BYTES, size, digest)

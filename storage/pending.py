@@ -48,7 +48,7 @@ class PendingAttachments:
     def __init__(self, pairs: KeyValueReader, bytes_max: int) -> None:
         """Reads the log in `pairs`."""
         self.budget = FairBudget(bytes_max)
-        self._here: dict[bytes, bytes] = {}
+        self._entries: dict[bytes, bytes] = {}
         """Each as the log has it (`_ARRIVAL`): one small object instead of several."""
         self._keys: list[bytes] = []
         stop = keyspace.after_prefix(keyspace.PENDING)
@@ -63,22 +63,22 @@ class PendingAttachments:
         return self.budget.used
 
     def __contains__(self, digest: bytes) -> bool:
-        return digest in self._here
+        return digest in self._entries
 
     def __iter__(self) -> Iterator[PendingAttachment]:
         """In no order that means anything."""
-        return starmap(PendingAttachment, map(_ARRIVAL.unpack, self._here.values()))
+        return starmap(PendingAttachment, map(_ARRIVAL.unpack, self._entries.values()))
 
     def others(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Those of `hashes` that do not wait."""
-        return list(filterfalse(self._here.__contains__, hashes))
+        return list(filterfalse(self._entries.__contains__, hashes))
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
         """They wait from now on; `arrivals` makes that durable. Each has the fields of a
         `PendingAttachment`."""
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
-            self._here[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
+            self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
             sizes[owner] = sizes.get(owner, 0) + size
         # A block has thousands of attachments and few owners: the budget is updated once for each.
         for owner, size in sizes.items():
@@ -90,7 +90,7 @@ class PendingAttachments:
         gone = []
         sizes: dict[bytes, int] = {}
         for digest in hashes:
-            if (arrival := self._here.pop(digest, None)) is not None:
+            if (arrival := self._entries.pop(digest, None)) is not None:
                 gone.append(digest)
                 _, size, _, owner = _ARRIVAL.unpack(arrival)
                 sizes[owner] = sizes.get(owner, 0) + size
@@ -129,12 +129,12 @@ class PendingAttachments:
         grown long, it is written anew with all of them.
         """
         changes: Changes = []
-        if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._here) // KEY_ENTRIES_MAX):
+        if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._entries) // KEY_ENTRIES_MAX):
             changes += [(key, None) for key in self._keys]
             self._keys = []
-            hashes = list(self._here)
-        come = list(filter(None, map(self._here.get, hashes)))
-        changes += [self._entry(_ARRIVED + b"".join(part)) for part in _parts(come)]
+            hashes = list(self._entries)
+        records = list(filter(None, map(self._entries.get, hashes)))
+        changes += [self._entry(_ARRIVED + b"".join(part)) for part in _parts(records)]
         return changes
 
     def departures(self, hashes: Sequence[bytes]) -> Changes:

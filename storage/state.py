@@ -22,8 +22,8 @@ from storage.errors import StoreDamaged
 _EMPTY_BUCKET: Final = sha256(b"\0").digest()
 _INNER: Final = b"\1"
 _CHILDREN: Final = [
-    slice(len(_INNER) + place * DIGEST_BYTES, len(_INNER) + (place + 1) * DIGEST_BYTES)
-    for place in range(ARITY)
+    slice(len(_INNER) + position * DIGEST_BYTES, len(_INNER) + (position + 1) * DIGEST_BYTES)
+    for position in range(ARITY)
 ]
 """Where the digest of each child is in a node."""
 
@@ -88,7 +88,7 @@ class StateTree:
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
         """Computes all digests from the buckets; the tree is still empty."""
         digests = [(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets]
-        self._apply(*self._rise(digests))
+        self._apply(*self._propagate(digests))
 
     def stage(self, stored: BucketReader, writes: Mapping[bytes, bytes | None]) -> StagedTree:
         """What `writes` make of the tree, whose buckets are `stored`; changes nothing."""
@@ -99,7 +99,7 @@ class StateTree:
         digests = [
             (index, sha256(b"\0" + after(index, each)).digest()) for index, each in changes.items()
         ]
-        return StagedTree(base, writes, changes, *self._rise(digests))
+        return StagedTree(base, writes, changes, *self._propagate(digests))
 
     def apply(self, staged: StagedTree) -> None:
         """Makes `staged` the tree. Its buckets must be in the store already."""
@@ -130,7 +130,7 @@ class StateTree:
             return self._root
         return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
-    def _rise(self, digests: Digests) -> tuple[list[Nodes], bytes]:
+    def _propagate(self, digests: Digests) -> tuple[list[Nodes], bytes]:
         """The changed nodes of every level and the root, given the changed digests of buckets."""
         changed = []
         for level in self._levels:

@@ -43,8 +43,8 @@ class RecentIds:
     def __init__(self, window_ms: int, bits: int = BITS_DEFAULT) -> None:
         self.window_ms = window_ms
         self._shift = _ID_BITS - bits
-        self._present: Pages = {}
-        self._before: Pages = {}
+        self._current: Pages = {}
+        self._previous: Pages = {}
         self._full_at_ms: int | None = None
 
     def add(self, ids: Iterable[bytes], timestamp_ms: int) -> None:
@@ -52,25 +52,25 @@ class RecentIds:
         if self._full_at_ms is None:
             self._full_at_ms = timestamp_ms + self.window_ms
         elif timestamp_ms >= self._full_at_ms:
-            self._before, self._present = self._present, {}
+            self._previous, self._current = self._current, {}
             self._full_at_ms = timestamp_ms + self.window_ms
-        present, shift = self._present, self._shift
+        present, shift = self._current, self._shift
         for each in ids:
-            place = int.from_bytes(each[:8], "big") >> shift
-            page = present.get(place >> _PAGE_BITS)
+            position = int.from_bytes(each[:8], "big") >> shift
+            page = present.get(position >> _PAGE_BITS)
             if page is None:
-                page = present[place >> _PAGE_BITS] = bytearray(_PAGE_BYTES)
-            place &= _IN_PAGE
-            page[place >> 3] |= 1 << (place & 7)
+                page = present[position >> _PAGE_BITS] = bytearray(_PAGE_BYTES)
+            position &= _IN_PAGE
+            page[position >> 3] |= 1 << (position & 7)
 
-    def may_hold(self, identifier: bytes) -> bool:
+    def may_contain(self, identifier: bytes) -> bool:
         """False where the id was surely not committed within the window."""
-        place = int.from_bytes(identifier[:8], "big") >> self._shift
-        number, place = place >> _PAGE_BITS, place & _IN_PAGE
-        bit, place = 1 << (place & 7), place >> 3
-        for pages in (self._present, self._before):
+        position = int.from_bytes(identifier[:8], "big") >> self._shift
+        number, position = position >> _PAGE_BITS, position & _IN_PAGE
+        bit, position = 1 << (position & 7), position >> 3
+        for pages in (self._current, self._previous):
             page = pages.get(number)
-            if page is not None and page[place] & bit:
+            if page is not None and page[position] & bit:
                 return True
         return False
 
@@ -78,7 +78,7 @@ class RecentIds:
 BITS_MAX: Final = 25
 """2^25 bits are 4 MiB, of which the system gives what is touched: at a million keys one new key in
 thirty has to be looked up after all, at ten millions one in four."""
-_BITS_A_BUCKET: Final = 9
+_BITS_PER_BUCKET: Final = 9
 """A state tree of few buckets is of a small state: 2^9 bits for each are 2^25 for 65,536."""
 _PREFIX: Final = Struct(">I")
 """What counts of a key's digest."""
@@ -96,19 +96,19 @@ class KnownKeys:
     @staticmethod
     def for_tree(buckets: int) -> "KnownKeys":
         """As large as a state wants whose tree has so many buckets, a power of 2."""
-        return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_A_BUCKET))
+        return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def add(self, pairs: bytes) -> None:
         """The state holds the keys of these pairs of the state tree."""
         known, shift = self._map, self._shift
         for (prefix,) in _PAIR.iter_unpack(pairs):
-            place = prefix >> shift
-            known[place >> 3] |= 1 << (place & 7)
+            position = prefix >> shift
+            known[position >> 3] |= 1 << (position & 7)
 
-    def may_hold(self, key: bytes) -> bool:
+    def may_contain(self, key: bytes) -> bool:
         """False where the state surely does not hold `key`."""
-        place: int = _PREFIX.unpack_from(sha256(key).digest())[0] >> self._shift
-        return self._map[place >> 3] >> (place & 7) & 1 == 1
+        position: int = _PREFIX.unpack_from(sha256(key).digest())[0] >> self._shift
+        return self._map[position >> 3] >> (position & 7) & 1 == 1
 
 
 class PairsState:
@@ -117,11 +117,11 @@ class PairsState:
     def __init__(self, pairs: KeyValueReader, known: KnownKeys) -> None:
         self._get = pairs.get
         self._scan = pairs.scan
-        self._may_hold = known.may_hold
+        self._may_contain = known.may_contain
 
     def get(self, key: bytes) -> bytes | None:
         """The value; None where absent."""
-        return self._get(keyspace.STATE + key) if self._may_hold(key) else None
+        return self._get(keyspace.STATE + key) if self._may_contain(key) else None
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Pairs with `prefix` whose key is greater than `after`, in order."""
@@ -158,7 +158,7 @@ class LedgerStore(BlockReader):
         self._buckets = buckets
         self._known = known
         self._mark = mark
-        self._moving = Lock()
+        self._commit_lock = Lock()
         self._tip = self._read_tip(pairs)
         self._count = super().transactions_count()
         self._recent: RecentIds | None = None
@@ -204,7 +204,7 @@ class LedgerStore(BlockReader):
         count = int.from_bytes(buckets, "big")
         tree = StateTree(count)
         stored, known = Buckets(pairs, count, folder), KnownKeys.for_tree(count)
-        tree.load(_told(stored.load(), known))
+        tree.load(_recording_keys(stored.load(), known))
         return LedgerStore(pairs, tree, stored, known, mark)
 
     @property
@@ -233,7 +233,7 @@ class LedgerStore(BlockReader):
         """From now on `is_recent` knows the ids in the blocks of the last `window_ms` of block time
         without reading; costs as much as reading all of them once."""
         recent = RecentIds(window_ms)
-        with self._moving:
+        with self._commit_lock:
             assert self._tip is not None, "begin comes first"
             time_ms = self._tip.header.timestamp_ms
             recent.add(self.transaction_ids_since(time_ms - window_ms), time_ms)
@@ -243,7 +243,7 @@ class LedgerStore(BlockReader):
         """True where the transaction is committed. One that left the window of `remember_recent`
         may count as unknown."""
         recent = self._recent
-        if recent is not None and not recent.may_hold(transaction_id):
+        if recent is not None and not recent.may_contain(transaction_id):
             return False
         return self.find_transaction(transaction_id) is not None
 
@@ -304,7 +304,7 @@ class LedgerStore(BlockReader):
         changes.append((keyspace.TIP, tip.header.height.to_bytes(8, "big")))
         # Before the batch: a key that is stored and not known here would read as absent.
         self._known.add(b"".join(staged.changes.values()))
-        with self._moving:
+        with self._commit_lock:
             self._all.write_batch(changes)
             self._buckets.apply(step, staged.changes)
             self._tree.apply(staged)
@@ -314,7 +314,7 @@ class LedgerStore(BlockReader):
             self._tip = tip
         # After the batch: a store below its mark is refused at the next start.
         if self._mark is not None:
-            self._mark.rise(Mark(tip.header.height, tip.header.hash))
+            self._mark.advance(Mark(tip.header.height, tip.header.hash))
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
         """Keeps evidence of equivocation; durable at return. Beside the chain: any thread may."""
@@ -331,7 +331,7 @@ class LedgerStore(BlockReader):
     def prove(self, key: bytes) -> Proven:
         """The value of `key` at the tip, or its absence, with a proof."""
         key_digest = sha256(key).digest()
-        with self._moving:
+        with self._commit_lock:
             assert self._tip is not None, "begin comes first"
             header = self._tip.header
             value = self.state.get(key)
@@ -364,7 +364,9 @@ class LedgerStore(BlockReader):
         return StoredTip(header, certificate)
 
 
-def _told(buckets: Iterable[tuple[int, bytes]], known: KnownKeys) -> Iterator[tuple[int, bytes]]:
+def _recording_keys(
+    buckets: Iterable[tuple[int, bytes]], known: KnownKeys
+) -> Iterator[tuple[int, bytes]]:
     """The same, their keys told to `known`."""
     for index, bucket in buckets:
         known.add(bucket)

@@ -145,18 +145,18 @@ class VoteStore:
         if newest.sequence < self._mark.mark.number:
             return StoredVotes(None, {}, "behind")
         blocks = {name: self._read_block(name) for name in newest.names}
-        whole = {name: raw for name, raw in blocks.items() if raw is not None}
-        if len(whole) != len(blocks):
+        intact = {name: raw for name, raw in blocks.items() if raw is not None}
+        if len(intact) != len(blocks):
             return StoredVotes(None, {}, "corrupt")
         # In this order: a mark above a slot that a crash took away would call the store "behind".
-        self._settle(newest)
-        self._mark.rise(_mark(newest.sequence))
+        self._sync_loaded(newest)
+        self._mark.advance(_mark(newest.sequence))
         self._sequence = newest.sequence
         self._usable = True
         self._stored = {bytes.fromhex(name) for name in self._disk.names(self._blocks)}
         self._forget_blocks_except(newest.names)
         self._small = {each.name: each.raw for each in newest.small}
-        return StoredVotes(newest.record, whole | self._small, "ok")
+        return StoredVotes(newest.record, intact | self._small, "ok")
 
     @property
     def lost(self) -> bool:
@@ -257,7 +257,7 @@ class VoteStore:
         slot = _encode(_Slot(sequence, record, inline, names))
         # Never the slot with the newest record, which a torn write would destroy.
         self._write(self._slots[sequence % 2], slot)
-        self._mark.rise(_mark(sequence))
+        self._mark.advance(_mark(sequence))
         self._sequence, self._small = sequence, small
         # Last: until the new record is durable, the older one still needs its blocks.
         self._forget_blocks_except(names)
@@ -272,7 +272,7 @@ class VoteStore:
     def _blocks(self) -> Path:
         return self.directory / _BLOCKS
 
-    def _settle(self, slot: _Slot) -> None:
+    def _sync_loaded(self, slot: _Slot) -> None:
         """Syncs what was read: a process that died may have left it in memory only, and from now
         on it counts as acknowledged."""
         for path in (

@@ -48,7 +48,7 @@ TESTS: Final = (
     "tests/consensus/test_rules.py",
 )
 """None depends on real time: it may fail by itself, and would seem to have noticed something."""
-CHECKS: Final = re.compile(r"_?(check|verify|authenticate|hold_attachments)")
+CHECKS: Final = re.compile(r"_?(check|verify|authenticate|await_attachments)")
 """How functions are named that are called only for what they refuse."""
 PATIENCE: Final = 5
 """A mutant that takes this many times as long as all tests without it hangs, which is noticed."""

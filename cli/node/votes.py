@@ -10,7 +10,7 @@ import click
 from cli.arguments import node_directory
 from cli.connection import base_url
 from cli.output import json_option, print_document, say, wants_json
-from node.blocks.overrides import WORDS_CHARACTERS_MAX, VoteOverride, accept_loss
+from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
 from storage.integrity import open_store
@@ -42,9 +42,9 @@ def accept_loss_command(
 ) -> None:
     """Let a node vote again at once, although its vote record is lost."""
     for option, words in (("--operator", operator), ("--reason", reason)):
-        if not words.strip() or len(words) > WORDS_CHARACTERS_MAX:
+        if not words.strip() or len(words) > NOTE_CHARACTERS_MAX:
             raise OperatorError(
-                "E070", f"{option} must be 1 to {WORDS_CHARACTERS_MAX} characters long"
+                "E070", f"{option} must be 1 to {NOTE_CHARACTERS_MAX} characters long"
             )
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config

@@ -336,7 +336,7 @@ class LocalLog:
 
     def _raise_mark(self) -> None:
         assert self._mark is not None, "opened"
-        self._mark.rise(Mark(self._entries, self._note(self._entries, self._head)))
+        self._mark.advance(Mark(self._entries, self._note(self._entries, self._head)))
 
     def _mark_of(self) -> Mark:
         assert self._mark is not None, "opened"

@@ -32,7 +32,7 @@ from storage.pending import PARTY_BYTES
 from storage.protocols import Store
 
 EXPIRED: Final = "transaction.expired"
-NO_ROOM: Final = "the room for attachments that no block names yet is in use"
+QUOTA_EXCEEDED: Final = "the room for attachments that no block names yet is in use"
 
 
 def account_of(member: str, principal: bytes = bytes(PARTY_BYTES)) -> bytes:
@@ -59,13 +59,13 @@ class Admitted(Value, frozen=True):
     missing: tuple[bytes, ...]
 
 
-class _Believed(Value, frozen=True):
-    """What becomes an `Admitted` once `came` is kept: the attachments that came along, by hash."""
+class _Validated(Value, frozen=True):
+    """What becomes an `Admitted` once `inline` is kept: the attachments that came along, by hash."""
 
     prepared: Prepared
     key: bytes
     member: str
-    came: dict[bytes, bytes]
+    inline: dict[bytes, bytes]
     missing: tuple[bytes, ...]
 
 
@@ -113,13 +113,13 @@ class Admission:
         context = self._context(block_ms)
         # One memory of decoded entries for the batch: most senders come more than once.
         state = decoded(self._store.state)
-        believed: list[_Believed | OnChain | InvalidMessage | Rejected] = []
+        validated: list[_Validated | OnChain | InvalidMessage | Rejected] = []
         for each in offered:
             try:
-                believed.append(self._judge(each, parameters, state, context, strict=strict))
+                validated.append(self._validate(each, parameters, state, context, strict=strict))
             except (InvalidMessage, Rejected) as error:
-                believed.append(error)
-        return self._keep(believed)
+                validated.append(error)
+        return self._store_attachments(validated)
 
     def _context(self, block_ms: int | None) -> BlockContext:
         tip = self._store.tip()
@@ -127,7 +127,7 @@ class Admission:
         time_ms = self._wall_ms() if block_ms is None else block_ms
         return BlockContext(tip.header.height + 1, next_block_ms(time_ms, tip.header))
 
-    def _judge(
+    def _validate(
         self,
         offered: Offered,
         parameters: Parameters,
@@ -135,7 +135,7 @@ class Admission:
         context: BlockContext,
         *,
         strict: bool,
-    ) -> _Believed | OnChain | InvalidMessage:
+    ) -> _Validated | OnChain | InvalidMessage:
         prepared = prepare(offered.raw, parameters)
         if self._store.is_recent(prepared.id):
             return OnChain(prepared.id)
@@ -154,14 +154,16 @@ class Admission:
         bytes_max = (
             parameters.inline_attachment_bytes_max if strict else INLINE_ATTACHMENT_BYTES_MAX
         )
-        came = _named(refs, offered.attachments, bytes_max)
+        inline = _match_attachments(refs, offered.attachments, bytes_max)
         # Of what came along, the store finds out soon what is not new.
-        apart = [] if len(came) == len(refs) else [ref.hash for ref in refs if ref.hash not in came]
-        doubtful = apart + self._attachments.awaited_among(came)
+        separate = (
+            [] if len(inline) == len(refs) else [ref.hash for ref in refs if ref.hash not in inline]
+        )
+        maybe_committed = separate + self._attachments.awaited_among(inline)
         # Mostly there are none, and asking would wait for the store's lock, held during a sync.
-        if doubtful and self._attachments.committed(doubtful):
+        if maybe_committed and self._attachments.committed(maybe_committed):
             return self._repeated(prepared)
-        missing = tuple(self._attachments.lacking(apart)) if apart else ()
+        missing = tuple(self._attachments.lacking(separate)) if separate else ()
         if strict and missing:
             index = [ref.hash for ref in refs].index(missing[0])
             raise InvalidMessage(
@@ -171,7 +173,7 @@ class Admission:
             )
         sender = principal(state, prepared.transaction.sender)
         assert sender is not None, "it is admissible"
-        return _Believed(prepared, key, sender.organization, came, missing)
+        return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
         """An attachment belongs to the transaction that committed it, and to no other."""
@@ -199,43 +201,46 @@ class Admission:
             "not the sender's valid key over this chain's transaction",
         )
 
-    def _keep(
-        self, believed: Sequence[_Believed | OnChain | InvalidMessage | Rejected]
+    def _store_attachments(
+        self, validated: Sequence[_Validated | OnChain | InvalidMessage | Rejected]
     ) -> list[Outcome]:
         """Stores what came along: of the whole batch in one piece, and where that is refused, one
         by one, so that each sender hears of its own."""
-        batch = [each for each in believed if isinstance(each, _Believed)]
+        batch = [each for each in validated if isinstance(each, _Validated)]
         try:
             fresh = self._attachments.put_many(
-                chain.from_iterable([each.came.items() for each in batch]), _owners(batch)
+                chain.from_iterable([each.inline.items() for each in batch]), _owners(batch)
             )
         except (AttachmentErased, QuotaExceeded):
             return [
-                self._keep_one(each) if isinstance(each, _Believed) else each for each in believed
+                self._store_separately(each) if isinstance(each, _Validated) else each
+                for each in validated
             ]
         return [
-            self._admitted(each, fresh) if isinstance(each, _Believed) else each
-            for each in believed
+            self._admitted(each, fresh) if isinstance(each, _Validated) else each
+            for each in validated
         ]
 
-    def _admitted(self, believed: _Believed, fresh: set[bytes]) -> Outcome:
-        kept = tuple(believed.came)
+    def _admitted(self, validated: _Validated, fresh: set[bytes]) -> Outcome:
+        kept = tuple(validated.inline)
         if not fresh.issuperset(kept):
             if self._attachments.committed([digest for digest in kept if digest not in fresh]):
-                return self._repeated(believed.prepared)
+                return self._repeated(validated.prepared)
             kept = tuple([digest for digest in kept if digest in fresh])
-        return Admitted(believed.prepared, believed.key, believed.member, kept, believed.missing)
+        return Admitted(
+            validated.prepared, validated.key, validated.member, kept, validated.missing
+        )
 
-    def _keep_one(self, believed: _Believed) -> Outcome:
+    def _store_separately(self, validated: _Validated) -> Outcome:
         try:
-            fresh = self._attachments.put_many(believed.came.items(), _owners([believed]))
-            return self._admitted(believed, fresh)
+            fresh = self._attachments.put_many(validated.inline.items(), _owners([validated]))
+            return self._admitted(validated, fresh)
         except AttachmentErased:
             return InvalidMessage(
                 "attachment.erased", "attachments", "erased for good; it is never taken again"
             )
         except QuotaExceeded:
-            return Busy("attachment.quota", NO_ROOM)
+            return Busy("attachment.quota", QUOTA_EXCEEDED)
 
 
 def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> None:
@@ -248,17 +253,17 @@ def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> No
             raise
 
 
-def _owners(batch: Sequence[_Believed]) -> dict[bytes, bytes]:
+def _owners(batch: Sequence[_Validated]) -> dict[bytes, bytes]:
     """On whose account what came along waits: its sender's."""
     owners: dict[bytes, bytes] = {}
     for each in batch:
         owners |= dict.fromkeys(
-            each.came, account_of(each.member, each.prepared.transaction.sender)
+            each.inline, account_of(each.member, each.prepared.transaction.sender)
         )
     return owners
 
 
-def _named(
+def _match_attachments(
     refs: Sequence[AttachmentRef], attachments: Sequence[bytes], bytes_max: int
 ) -> dict[bytes, bytes]:
     """What came along, by hash. Raises `InvalidMessage` for what the transaction does not name."""
@@ -269,7 +274,7 @@ def _named(
             f"{bytes_max} bytes travel with a transaction; upload larger ones first",
         )
     named = {ref.hash: ref for ref in refs}
-    came = {}
+    inline = {}
     for raw in attachments:
         ref = named.get(sha256(raw).digest())
         if ref is None or ref.size != len(raw):
@@ -277,5 +282,5 @@ def _named(
                 "transaction.attachment_wrong", "attachments", "named by no hash and size"
             )
         # Under the transaction's own copy of the hash: later look-ups then compare no bytes.
-        came[ref.hash] = raw
-    return came
+        inline[ref.hash] = raw
+    return inline

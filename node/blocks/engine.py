@@ -39,7 +39,6 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Value
 from chain.errors import InvalidMessage
 from consensus.effects import (
-    AskAround,
     Broadcast,
     CatchUp,
     Distrust,
@@ -47,6 +46,7 @@ from consensus.effects import (
     FetchBlock,
     Finalize,
     Persist,
+    PollPeers,
     Regossip,
     Send,
     SendDecided,
@@ -199,7 +199,7 @@ class EngineHost(Protocol):
         """There is more: fetch it; the answers are `Certified` inputs."""
         ...
 
-    def ask_around(self) -> None:
+    def poll_peers(self) -> None:
         """There may be more: ask the peers; the answers are `Certified` inputs."""
         ...
 
@@ -243,7 +243,7 @@ class Engine:
         self._packets: FairQueue[str, PacketReceived] = FairQueue(PACKET_BYTES_MEMBER_MAX)
         self._sleep: asyncio.Future[None] | None = None
         """While there is nothing to do."""
-        self._alarm: tuple[float, asyncio.TimerHandle] | None = None
+        self._timer: tuple[float, asyncio.TimerHandle] | None = None
         """The moment for which it is set; while it sleeps, no later than the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
         self._building: tuple[int, int] | None = None
@@ -303,27 +303,27 @@ class Engine:
             async with asyncio.TaskGroup() as tasks:
                 await self._perform(self.replica.start(self._clock.monotonic_s()), tasks)
                 while True:
-                    if effects := await self._turn(tasks):
+                    if effects := await self._next_effects(tasks):
                         await self._perform(effects, tasks)
-                    if effects := self._keep_working(tasks):
+                    if effects := self._start_due_work(tasks):
                         await self._perform(effects, tasks)
         finally:
-            self._stop_alarm()
+            self._cancel_timer()
 
-    async def _turn(self, tasks: asyncio.TaskGroup) -> list[Effect]:
+    async def _next_effects(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """What follows from the next input or, where the replica's deadline comes first, from
         that."""
         while (item := self._next_input()) is None:
             deadline, now = self.replica.deadline, self._clock.monotonic_s()
             if deadline is not None and deadline <= now:
                 return self.replica.on_timeout(now)
-            await self._rest(deadline, now)
+            await self._wait(deadline, now)
         return await self._step(item, tasks)
 
-    async def _rest(self, deadline: float | None, now: float) -> None:
+    async def _wait(self, deadline: float | None, now: float) -> None:
         """Until there is an input, or it is time to look at the deadline."""
-        if deadline is not None and (self._alarm is None or self._alarm[0] > deadline):
-            self._set_alarm(deadline, now)
+        if deadline is not None and (self._timer is None or self._timer[0] > deadline):
+            self._set_timer(deadline, now)
         self._sleep = asyncio.get_running_loop().create_future()
         try:
             await self._sleep
@@ -334,20 +334,23 @@ class Engine:
         if self._sleep is not None and not self._sleep.done():
             self._sleep.set_result(None)
 
-    def _set_alarm(self, deadline: float, now: float) -> None:
+    def _set_timer(self, deadline: float, now: float) -> None:
         """Most inputs put the deadline off. An alarm that is set for earlier may ring: that costs
         less than setting it anew for every input."""
-        self._stop_alarm()
-        self._alarm = deadline, asyncio.get_running_loop().call_later(deadline - now, self._ring)
+        self._cancel_timer()
+        self._timer = (
+            deadline,
+            asyncio.get_running_loop().call_later(deadline - now, self._on_timer),
+        )
 
-    def _ring(self) -> None:
-        self._alarm = None
+    def _on_timer(self) -> None:
+        self._timer = None
         self._wake()
 
-    def _stop_alarm(self) -> None:
-        if self._alarm is not None:
-            self._alarm[1].cancel()
-            self._alarm = None
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer[1].cancel()
+            self._timer = None
 
     async def _step(self, item: Input, tasks: asyncio.TaskGroup) -> list[Effect]:  # noqa: PLR0911 - one visible match
         now = self._clock.monotonic_s()
@@ -383,9 +386,9 @@ class Engine:
         # Of these heights everyone who speaks knows the validators, and passes on nothing else: a
         # peer that does not check what it passes on is as much at fault as the author.
         is_known = self._validators_since <= height <= self.replica.height
-        in_place = checks(packet) <= INLINE_CHECKS_MAX
+        inline = checks(packet) <= INLINE_CHECKS_MAX
         try:
-            if in_place:
+            if inline:
                 authenticate(packet, validators, self._genesis_hash)
             else:
                 await self._workers.run(
@@ -397,15 +400,15 @@ class Engine:
             self._host.penalize(item.member, error.code)
             return []
         proof = proof_of(packet.signed.message, self.replica.height)
-        if proof is not None and not await self._holds(proof, sender, in_place=in_place):
+        if proof is not None and not await self._is_valid_certificate(proof, sender, inline=inline):
             return []
-        return self._believe(item, is_known=is_known)
+        return self._deliver(item, is_known=is_known)
 
-    async def _holds(self, proof: Certificate, author: str, *, in_place: bool) -> bool:
+    async def _is_valid_certificate(self, proof: Certificate, author: str, *, inline: bool) -> bool:
         """Whether the height being decided is decided; `author` vouches for it."""
         check = partial(check_certificate, proof, self.tip.validators, self._genesis_hash)
         try:
-            if in_place:
+            if inline:
                 check()
             else:
                 await self._workers.run(check)
@@ -414,7 +417,7 @@ class Engine:
             return False
         return True
 
-    def _believe(self, item: PacketReceived, *, is_known: bool) -> list[Effect]:
+    def _deliver(self, item: PacketReceived, *, is_known: bool) -> list[Effect]:
         packet, sender, now = item.packet, item.packet.signed.sender, self._clock.monotonic_s()
         if (found := self.evidence.observe(packet.signed)) is not None:
             self._host.record_evidence(found)
@@ -503,8 +506,8 @@ class Engine:
                     tasks.create_task(self._fetch(block_hash))
                 case CatchUp(certificate=certificate, source=source):
                     self._host.catch_up(certificate, source)
-                case AskAround():
-                    self._host.ask_around()
+                case PollPeers():
+                    self._host.poll_peers()
                 case SendDecided(to=member, height=height):
                     self._host.send_decided(member, height)
                 case Regossip():
@@ -555,7 +558,7 @@ class Engine:
         await self._perform(self.replica.adopt(self.tip, now), tasks)
         await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
 
-    def _keep_working(self, tasks: asyncio.TaskGroup) -> list[Effect]:
+    def _start_due_work(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """What follows where the primary censors, and begins to build what is due: suspecting a
         primary decides nothing, so this need not wait for that."""
         now = self._clock.monotonic_s()

@@ -89,7 +89,7 @@ class Executor:
         execution = execute_admissible(state, context, prepared)
         # With the header's time and proposer, not this node's: else no backup gets the same block.
         executed = self._assemble(tip, validators, context, header.proposer, prepared, execution)
-        return self._agreed(header, executed, block)
+        return self._compare_roots(header, executed, block)
 
     def replay(
         self, tip: Header, validators: ValidatorSet, block: Block, prepared: Sequence[Prepared]
@@ -104,7 +104,7 @@ class Executor:
         executed = self._assemble(
             tip, validators, context, block.header.proposer, prepared, execution
         )
-        return self._agreed(block.header, executed, block)
+        return self._compare_roots(block.header, executed, block)
 
     def check_header(self, tip: Header, validators: ValidatorSet, block: Block) -> None:
         """What a header must say before anything is executed."""
@@ -167,7 +167,7 @@ class Executor:
         )
 
     @staticmethod
-    def _agreed(header: Header, executed: Executed, block: Block) -> Executed:
+    def _compare_roots(header: Header, executed: Executed, block: Block) -> Executed:
         ours = executed.block.header
         # All that execution gives. A field left out here would let a lying primary end this node,
         # by the assertion below.

@@ -126,7 +126,7 @@ class _Member:
         else:
             del rows[sender]
 
-    def in_turn(self, received_s: float) -> Iterator[Entry]:
+    def round_robin(self, received_s: float) -> Iterator[Entry]:
         """Those received no later than `received_s`: in each lane one of each sender, then the next
         of each."""
         for rows in self.lanes.values():
@@ -143,7 +143,7 @@ class _Member:
                     yield following
                     waiting.append(entries)
 
-    def longest_held(self, received_s: float) -> Iterator[Entry]:
+    def oldest_per_sender(self, received_s: float) -> Iterator[Entry]:
         """The next of each sender, lane by lane, where it was received no later than that."""
         for rows in self.lanes.values():
             for row in rows.values():
@@ -158,14 +158,14 @@ class _Member:
                     yield from reversed(row.values())
 
 
-class _Choice:
+class _Selection:
     """What the next block carries, as it is chosen."""
 
     def __init__(
         self,
         bytes_max: int,
         weight_max: int,
-        weight_aimed: float,
+        weight_target: float,
         is_ready: Callable[[Entry], bool],
     ) -> None:
         self.entries: list[Entry] = []
@@ -173,21 +173,21 @@ class _Choice:
         self.unready: list[Entry] = []
         """What was ready before, and is no longer."""
         self._weight = 0
-        self._room_bytes = bytes_max
+        self._free_bytes = bytes_max
         self._weight_max = weight_max
-        self._weight_aimed = weight_aimed
+        self._weight_target = weight_target
         self._is_ready = is_ready
         self._named: set[bytes] = set()
 
-    def takes(self, entry: Entry) -> bool:
+    def try_add(self, entry: Entry) -> bool:
         """False where there is no place for `entry`."""
         size, weight = len(entry.prepared.raw), self._weight + entry.prepared.weight
-        if size > self._room_bytes or weight > self._weight_max:
+        if size > self._free_bytes or weight > self._weight_max:
             return False
-        if weight > self._weight_aimed and self.entries:
+        if weight > self._weight_target and self.entries:
             # Lighter ones may still fit. If the block ended here, one heavy transaction would end
             # every block early until it is the oldest; only then does it come first.
-            self.is_full = 2 * self._weight >= self._weight_aimed
+            self.is_full = 2 * self._weight >= self._weight_target
             return False
         if entry.attachments:
             if not self._named.isdisjoint(entry.attachments):
@@ -197,12 +197,12 @@ class _Choice:
                 return False
             self._named.update(entry.attachments)
         self.entries.append(entry)
-        self._room_bytes -= size
+        self._free_bytes -= size
         self._weight = weight
         return True
 
 
-class _Naming:
+class _AttachmentIndex:
     """Which waiting transactions name an attachment. Nearly always it is one, and that needs no
     list."""
 
@@ -277,9 +277,9 @@ class Mempool:
         self.budget = FairBudget(limits.bytes_max)
         """Each takes so much at least that there are never too many."""
         self.bytes = 0
-        self._naming = _Naming()
+        self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
-        self._fit: Callable[[Prepared], Prepared] | None = None
+        self._revalidate: Callable[[Prepared], Prepared] | None = None
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -293,14 +293,14 @@ class Mempool:
 
     def late(self, received_s: float) -> Iterator[Entry]:
         """What a block could have taken since `received_s` or longer, in turn."""
-        return self._in_turn(lambda _: True, received_s)
+        return self._fair_order(lambda _: True, received_s)
 
-    def longest_held(self, received_s: float, count_max: int) -> Iterator[Entry]:
+    def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
         """Of each member up to `count_max` that are the next of their sender, where a block could
         have taken them since `received_s` or longer."""
         if self._oldest_s <= received_s:
             for member in self._members.values():
-                yield from islice(member.longest_held(received_s), count_max)
+                yield from islice(member.oldest_per_sender(received_s), count_max)
 
     @property
     def oldest_own(self) -> Entry | None:
@@ -311,12 +311,12 @@ class Mempool:
     def _oldest_s(self) -> float:
         return next((entry.received_s for entry in self._by_id.values()), math.inf)
 
-    def _in_turn(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
+    def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
         """All entries, each after `is_taken` was asked about it: next is always one of the member
         of which the least weight was taken so far."""
         if self._oldest_s > received_s:
             return
-        members = [each.in_turn(received_s) for each in self._members.values()]
+        members = [each.round_robin(received_s) for each in self._members.values()]
         firsts = [(next(entries, None), entries) for entries in members]
         # The numbers keep the heap from comparing entries.
         heap = [
@@ -344,7 +344,7 @@ class Mempool:
     @property
     def named(self) -> Container[bytes]:
         """All attachments that transactions here name."""
-        return self._naming.first.keys()
+        return self._attachment_index.first.keys()
 
     def find(self, raw: bytes) -> Entry | None:
         """The entry with exactly these bytes: same id, same signature."""
@@ -360,9 +360,9 @@ class Mempool:
         parameters so that it does not fit."""
         if entry.id in self._by_id:
             return
-        if self._fit is not None:
+        if self._revalidate is not None:
             # A thread may have admitted it under the parameters from before the change.
-            entry = entry.with_prepared(self._fit(entry.prepared))
+            entry = entry.with_prepared(self._revalidate(entry.prepared))
         settled = self._settled.hashes
         if not settled.isdisjoint(entry.attachments):
             index = next(at for at, each in enumerate(entry.attachments) if each in settled)
@@ -371,7 +371,7 @@ class Mempool:
                 f"attachments[{index}].hash",
                 "an earlier transaction committed this attachment; seal the content anew",
             )
-        self._make_room(entry)
+        self._evict_for(entry)
         valid_until_ms = entry.prepared.transaction.valid_until_ms
         if self._expires_ms is None or valid_until_ms < self._expires_ms:
             self._expires_ms = valid_until_ms
@@ -383,7 +383,7 @@ class Mempool:
         self._by_id[entry.id] = entry
         if entry.is_own:
             self._own[entry.id] = entry
-        self._naming.add(entry)
+        self._attachment_index.add(entry)
         self.budget.take(_path(entry), self._size(entry))
         self.bytes += entry.bytes
 
@@ -397,18 +397,18 @@ class Mempool:
             removed.append(entry)
             self._own.pop(entry.id, None)
             del self._by_raw[entry.prepared.raw]
-            beside = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)
-            if beside is None:
+            parked = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)
+            if parked is None:
                 self._unqueue(entry)
             self.budget.give_back(_path(entry), self._size(entry))
             self.bytes -= entry.bytes
-            self._naming.remove(entry)
+            self._attachment_index.remove(entry)
         return removed
 
-    def refit(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
+    def revalidate(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
         """The parameters have changed: `fit` checks a transaction under the new ones, or raises
         `InvalidMessage`. Takes out what fails, which no block could carry, and says why, by id."""
-        self._fit = fit
+        self._revalidate = fit
         refused: dict[bytes, InvalidMessage | Busy] = {}
         for entry in self.remove(list(self._by_id)):
             try:
@@ -428,18 +428,18 @@ class Mempool:
         if not member.count:
             del self._members[entry.member]
 
-    def heard_of(self, attachments: Iterable[bytes]) -> bool:
+    def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
         """More members hold these than before. True where a transaction waits for one of them."""
         is_awaited = False
         if self._unready:
             for each in attachments:
-                for transaction_id in self._naming.ids(each):
+                for transaction_id in self._attachment_index.ids(each):
                     if (entry := self._unready.pop(transaction_id, None)) is not None:
                         self._unexamined[transaction_id] = entry
                         is_awaited = True
         return is_awaited or bool(self._unexamined)
 
-    def reconsider(self) -> None:
+    def recheck_replication(self) -> None:
         """Other members than before have to hold attachments."""
         self._unexamined |= self._unready
         self._unready.clear()
@@ -460,9 +460,14 @@ class Mempool:
         """A block has committed these, and its own transactions are out of the pool: takes out all
         others that name one of them, which no block can carry any more."""
         self._settled.add(attachments)
-        named = self._naming.first
+        named = self._attachment_index.first
         return self.remove(
-            [other for each in attachments if each in named for other in self._naming.ids(each)]
+            [
+                other
+                for each in attachments
+                if each in named
+                for other in self._attachment_index.ids(each)
+            ]
         )
 
     def expire(self, block_time_ms: int) -> list[Entry]:
@@ -481,16 +486,16 @@ class Mempool:
         bytes_max: int,
         count_max: int,
         weight_max: int,
-        weight_aimed: float,
+        weight_target: float,
         is_ready: Callable[[Entry], bool],
     ) -> list[Entry]:
         """What the next block should carry, within its limits: chosen in turn, and then by lane and
         arrival. Of those that name the same attachment, the first: no block holds two. Only one
-        that is alone may exceed `weight_aimed`. `is_ready` tells whether enough members hold what a
+        that is alone may exceed `weight_target`. `is_ready` tells whether enough members hold what a
         transaction names."""
         self._examine(is_ready)
-        block = _Choice(bytes_max, weight_max, weight_aimed, is_ready)
-        for _ in self._in_turn(block.takes, math.inf):
+        block = _Selection(bytes_max, weight_max, weight_target, is_ready)
+        for _ in self._fair_order(block.try_add, math.inf):
             if block.is_full or len(block.entries) == count_max:
                 break
         for entry in block.unready:
@@ -502,7 +507,7 @@ class Mempool:
         """What it takes of the `room`."""
         return max(entry.bytes, self.limits.bytes_max // self.limits.transactions_max)
 
-    def _make_room(self, entry: Entry) -> None:
+    def _evict_for(self, entry: Entry) -> None:
         """Removes the latest entries of its member in lower lanes until `entry` fits, or refuses
         it."""
         path, size = _path(entry), self._size(entry)

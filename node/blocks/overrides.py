@@ -15,10 +15,10 @@ from msgspec import Meta
 from chain.types import Height
 from storage.votes import VoteStore
 
-WORDS_CHARACTERS_MAX: Final = 200
+NOTE_CHARACTERS_MAX: Final = 200
 """Of the operator's name and of the reason: as much as a log line shows."""
 
-Words = Annotated[str, Meta(min_length=1, max_length=WORDS_CHARACTERS_MAX)]
+NoteText = Annotated[str, Meta(min_length=1, max_length=NOTE_CHARACTERS_MAX)]
 
 
 class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -26,8 +26,8 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     what was wrong with the vote record; `time_ms` is UTC milliseconds."""
 
     time_ms: int
-    operator: Words
-    reason: Words
+    operator: NoteText
+    reason: NoteText
     condition: str
     tip_height: Height | None
 

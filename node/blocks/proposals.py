@@ -31,9 +31,9 @@ TIMEOUTS_MAX: Final = 4
 """A block that took more time-outs than that waited for a quorum, and not for its own weight."""
 
 
-KEPT: Final = 0.7
+DECAY: Final = 0.7
 """What a block counts for once the next one is decided: conditions change."""
-ALIKE: Final = 0.01
+VARIANCE_MIN: Final = 0.01
 """Below this variance, as a share of the squared mean, weights say nothing about the fixed part."""
 
 
@@ -51,11 +51,11 @@ class Pace:
     def decided(self, weight: int, took_s: float) -> None:
         """A block of this weight (the ledger's unit) was decided `took_s` after its proposer, or
         this node, began to work on it."""
-        self._count = KEPT * self._count + 1
-        self._weight = KEPT * self._weight + weight
-        self._took_s = KEPT * self._took_s + took_s
-        self._weight_squared = KEPT * self._weight_squared + weight * weight
-        self._weight_took_s = KEPT * self._weight_took_s + weight * took_s
+        self._count = DECAY * self._count + 1
+        self._weight = DECAY * self._weight + weight
+        self._took_s = DECAY * self._took_s + took_s
+        self._weight_squared = DECAY * self._weight_squared + weight * weight
+        self._weight_took_s = DECAY * self._weight_took_s + weight * took_s
 
     def weight_in(self, seconds: float) -> float:
         """What a block may weigh to be decided in `seconds`; infinite where weight costs no time,
@@ -64,7 +64,7 @@ class Pace:
             return math.inf
         per_weight_s, fixed_s = self._took_s / self._weight, 0.0
         variance = self._count * self._weight_squared - self._weight**2
-        if variance > ALIKE * self._weight**2:
+        if variance > VARIANCE_MIN * self._weight**2:
             covariance = self._count * self._weight_took_s - self._weight * self._took_s
             per_weight_s = covariance / variance
             fixed_s = (self._took_s - per_weight_s * self._weight) / self._count
@@ -84,9 +84,9 @@ class Proposals:
         admission: Admission,
         mempool: Mempool,
         attachments: AttachmentStore,
-        overtake: Callable[[Sequence[bytes]], Awaitable[list[Offered]]],
+        take_from_inbox: Callable[[Sequence[bytes]], Awaitable[list[Offered]]],
         fetch_attachments: Callable[[Sequence[bytes]], Awaitable[None]],
-        widely_held: Callable[[Entry], bool],
+        is_replicated: Callable[[Entry], bool],
         clock: Clock,
         workers: Workers,
         metrics: Metrics,
@@ -96,14 +96,14 @@ class Proposals:
         self._admission = admission
         self._mempool = mempool
         self._attachments = attachments
-        self._overtake = overtake
+        self._take_from_inbox = take_from_inbox
         self._fetch_attachments = fetch_attachments
-        self._widely_held = widely_held
+        self._is_replicated = is_replicated
         self._clock = clock
         self._workers = workers
         self._metrics = metrics
         self._pace = Pace()
-        self._begun: tuple[int, float] | None = None
+        self._started: tuple[int, float] | None = None
         """The height of the latest proposal that was built or checked here, and since when."""
 
     def has_work(self, parameters: Parameters) -> bool:
@@ -115,7 +115,7 @@ class Proposals:
     ) -> Executed | None:
         """An own block on top of `tip`; None where there is nothing to propose."""
         entries = self._proposable(parameters, count_max=parameters.block_transactions_max)
-        self._begun = (tip.header.height + 1, self._clock.monotonic_s())
+        self._started = (tip.header.height + 1, self._clock.monotonic_s())
         timestamp_ms = next_block_ms(self._clock.wall_ms(), tip.header)
         executed, stale = await self._workers.run(
             lambda: self._build(tip.header, tip.validators, entries, timestamp_ms)
@@ -132,21 +132,21 @@ class Proposals:
         entries: Sequence[Entry],
         timestamp_ms: int,
     ) -> tuple[Executed, list[Entry]]:
-        self._put_back(entries)
+        self._restore_attachments(entries)
         self._attachments.sync()
-        repeating = self._repeating(entries)
-        entries = [entry for entry in entries if entry not in repeating]
+        reusing = self._reusing_attachments(entries)
+        entries = [entry for entry in entries if entry not in reusing]
         with self._metrics.execution.time():
             executed, stale = self._executor.build(tip, validators, entries, timestamp_ms, self._me)
-        return executed, stale + repeating
+        return executed, stale + reusing
 
     def decided(self, executed: Executed, parameters: Parameters) -> float:
         """Learns how long a block took: the seconds since this node began to work on a proposal for
         its height; 0 where it did not."""
         height = executed.block.header.height
-        if self._begun is None or self._begun[0] != height:
+        if self._started is None or self._started[0] != height:
             return 0.0
-        took_s = self._clock.monotonic_s() - self._begun[1]
+        took_s = self._clock.monotonic_s() - self._started[1]
         weight = sum(each.weight for each in executed.prepared)
         self._pace.decided(weight, min(took_s, TIMEOUTS_MAX * parameters.timeout_base_ms / 1_000))
         return took_s
@@ -158,15 +158,15 @@ class Proposals:
             bytes_max=parameters.block_bytes_max,
             count_max=count_max,
             weight_max=parameters.block_weight_max,
-            weight_aimed=self._pace.weight_in(parameters.timeout_base_ms / 2_000),
-            is_ready=self._widely_held,
+            weight_target=self._pace.weight_in(parameters.timeout_base_ms / 2_000),
+            is_ready=self._is_replicated,
         )
 
     async def validate(
         self, tip: Tip, block: Block, parameters: Parameters, *, fresh: bool
     ) -> Executed:
         """Checks a proposal in full; waits for what it names and this node lacks."""
-        self._begun = (block.header.height, self._clock.monotonic_s())
+        self._started = (block.header.height, self._clock.monotonic_s())
         if fresh:
             self._check_time(tip.header, block.header, parameters)
         self._check_limits(block, parameters)
@@ -174,12 +174,12 @@ class Proposals:
         named = _named_by(entries)
         if len(set(named)) != len(named):
             raise InvalidBlock("block.repeated_attachment")
-        await self._hold_attachments(entries)
+        await self._await_attachments(entries)
         return await self._workers.run(lambda: self._execute(tip, block, entries))
 
     def _execute(self, tip: Tip, block: Block, entries: Sequence[Entry]) -> Executed:
         self._attachments.sync()
-        if self._repeating(entries):
+        if self._reusing_attachments(entries):
             raise InvalidBlock("block.attachment_committed")
         with self._metrics.execution.time():
             return self._executor.validate(tip.header, tip.validators, block, entries)
@@ -232,7 +232,7 @@ class Proposals:
     async def _admit_unknown(
         self, raws: Sequence[bytes], parameters: Parameters, header: Header
     ) -> dict[bytes, Entry]:
-        offered: Sequence[Offered] = await self._overtake(raws)
+        offered: Sequence[Offered] = await self._take_from_inbox(raws)
         # Some may have been on their way into the mempool.
         entries = {raw: entry for raw in raws if (entry := self._mempool.find(raw)) is not None}
         offered = [each for each in offered if each.raw not in entries]
@@ -256,23 +256,23 @@ class Proposals:
                     raise InvalidBlock("block.attachment_missing", "decided meanwhile")
         return entries
 
-    async def _hold_attachments(self, entries: Sequence[Entry]) -> None:
+    async def _await_attachments(self, entries: Sequence[Entry]) -> None:
         missing = self._attachments.lacking(_named_by(entries))
         if missing:
             await self._fetch_attachments(missing)
 
-    def _put_back(self, entries: Sequence[Entry]) -> None:
+    def _restore_attachments(self, entries: Sequence[Entry]) -> None:
         """Where a rejected transaction named the same attachments, they were dropped with it; who
         sent them along with another one has still handed them over."""
         for entry in entries:
             if entry.inline is None or not self._attachments.lacking(entry.attachments):
                 continue
             account = account_of(entry.member, entry.prepared.transaction.sender)
-            came = {sha256(raw).digest(): raw for raw in entry.inline}
+            inline = {sha256(raw).digest(): raw for raw in entry.inline}
             with contextlib.suppress(AttachmentErased, QuotaExceeded):
-                self._attachments.put_many(came.items(), dict.fromkeys(came, account))
+                self._attachments.put_many(inline.items(), dict.fromkeys(inline, account))
 
-    def _repeating(self, entries: Sequence[Entry]) -> list[Entry]:
+    def _reusing_attachments(self, entries: Sequence[Entry]) -> list[Entry]:
         """Those that name what an earlier block committed. Whoever names somebody else's ciphertext
         could have it erased: an attachment belongs to one transaction.
 

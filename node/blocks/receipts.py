@@ -34,10 +34,10 @@ class ReceiptWriter:
 
     def write(self, transaction_id: bytes) -> bytes | None:
         """The canonical receipt of a committed transaction, else None."""
-        place = self._store.find_transaction(transaction_id)
-        if place is None:
+        position = self._store.find_transaction(transaction_id)
+        if position is None:
             return None
-        height, index = place
+        height, index = position
         proven = self._proven(height)
         return RECEIPT.encode(
             Receipt(

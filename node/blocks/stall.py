@@ -72,62 +72,65 @@ class Stall:
 
     def document(self, now: float) -> dict[str, Any]:
         """For the API; durations in seconds. A `height` is that of a node's newest block."""
-        said = self.explanation
+        explanation = self.explanation
         return {
             "stalled": self.stalled,
-            "height": said.height - 1,
-            "next_height": said.height,
-            "view": said.view,
-            "phase": said.phase,
-            "primary": said.primary,
-            "quorum": said.quorum,
-            "votes_needed": said.needed,
-            "waiting_for": said.waiting_for,
-            "missing": list(said.missing),
+            "height": explanation.height - 1,
+            "next_height": explanation.height,
+            "view": explanation.view,
+            "phase": explanation.phase,
+            "primary": explanation.primary,
+            "quorum": explanation.quorum,
+            "votes_needed": explanation.needed,
+            "waiting_for": explanation.waiting_for,
+            "missing": list(explanation.missing),
             "timer": {
-                "kind": said.timer,
+                "kind": explanation.timer,
                 "fires_in_s": None
-                if said.timer_at is None
-                else round(max(0.0, said.timer_at - now), 3),
+                if explanation.timer_at is None
+                else round(max(0.0, explanation.timer_at - now), 3),
             },
-            "abstains_until": said.abstains_until,
-            "validators": [_voter(voter, now) for voter in said.voters],
+            "abstains_until": explanation.abstains_until,
+            "validators": [_voter(voter, now) for voter in explanation.voters],
             "explanation": [each.sentence for each in self.statements],
             "statements": [{"code": each.code, "values": each.values} for each in self.statements],
         }
 
 
 def explain_stall(
-    said: Explanation, peers: Sequence[PeerView], now: float, override: VoteOverride | None
+    explanation: Explanation, peers: Sequence[PeerView], now: float, override: VoteOverride | None
 ) -> Stall:
     """Puts together the replica's account, the links, and the operator's override while the height
     is one at which it matters."""
     links = {peer.member: peer for peer in peers}
-    found = [_state(said.waiting_for)]
-    decide = {"quorum": said.quorum, "validators": len(said.voters)}
-    if said.phase == "observing":
-        found.append(_state("observes"))
-    if said.needed and said.waiting_for != "work":
-        found.append(_state("votes-needed", **decide, needed=said.needed))
-    voters = {voter.member: voter for voter in said.voters}
-    absent = said.missing
-    if said.waiting_for == "work":
+    found = [_statement(explanation.waiting_for)]
+    decide = {"quorum": explanation.quorum, "validators": len(explanation.voters)}
+    if explanation.phase == "observing":
+        found.append(_statement("observes"))
+    if explanation.needed and explanation.waiting_for != "work":
+        found.append(_statement("votes-needed", **decide, needed=explanation.needed))
+    voters = {voter.member: voter for voter in explanation.voters}
+    absent = explanation.missing
+    if explanation.waiting_for == "work":
         absent = tuple(member for member in voters if _is_out_of_reach(links.get(member)))
-        if len(voters) - len(absent) < said.quorum:
-            found.append(_state("will-wait", **decide, in_reach=len(voters) - len(absent)))
+        if len(voters) - len(absent) < explanation.quorum:
+            found.append(_statement("will-wait", **decide, in_reach=len(voters) - len(absent)))
     found += [
-        _why_missing(voters[each], links.get(each), now, said.me, said.phase) for each in absent
+        _why_missing(voters[each], links.get(each), now, explanation.me, explanation.phase)
+        for each in absent
     ]
-    if said.waiting_for == "abstention":
-        found += [_what_ends_silence(said), _state("accept-loss")]
-    elif said.waiting_for != "work":
-        found.append(_what_next(said, now))
-    if override is not None and (override.risky_to is None or said.height <= override.risky_to):
+    if explanation.waiting_for == "abstention":
+        found += [_abstention_end(explanation), _statement("accept-loss")]
+    elif explanation.waiting_for != "work":
+        found.append(_next_step(explanation, now))
+    if override is not None and (
+        override.risky_to is None or explanation.height <= override.risky_to
+    ):
         found.append(Statement("override", override.document(), override.sentence()))
-    return Stall(said.waiting_for != "work", said, tuple(found))
+    return Stall(explanation.waiting_for != "work", explanation, tuple(found))
 
 
-def _state(code: str, **values: object) -> Statement:
+def _statement(code: str, **values: object) -> Statement:
     return Statement(code, values, SENTENCES[code].format_map(values))
 
 
@@ -139,7 +142,7 @@ def _is_out_of_reach(link: PeerView | None) -> bool:
 def _why_missing(
     voter: Voter, link: PeerView | None, now: float, me: str, phase: Stage
 ) -> Statement:
-    about = partial(_state, member=voter.member)
+    about = partial(_statement, member=voter.member)
     if link is None:
         own = "no-key" if phase == "observing" else "itself"
         return about(own if voter.member == me else "no-peer")
@@ -155,18 +158,24 @@ def _why_missing(
     return about("silent")
 
 
-def _what_ends_silence(said: Explanation) -> Statement:
-    if said.abstains_until is None:
-        return _state("abstains")
-    return _state("abstains-until", until=said.abstains_until, height=said.height - 1)
+def _abstention_end(explanation: Explanation) -> Statement:
+    if explanation.abstains_until is None:
+        return _statement("abstains")
+    return _statement(
+        "abstains-until", until=explanation.abstains_until, height=explanation.height - 1
+    )
 
 
-def _what_next(said: Explanation, now: float) -> Statement:
-    if said.phase == "observing":
-        return _state("follows")
-    if said.timer == "none" or said.timer_at is None:
-        return _state("no-timer")
-    return _state("next-view", seconds=round(max(0.0, said.timer_at - now), 1), view=said.view + 1)
+def _next_step(explanation: Explanation, now: float) -> Statement:
+    if explanation.phase == "observing":
+        return _statement("follows")
+    if explanation.timer == "none" or explanation.timer_at is None:
+        return _statement("no-timer")
+    return _statement(
+        "next-view",
+        seconds=round(max(0.0, explanation.timer_at - now), 1),
+        view=explanation.view + 1,
+    )
 
 
 def _voter(voter: Voter, now: float) -> dict[str, Any]:

@@ -48,10 +48,10 @@ class Waiting:
         self.height = block.height
         self._fresh.append(block)
         if self._transactions:
-            for transaction_id, place in _places(block):
+            for transaction_id, commit in _commits(block):
                 for future in self._transactions.get(transaction_id, ()):
                     if not future.done():
-                        future.set_result(place)
+                        future.set_result(commit)
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
 
@@ -82,6 +82,6 @@ class Waiting:
             await moved.wait()
 
 
-def _places(block: FreshBlock) -> Iterator[tuple[bytes, Committed]]:
+def _commits(block: FreshBlock) -> Iterator[tuple[bytes, Committed]]:
     for index, (each, result) in enumerate(zip(block.transactions, block.results, strict=True)):
         yield each.id, Committed(block.height, index, result)

@@ -28,13 +28,13 @@ from p2p.mesh import Channel, Mesh
 from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 
 LIMITS: Final = GossipLimits()
-FLUSH_AGAIN_S: Final = 0.1
+FLUSH_RETRY_S: Final = 0.1
 """How soon a full connection is tried again."""
 REMIND_S: Final = 1.0
 """How often is looked whether something has to be offered again."""
-OWN_AGAIN_S: Final = 5.0
+OWN_REOFFER_S: Final = 5.0
 """How often a transaction is offered again by the node where it was submitted."""
-OTHERS_AGAIN_S: Final = 30.0
+OTHERS_REOFFER_S: Final = 30.0
 """The same for all others that hold it, in case that node is gone."""
 COMMITTED_MAX: Final = 16_384
 """Transactions of the latest blocks, which peers that are a little behind still offer."""
@@ -86,7 +86,7 @@ class Gossip:
         admission: Admission,
         parameters: Callable[[], Parameters],
         missing: Callable[[Sequence[bytes], str, bytes], None],
-        landed: Callable[[Sequence[bytes]], None],
+        resolved: Callable[[Sequence[bytes]], None],
         work_arrived: Callable[[], None],
         clock: Clock,
         workers: Workers,
@@ -97,23 +97,23 @@ class Gossip:
         self._admission = admission
         self._parameters = parameters
         self._missing = missing
-        self._landed = landed
+        self._resolved = resolved
         self._work_arrived = work_arrived
         self._clock = clock
         self._workers = workers
         self._metrics = metrics
         self._committed = Seen(COMMITTED_MAX)
-        self._own, self._others = Reminders(OWN_AGAIN_S), Reminders(OTHERS_AGAIN_S)
+        self._own, self._others = Reminders(OWN_REOFFER_S), Reminders(OTHERS_REOFFER_S)
         self._inbox: dict[bytes, _Arrival] = {}
         """What is still to be admitted, by its bytes."""
-        self._turns: FairQueue[str, _Arrival] = FairQueue(INBOX_MEMBER_BYTES_MAX)
+        self._queue: FairQueue[str, _Arrival] = FairQueue(INBOX_MEMBER_BYTES_MAX)
         """The same, and what a block has taken from the inbox since."""
         self._arriving: set[bytes] = set()
         """Ids of what is in the inbox or being admitted: no peer need send it again."""
         self._protocol = GossipProtocol(LIMITS, self._item, self._arriving)
         self._arrived = asyncio.Event()
         self._to_send = asyncio.Event()
-        self._again: asyncio.TimerHandle | None = None
+        self._retry: asyncio.TimerHandle | None = None
         self._admitting = asyncio.Lock()
         self.dropped = 0
 
@@ -128,7 +128,7 @@ class Gossip:
         """The size of what waits here, with its limits."""
         peers = len(self._mesh.peers())
         rows = (
-            ("arriving transactions", Producer.MEMBERS, self._turns.size, INBOX_MEMBER_BYTES_MAX),
+            ("arriving transactions", Producer.MEMBERS, self._queue.size, INBOX_MEMBER_BYTES_MAX),
             (
                 "announced transactions",
                 Producer.MEMBERS,
@@ -185,7 +185,7 @@ class Gossip:
         self._protocol.connected(member, [entry.id for entry in self._mempool])
         self._to_send.set()
 
-    def gone(self, member: str) -> None:
+    def on_disconnect(self, member: str) -> None:
         """`member` has disconnected: asks others for what was requested from it."""
         self._protocol.disconnected(member)
         self._to_send.set()
@@ -203,12 +203,12 @@ class Gossip:
             await asyncio.sleep(0)
             self._to_send.clear()
             self._protocol.flush(self._clock.monotonic_s(), self._send)
-            if self._again is None and (self._protocol.waiting_ids or self._protocol.wanted_ids):
+            if self._retry is None and (self._protocol.waiting_ids or self._protocol.wanted_ids):
                 loop = asyncio.get_running_loop()
-                self._again = loop.call_later(FLUSH_AGAIN_S, self._try_again)
+                self._retry = loop.call_later(FLUSH_RETRY_S, self._retry_flush)
 
-    def _try_again(self) -> None:
-        self._again = None
+    def _retry_flush(self) -> None:
+        self._retry = None
         self._to_send.set()
 
     def _send(self, member: str, kind: int, payload: bytes) -> bool:
@@ -233,7 +233,7 @@ class Gossip:
                 continue
             # What another peer has sent as well has a turn with both: whoever was first may have
             # much in front of it.
-            if self._turns.put(member, arrival, item.size):
+            if self._queue.put(member, arrival, item.size):
                 self._inbox[item.transaction] = arrival
                 self._arriving.add(arrival.id)
             else:
@@ -241,7 +241,7 @@ class Gossip:
         if self._inbox:
             self._arrived.set()
 
-    async def overtake(self, raws: Sequence[bytes]) -> list[Offered]:
+    async def take_from_inbox(self, raws: Sequence[bytes]) -> list[Offered]:
         """Removes these from the inbox: a block that contains them must not wait behind the rest.
 
         A block often arrives before its transactions, which use the other connection. Returns when
@@ -290,7 +290,7 @@ class Gossip:
         batch: list[_Arrival] = []
         size = 0
         while len(batch) < INBOX_BATCH_MAX and size < INBOX_BATCH_BYTES_MAX:
-            turn = self._turns.take()
+            turn = self._queue.take()
             if turn is None:
                 break
             arrival = self._inbox.pop(turn[1].item.transaction, None)
@@ -312,13 +312,13 @@ class Gossip:
         for (member, item, _), outcome in zip(batch, outcomes, strict=True):
             match outcome:
                 case Admitted():
-                    if self._take(item, outcome, now_s):
+                    if self._add_to_mempool(item, outcome, now_s):
                         arrived.append(outcome.prepared.id)
                         self._protocol.add(outcome.prepared.id, source=member, direct=informed)
                 case OnChain():
                     self._protocol.forget(outcome.transaction_id)
                 case InvalidMessage() | Rejected():
-                    self._refuse(member, outcome)
+                    self._reject(member, outcome)
                 case Busy():
                     self._metrics.refused.labels(code=outcome.code).inc()
         if arrived:
@@ -326,14 +326,14 @@ class Gossip:
             self._to_send.set()
             self._work_arrived()
 
-    def _refuse(self, member: str, error: InvalidMessage | Rejected) -> None:
+    def _reject(self, member: str, error: InvalidMessage | Rejected) -> None:
         self._metrics.refused.labels(code=error.code).inc()
         # Which actions are well-formed depends on the version of the rules, and so on the height.
         may_differ = error.field.startswith("actions[") and error.code not in FORGED
         if error.code not in HARMLESS and not may_differ:
             self._mesh.penalize(member, FAULT_POINTS, error.code)
 
-    def _take(self, item: TransactionItem, admitted: Admitted, now_s: float) -> bool:
+    def _add_to_mempool(self, item: TransactionItem, admitted: Admitted, now_s: float) -> bool:
         if admitted.prepared.id in self._mempool:
             return False
         inline = item.attachments if not admitted.missing else None
@@ -346,7 +346,7 @@ class Gossip:
         if admitted.missing:
             sender = admitted.prepared.transaction.sender
             self._missing(admitted.missing, admitted.member, sender)
-        self._landed(admitted.kept)
+        self._resolved(admitted.kept)
         return True
 
     def _peers_of_the_source(self) -> frozenset[str]:

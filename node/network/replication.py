@@ -52,17 +52,17 @@ OFFER_HINTS: Final = 16
 """What an offer counts for, in announced hashes."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
-READINGS_OWNER_MAX: Final = 4
+DOWNLOADS_OWNER_MAX: Final = 4
 """Attachments larger than an answer that are read at a time on behalf of one owner: the others'
 need not wait for them."""
-TURN_S: Final = 0.1
+POLL_S: Final = 0.1
 """How often it is looked again for what has rested long enough, while anything is wanted."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
 """Between two readings of the store's list: longer each time that nothing of it came."""
 
 
-class _Asked(NamedTuple):
+class _Reason(NamedTuple):
     """Why an attachment is asked for: on behalf of which `owner`, and on whose `account` it waits
     for a block. `size` is what the peer said that it had."""
 
@@ -71,7 +71,7 @@ class _Asked(NamedTuple):
     size: int | None
 
 
-class _Came(NamedTuple):
+class _Received(NamedTuple):
     """What came of an answer. `cut` is the last attachment, where it did not fit; `unanswered` are
     those after it; `fault` is what no correct peer does."""
 
@@ -112,7 +112,7 @@ class Replication:
         self._votes: dict[bytes, asyncio.Event] = {}
         """What votes wait for."""
         self._peers: dict[str, Source] = {}
-        self._readings: Counter[str] = Counter()
+        self._downloads: Counter[str] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
         """How far this round through the store's list has come."""
@@ -164,13 +164,13 @@ class Replication:
         for peer in self._peers.values():
             peer.expire(self._now_s(), lambda each: each in named or self._attachments.has(each))
 
-    async def hold(self, hashes: Sequence[bytes]) -> None:
+    async def fetch_for_vote(self, hashes: Sequence[bytes]) -> None:
         """Returns when all of these are held: a vote waits for it. `InvalidBlock` where their
         height is decided before, or they are erased."""
         waiting = []
         for each in hashes:
             if not self._attachments.has(each):
-                self._wanted.urge(each, NOBODY)
+                self._wanted.prioritize(each, NOBODY)
                 waiting.append(self._votes.setdefault(each, asyncio.Event()))
         self._woken.set()
         for event in waiting:
@@ -180,12 +180,12 @@ class Replication:
 
     def decided(self) -> None:
         """No vote waits for anything any more."""
-        self._wanted.calm()
+        self._wanted.clear_priorities()
         for event in self._votes.values():
             event.set()
         self._votes.clear()
 
-    def landed(self, hashes: Sequence[bytes]) -> None:
+    def resolved(self, hashes: Sequence[bytes]) -> None:
         """These are here, or will never be."""
         self._arrived(hashes)
         if not self._wanted:
@@ -205,35 +205,35 @@ class Replication:
 
     def announced(self, member: str, message: AttachmentHave) -> None:
         """`member` holds these."""
-        if self._listens(member, len(message.hashes)):
-            self._note(member, message.hashes)
+        if self._within_rate(member, len(message.hashes)):
+            self._record_holdings(member, message.hashes)
 
     def offered(self, member: str, offer: AttachmentOffer) -> None:
         """`member` holds an attachment that no transaction names yet; it is fetched from there,
         unless it is larger than any may be."""
-        if not self._listens(member, OFFER_HINTS):
+        if not self._within_rate(member, OFFER_HINTS):
             return
-        self._note(member, [offer.hash])
+        self._record_holdings(member, [offer.hash])
         offers = self._peer(member).offers
         if offer.size <= self._bytes_max() and len(offers) < OFFERS_MEMBER_MAX:
             offers[offer.hash] = offer.size
             self._woken.set()
 
-    def _listens(self, member: str, hints: int) -> bool:
+    def _within_rate(self, member: str, hints: int) -> bool:
         """False, and points, for one that says more than a node can have to say."""
         peer, now_s = self._peer(member), self._now_s()
-        if now_s < peer.unheard_until_s:
+        if now_s < peer.ignored_until_s:
             self._mesh.penalize(member, FLOOD_POINTS, "attachment.flood")
             return False
-        peer.unheard_until_s = now_s + peer.hints.take(hints, now_s)
+        peer.ignored_until_s = now_s + peer.hints.take(hints, now_s)
         return True
 
-    def _note(self, member: str, hashes: Sequence[bytes]) -> None:
-        news = self._peer(member).holds(hashes, self._now_s())
+    def _record_holdings(self, member: str, hashes: Sequence[bytes]) -> None:
+        new = self._peer(member).holds(hashes, self._now_s())
         for each in hashes:
             self._wanted.held_by(member, each)
         self._woken.set()
-        self._arrived(news)
+        self._arrived(new)
 
     # What peers are told.
 
@@ -258,22 +258,22 @@ class Replication:
 
     async def serve(self, member: str, request: AttachmentRequest) -> None:
         """Answers with as much as was asked for, and with a size of None for what is not held."""
-        answer = await self._serving.run(lambda: self._answer(request))
-        self._mesh.send(member, Channel.BULK, *encode(answer))
+        response = await self._serving.run(lambda: self._read_response(request))
+        self._mesh.send(member, Channel.BULK, *encode(response))
 
-    def _answer(self, request: AttachmentRequest) -> AttachmentChunk:
+    def _read_response(self, request: AttachmentRequest) -> AttachmentChunk:
         parts: list[AttachmentPart] = []
-        offset, room = request.offset, request.length
+        offset, remaining = request.offset, request.length
         for each in request.hashes:
             try:
                 size = self._attachments.size(each)
-                content = self._attachments.read_range(each, offset, room)
+                content = self._attachments.read_range(each, offset, remaining)
             except (AttachmentErased, AttachmentMissing):
                 parts.append(AttachmentPart(None, b""))
             else:
                 parts.append(AttachmentPart(size, content))
-                room -= len(content)
-            if not room:
+                remaining -= len(content)
+            if not remaining:
                 break
             offset = 0
         return AttachmentChunk(request.request, tuple(parts))
@@ -289,7 +289,7 @@ class Replication:
                 self._ask_peers(tasks)
                 is_idle = not self._wanted and not self.missing and not self._has_offers()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(None if is_idle else TURN_S):
+                    async with asyncio.timeout(None if is_idle else POLL_S):
                         await self._woken.wait()
 
     async def _read_list(self) -> None:
@@ -327,22 +327,22 @@ class Replication:
                     peer.busy.add(subject)
                     tasks.create_task(self._exchange(member, subject, asked, tasks))
 
-    def _choose(self, member: str, subject: Subject, now_s: float) -> dict[bytes, _Asked]:
+    def _choose(self, member: str, subject: Subject, now_s: float) -> dict[bytes, _Reason]:
         peer = self._peers[member]
         if subject is Subject.OFFERS:
             offers = list(islice(peer.offers.items(), peer.asked_max))
             for digest, _ in offers:
                 del peer.offers[digest]
-            return {digest: _Asked(member, account_of(member), size) for digest, size in offers}
+            return {digest: _Reason(member, account_of(member), size) for digest, size in offers}
         choose = self._wanted.choose_urgent if subject is Subject.VOTES else self._wanted.choose
         chosen = choose(member, now_s, peer.asked_max)
-        return {each: _Asked(*self._wanted.reason(each), None) for each in chosen}
+        return {each: _Reason(*self._wanted.reason(each), None) for each in chosen}
 
     async def _exchange(
         self,
         member: str,
         subject: Subject,
-        asked: Mapping[bytes, _Asked],
+        asked: Mapping[bytes, _Reason],
         tasks: asyncio.TaskGroup,
     ) -> None:
         """Asks `member` for all of `asked` at once, and keeps what comes."""
@@ -350,75 +350,83 @@ class Replication:
         workers = self._serving if subject is Subject.OFFERS else self._workers
         for_vote = subject is Subject.VOTES
         try:
-            open_, closed = await workers.run(lambda: self._sort_out(asked))
-            self.landed(closed)
+            open_, closed = await workers.run(lambda: self._partition(asked))
+            self.resolved(closed)
             # A second copy from the same peer would only slow down the first.
-            open_ = {key: how for key, how in open_.items() if (key, for_vote) not in peer.readings}
-            came = await self._ask(member, peer, open_, workers) if open_ else _Came()
-            self._keep(came.kept, asked)
-            dealt_with = {*came.kept, *came.unanswered}
-            if came.cut is not None:
-                digest, first = came.cut
-                owner, reading = asked[digest].owner, (digest, for_vote)
-                if reading in peer.readings:
+            open_ = {
+                key: reason
+                for key, reason in open_.items()
+                if (key, for_vote) not in peer.downloads
+            }
+            received = await self._ask(member, peer, open_, workers) if open_ else _Received()
+            self._keep(received.kept, asked)
+            dealt_with = {*received.kept, *received.unanswered}
+            if received.cut is not None:
+                digest, first = received.cut
+                owner, download = asked[digest].owner, (digest, for_vote)
+                if download in peer.downloads:
                     dealt_with.add(digest)
-                elif self._readings[owner] < READINGS_OWNER_MAX:
-                    peer.readings.add(reading)
-                    self._readings[owner] += 1
+                elif self._downloads[owner] < DOWNLOADS_OWNER_MAX:
+                    peer.downloads.add(download)
+                    self._downloads[owner] += 1
                     dealt_with.add(digest)
                     rest = tasks.create_task(self._read_rest(member, digest, asked, first, workers))
-                    rest.add_done_callback(lambda _: peer.readings.remove(reading))
+                    rest.add_done_callback(lambda _: peer.downloads.remove(download))
             self._wanted.missed([each for each in open_ if each not in dealt_with], self._now_s())
-            self._wanted.unanswered(member, came.unanswered)
+            self._wanted.unanswered(member, received.unanswered)
         finally:
             peer.busy.discard(subject)
             self._woken.set()
 
-    def _sort_out(self, asked: Mapping[bytes, _Asked]) -> tuple[dict[bytes, _Asked], list[bytes]]:
+    def _partition(
+        self, asked: Mapping[bytes, _Reason]
+    ) -> tuple[dict[bytes, _Reason], list[bytes]]:
         """What is still to be fetched, and what is here or buried by now."""
         if erased := [each for each in asked if self._is_erased(each)]:
             # Whoever catches up learns what a block names first, and then that it is erased: the
             # store would list it as missing for ever.
             self._attachments.erase(erased)
         open_, closed = {}, []
-        for digest, how in asked.items():
+        for digest, reason in asked.items():
             if self._attachments.has(digest) or self._attachments.erased(digest):
                 closed.append(digest)
             else:
-                open_[digest] = how
+                open_[digest] = reason
         return open_, closed
 
     async def _ask(
-        self, member: str, peer: Source, asked: Mapping[bytes, _Asked], workers: Workers
-    ) -> _Came:
-        question = AttachmentRequest(self._requests.number(), tuple(asked), 0, peer.bytes_max)
-        answer = await self._put_question(member, peer, question)
-        if answer is None:
-            return _Came()
-        came = await workers.run(lambda: self._take(asked, answer.parts))
-        if came.fault is not None:
-            self._blame(member, peer, came.fault)
-        return came
+        self, member: str, peer: Source, asked: Mapping[bytes, _Reason], workers: Workers
+    ) -> _Received:
+        request = AttachmentRequest(self._requests.number(), tuple(asked), 0, peer.bytes_max)
+        response = await self._request(member, peer, request)
+        if response is None:
+            return _Received()
+        received = await workers.run(lambda: self._store_parts(asked, response.parts))
+        if received.fault is not None:
+            self._penalize(member, peer, received.fault)
+        return received
 
-    async def _put_question(
-        self, member: str, peer: Source, question: AttachmentRequest
+    async def _request(
+        self, member: str, peer: Source, request: AttachmentRequest
     ) -> AttachmentChunk | None:
         """An answer as a correct peer gives it, or None."""
         begun_s = self._now_s()
-        answer = await self._requests.ask(member, question)
+        response = await self._requests.ask(member, request)
         now_s = self._now_s()
-        if not isinstance(answer, AttachmentChunk):
+        if not isinstance(response, AttachmentChunk):
             peer.failed(now_s)
-        elif any((part.size or 0) > self._bytes_max() for part in answer.parts):
-            self._blame(member, peer, "attachment.too_large")
-        elif not _is_filled(question, answer):
+        elif any((part.size or 0) > self._bytes_max() for part in response.parts):
+            self._penalize(member, peer, "attachment.too_large")
+        elif not _is_complete(request, response):
             peer.failed(now_s)
         else:
-            peer.answered(now_s - begun_s)
-            return answer
+            peer.on_response(now_s - begun_s)
+            return response
         return None
 
-    def _take(self, asked: Mapping[bytes, _Asked], parts: Sequence[AttachmentPart]) -> _Came:
+    def _store_parts(
+        self, asked: Mapping[bytes, _Reason], parts: Sequence[AttachmentPart]
+    ) -> _Received:
         """Checks what came, and puts what is whole into the store."""
         whole: dict[bytes, bytes] = {}
         cut: tuple[bytes, AttachmentPart] | None = None
@@ -436,7 +444,7 @@ class Replication:
         kept = self._put(whole, {digest: asked[digest].account for digest in whole})
         # Others are told that these are on disk, and a crash on a quiet chain would take them.
         self._attachments.sync()
-        return _Came(kept, cut, hashes[len(parts) :], fault)
+        return _Received(kept, cut, hashes[len(parts) :], fault)
 
     def _put(self, whole: Mapping[bytes, bytes], accounts: Mapping[bytes, bytes]) -> list[bytes]:
         """Returns what is kept: all, or each for which there is room."""
@@ -455,22 +463,22 @@ class Replication:
         self,
         member: str,
         digest: bytes,
-        asked: Mapping[bytes, _Asked],
+        asked: Mapping[bytes, _Reason],
         first: AttachmentPart,
         workers: Workers,
     ) -> None:
         """Fetches an attachment that is larger than one answer, of which `first` is here."""
         owner, account, _ = asked[digest]
         try:
-            if await self._read_on(member, digest, account, first, workers):
+            if await self._read_chunks(member, digest, account, first, workers):
                 self._keep([digest], asked)
             else:
                 self._wanted.missed([digest], self._now_s())
         finally:
-            self._readings[owner] -= 1
+            self._downloads[owner] -= 1
             self._woken.set()
 
-    async def _read_on(
+    async def _read_chunks(
         self, member: str, digest: bytes, account: bytes, first: AttachmentPart, workers: Workers
     ) -> bool:
         peer, size, content = self._peers[member], first.size, first.content
@@ -492,24 +500,24 @@ class Replication:
                     return True  # Another peer was faster.
                 self._wanted.progressed(digest, self._now_s())
                 number = self._requests.number()
-                question = AttachmentRequest(number, (digest,), offset, peer.bytes_max)
-                answer = await self._put_question(member, peer, question)
-                content = b"" if answer is None else answer.parts[0].content
+                request = AttachmentRequest(number, (digest,), offset, peer.bytes_max)
+                response = await self._request(member, peer, request)
+                content = b"" if response is None else response.parts[0].content
         except AttachmentMismatch:
-            self._blame(member, peer, "attachment.mismatch")
+            self._penalize(member, peer, "attachment.mismatch")
         finally:
             await workers.run(writer.close)
         return False
 
-    def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Asked]) -> None:
+    def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
         """These are in the store now. What no block names yet, others have to know of."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0
-        self.landed(kept)
+        self.resolved(kept)
         self.announce([each for each in kept if asked[each].owner != COMMITTED])
 
-    def _blame(self, member: str, peer: Source, fault: str) -> None:
+    def _penalize(self, member: str, peer: Source, fault: str) -> None:
         peer.failed(self._now_s())
         self._mesh.penalize(member, FAULT_POINTS, fault)
 
@@ -524,14 +532,14 @@ class Replication:
         return asyncio.get_running_loop().time()
 
 
-def _is_filled(question: AttachmentRequest, answer: AttachmentChunk) -> bool:
+def _is_complete(request: AttachmentRequest, response: AttachmentChunk) -> bool:
     """False for an answer that a correct node does not give: it stops only where there is no room
     left. So nobody keeps a large attachment to themselves by sending a byte at a time."""
-    if len(answer.parts) > len(question.hashes):
+    if len(response.parts) > len(request.hashes):
         return False
-    last = answer.parts[-1]
-    offset = question.offset if len(answer.parts) == 1 else 0
+    last = response.parts[-1]
+    offset = request.offset if len(response.parts) == 1 else 0
     is_whole = last.size is None or offset + len(last.content) >= last.size
-    if is_whole and len(answer.parts) == len(question.hashes):
+    if is_whole and len(response.parts) == len(request.hashes):
         return True
-    return sum(len(part.content) for part in answer.parts) == question.length
+    return sum(len(part.content) for part in response.parts) == request.length

@@ -14,12 +14,12 @@ from p2p.wire import (
 )
 
 OUTSTANDING_MAX: Final = 256
-ANSWER_S: Final = 5.0
+RESPONSE_S: Final = 5.0
 _NUMBERS: Final = 2**32
 """Numbers repeat after this many; 0 is never used: it marks a message that was not requested."""
 
-Question: TypeAlias = BlockRequest | BlockByHashRequest | AttachmentRequest
-Answer: TypeAlias = BlockRange | AttachmentChunk
+PeerRequest: TypeAlias = BlockRequest | BlockByHashRequest | AttachmentRequest
+PeerResponse: TypeAlias = BlockRange | AttachmentChunk
 
 
 class Requests:
@@ -27,7 +27,7 @@ class Requests:
 
     def __init__(self, mesh: Mesh) -> None:
         self._mesh = mesh
-        self._waiting: dict[tuple[str, int], asyncio.Future[Answer]] = {}
+        self._waiting: dict[tuple[str, int], asyncio.Future[PeerResponse]] = {}
         self._number = 0
 
     def __len__(self) -> int:
@@ -38,30 +38,30 @@ class Requests:
         self._number = self._number % (_NUMBERS - 1) + 1
         return self._number
 
-    async def ask(self, member: str, question: Question) -> Answer | None:
+    async def ask(self, member: str, request: PeerRequest) -> PeerResponse | None:
         """The response; None if `member` is not connected or does not respond in time."""
         if len(self._waiting) >= OUTSTANDING_MAX:
             return None
-        key = (member, question.request)
-        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        key = (member, request.request)
+        future: asyncio.Future[PeerResponse] = asyncio.get_running_loop().create_future()
         self._waiting[key] = future
         try:
-            if not self._mesh.send(member, Channel.BULK, *encode(question)):
+            if not self._mesh.send(member, Channel.BULK, *encode(request)):
                 return None
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(RESPONSE_S):
                 return await future
         except TimeoutError:
             return None
         finally:
             del self._waiting[key]
 
-    def answered(self, member: str, answer: Answer) -> None:
+    def on_response(self, member: str, response: PeerResponse) -> None:
         """Handles a response. Late and unrequested ones are ignored."""
-        future = self._waiting.get((member, answer.request))
+        future = self._waiting.get((member, response.request))
         if future is not None and not future.done():
-            future.set_result(answer)
+            future.set_result(response)
 
-    def gone(self, member: str) -> None:
+    def on_disconnect(self, member: str) -> None:
         """`member` has disconnected: its requests get no response."""
         for (asked, _), future in list(self._waiting.items()):
             if asked == member and not future.done():

@@ -9,7 +9,7 @@ from enum import Enum
 from itertools import takewhile
 from typing import Final
 
-from node.network.requests import ANSWER_S
+from node.network.requests import RESPONSE_S
 from node.network.wanted import OVERDUE_S
 from p2p.rate import Bucket
 from p2p.wire import ASKED_ATTACHMENTS_MAX, CHUNK_BYTES_MAX
@@ -26,7 +26,7 @@ PAUSE_S_MAX: Final = 8.0
 PROMPT_S, SLOW_S = 0.25, 0.5
 """A peer that answers within the one is asked for more, and for less above the other."""
 ASKED_MIN: Final = 16
-ANSWER_BYTES_MIN: Final = 64 << 10
+RESPONSE_BYTES_MIN: Final = 64 << 10
 """For a peer that answers, however slowly: less would waste a link with a long round trip."""
 PROBE_BYTES: Final = 8 << 10
 """For a peer that did not answer in time. Late answers are dropped and still occupy the link, so
@@ -50,7 +50,7 @@ class Source:
         self.offers: OrderedDict[bytes, int] = OrderedDict()
         """Hashes and sizes, the oldest first."""
         self.busy: set[Subject] = set()
-        self.readings: set[tuple[bytes, bool]] = set()
+        self.downloads: set[tuple[bytes, bool]] = set()
         """Large attachments that are being read from it, and whether for a vote, which does not
         wait for a reading that an offer began."""
         self.asked_max = ASKED_MIN
@@ -58,18 +58,18 @@ class Source:
         self.pause_s = PAUSE_S_MIN
         self.paused_until_s = 0.0
         self.hints = Bucket(HINTS_PER_S, now_s)
-        self.unheard_until_s = 0.0
+        self.ignored_until_s = 0.0
 
     def holds(self, hashes: Iterable[bytes], now_s: float) -> list[bytes]:
         """It has announced these. Returns those that are news."""
-        news = []
+        new = []
         for each in hashes:
             if self.holdings.pop(each, None) is None:
-                news.append(each)
+                new.append(each)
             self.holdings[each] = now_s
         while len(self.holdings) > HOLDINGS_MEMBER_MAX:
             self.holdings.popitem(last=False)
-        return news
+        return new
 
     def expire(self, now_s: float, is_needed: Callable[[bytes], bool]) -> None:
         """Forgets old announcements, and renews those that are needed."""
@@ -78,20 +78,20 @@ class Source:
             del self.holdings[each]
         self.holds(filter(is_needed, old), now_s)
 
-    def answered(self, took_s: float) -> None:
+    def on_response(self, took_s: float) -> None:
         """It said something of use."""
         self.pause_s = PAUSE_S_MIN
         if took_s < PROMPT_S:
             self.asked_max = min(4 * self.asked_max, ASKED_ATTACHMENTS_MAX)
             self.bytes_max = min(2 * self.bytes_max, CHUNK_BYTES_MAX)
-        elif self.bytes_max < ANSWER_BYTES_MIN:
+        elif self.bytes_max < RESPONSE_BYTES_MIN:
             # Nobody else is asked while a peer is this quick, so it must not get away with little.
             if took_s < OVERDUE_S:
                 self.bytes_max *= 2
-            elif took_s > ANSWER_S / 2:
+            elif took_s > RESPONSE_S / 2:
                 self._ask_for_less(max(self.bytes_max // 2, PROBE_BYTES))
         elif took_s > SLOW_S:
-            self._ask_for_less(max(self.bytes_max // 2, ANSWER_BYTES_MIN))
+            self._ask_for_less(max(self.bytes_max // 2, RESPONSE_BYTES_MIN))
 
     def failed(self, now_s: float) -> None:
         """It was silent, or wrong."""

@@ -74,7 +74,7 @@ class Sync:
         self._block_s: dict[str, float] = {}
         """By peer: the seconds that it last took for a block."""
         self._timeout_s = PEER_TIMEOUT_S
-        self._told: dict[str, asyncio.Event] = {}
+        self._unrequested: dict[str, asyncio.Event] = {}
         """By peer: whether the block that it sent unasked last is dealt with."""
         self._woken = asyncio.Event()
         self.active = False
@@ -92,7 +92,7 @@ class Sync:
             self._source = source
         self._woken.set()
 
-    def ask_around(self) -> None:
+    def poll_peers(self) -> None:
         """Asks whether there is a block for the height being decided, without evidence for one."""
         self._woken.set()
 
@@ -132,32 +132,32 @@ class Sync:
         """The blocks from `height` on that the first peer to have some sends."""
 
         async def ask(member: str) -> Range | None:
-            answer = await self._requests.ask(
+            response = await self._requests.ask(
                 member, BlockRequest(self._requests.number(), height, RANGE_BLOCKS)
             )
-            if not isinstance(answer, BlockRange) or not answer.blocks:
+            if not isinstance(response, BlockRange) or not response.blocks:
                 return None
-            blocks = await self._workers.run(partial(_decode, answer, height))
+            blocks = await self._workers.run(partial(_decode, response, height))
             return member, blocks
 
-        return await self._ask_in_turn(ask, lambda found: len(found[1]))
+        return await self._ask_peers(ask, lambda found: len(found[1]))
 
     async def fetch_candidate(self, block_hash: bytes) -> Block | None:
         """An undecided block, from whoever has it."""
 
         async def ask(member: str) -> Block | None:
-            answer = await self._requests.ask(
+            response = await self._requests.ask(
                 member, BlockByHashRequest(self._requests.number(), block_hash)
             )
-            if not isinstance(answer, BlockRange) or not answer.blocks:
+            if not isinstance(response, BlockRange) or not response.blocks:
                 return None
-            block = BLOCK.decode(answer.blocks[0].block)
+            block = BLOCK.decode(response.blocks[0].block)
             check_body(block)
             return block if block.header.hash == block_hash else None
 
-        return await self._ask_in_turn(ask, lambda _: 1)
+        return await self._ask_peers(ask, lambda _: 1)
 
-    async def _ask_in_turn(
+    async def _ask_peers(
         self, ask: Callable[[str], Awaitable[Found | None]], count: Callable[[Found], int]
     ) -> Found | None:
         """What the first peer to have something gives; `count` says how many blocks that is."""
@@ -165,10 +165,10 @@ class Sync:
         tried: set[str] = set()
         asked: dict[asyncio.Task[Found | None], tuple[str, float]] = {}
         try:
-            while (member := self._quickest(tried)) is not None or asked:
+            while (member := self._fastest(tried)) is not None or asked:
                 if member is not None:
                     tried.add(member)
-                    asked[loop.create_task(self._judge(member, ask))] = (member, loop.time())
+                    asked[loop.create_task(self._ask_one(member, ask))] = (member, loop.time())
                 await asyncio.wait(
                     asked, timeout=self._timeout_s, return_when=asyncio.FIRST_COMPLETED
                 )
@@ -187,7 +187,7 @@ class Sync:
                 task.cancel()
             await asyncio.gather(*asked, return_exceptions=True)
 
-    def _quickest(self, tried: Collection[str]) -> str | None:
+    def _fastest(self, tried: Collection[str]) -> str | None:
         """The connected peer to ask next; those who were never asked come first."""
         members = [
             peer.member
@@ -200,7 +200,7 @@ class Sync:
             default=None,
         )
 
-    async def _judge(
+    async def _ask_one(
         self, member: str, ask: Callable[[str], Awaitable[Found | None]]
     ) -> Found | None:
         """The answer of `member`, or None where it is not what was asked for."""
@@ -253,27 +253,27 @@ class Sync:
         if blocks:
             self._send(member, BlockRange(0, tuple(blocks)))
 
-    def told(self, member: str, answer: BlockRange) -> None:
+    def on_decided(self, member: str, response: BlockRange) -> None:
         """A decided block came unasked (rule 10 of docs/consensus.md). While one of `member` waits
         for the engine, no other is kept: they may be large."""
-        waiting = self._told.get(member)
-        if len(answer.blocks) != 1 or (waiting is not None and not waiting.is_set()):
+        waiting = self._unrequested.get(member)
+        if len(response.blocks) != 1 or (waiting is not None and not waiting.is_set()):
             return
         try:
-            blocks = _decode(answer, self._height())
+            blocks = _decode(response, self._height())
         except InvalidMessage:
             return  # another height than ours by now
-        self._told[member] = done = asyncio.Event()
+        self._unrequested[member] = done = asyncio.Event()
         self._deliver(Certified(blocks, member, done))
 
-    def _send(self, member: str, answer: BlockRange) -> None:
-        self._mesh.send(member, Channel.BULK, *encode(answer))
+    def _send(self, member: str, response: BlockRange) -> None:
+        self._mesh.send(member, Channel.BULK, *encode(response))
 
 
-def _decode(answer: BlockRange, height: int) -> list[tuple[Block, Certificate]]:
-    """The blocks of `answer`, which must begin at `height` and have no gap."""
+def _decode(response: BlockRange, height: int) -> list[tuple[Block, Certificate]]:
+    """The blocks of `response`, which must begin at `height` and have no gap."""
     blocks: list[tuple[Block, Certificate]] = []
-    for index, each in enumerate(answer.blocks):
+    for index, each in enumerate(response.blocks):
         block = BLOCK.decode(each.block)
         if each.certificate is None:
             raise InvalidMessage("sync.no_certificate", f"blocks[{index}].certificate")

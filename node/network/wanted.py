@@ -24,24 +24,24 @@ OVERDUE_S: Final = 1.0
 """Somebody else is asked for what has made no progress for so long …"""
 VOTE_OVERDUE_S: Final = 0.25
 """… and if a vote waits for it: a view lasts a second."""
-REST_S_MIN: Final = 0.5
-REST_S_MAX: Final = 8.0
+BACKOFF_S_MIN: Final = 0.5
+BACKOFF_S_MAX: Final = 8.0
 
 
 class _Want:
-    """`tried` are the peers that were asked since it last rested, `askings` how many of them lately
+    """`tried` are the peers that were asked since it last rested, `in_flight` how many of them lately
     at once."""
 
-    __slots__ = ("account", "askings", "is_queued", "owner", "rest_s", "rests_until_s", "tried")
+    __slots__ = ("account", "backoff_s", "in_flight", "is_queued", "owner", "retry_at_s", "tried")
 
     def __init__(self, owner: str, account: bytes) -> None:
         self.owner = owner
         self.account = account
         self.tried: set[str] = set()
-        self.rest_s = REST_S_MIN
-        self.rests_until_s = 0.0
+        self.backoff_s = BACKOFF_S_MIN
+        self.retry_at_s = 0.0
         self.is_queued = False
-        self.askings = 0
+        self.in_flight = 0
 
 
 class Wanted:
@@ -58,7 +58,7 @@ class Wanted:
         self._urgent: OrderedDict[bytes, None] = OrderedDict()
         self._asked: OrderedDict[bytes, float] = OrderedDict()
         """Since when, or since its last progress; the oldest first."""
-        self._resting: list[tuple[float, bytes]] = []
+        self._backing_off: list[tuple[float, bytes]] = []
 
     def __len__(self) -> int:
         return len(self._wants)
@@ -92,16 +92,16 @@ class Wanted:
             self._counts[owner] += 1
             self._enqueue(digest, want)
 
-    def urge(self, digest: bytes, account: bytes) -> None:
+    def prioritize(self, digest: bytes, account: bytes) -> None:
         """A vote waits for it."""
         want = self._wants.get(digest)
         if want is None:
             want = self._wants[digest] = _Want(VOTE, account)
             self._counts[VOTE] += 1
-        want.rests_until_s = 0.0
+        want.retry_at_s = 0.0
         self._urgent[digest] = None
 
-    def calm(self) -> None:
+    def clear_priorities(self) -> None:
         """No vote waits for anything any more."""
         for digest in self._urgent:
             if self._wants[digest].owner == VOTE:
@@ -135,21 +135,21 @@ class Wanted:
         proposal names must not wait behind inventions of an earlier one. Each is asked for of so
         many at once that one of them is honest."""
         chosen: list[bytes] = []
-        askings_max = len(self.peers) // 3 + 1
+        in_flight_max = len(self.peers) // 3 + 1
         for digest in islice(reversed(self._urgent), EXAMINED_MAX):
             want = self._wants[digest]
             asked_s = self._asked.get(digest)
             if asked_s is None or now_s - asked_s >= VOTE_OVERDUE_S:
-                want.askings = 0
-            if want.askings >= askings_max or want.rests_until_s > now_s:
+                want.in_flight = 0
+            if want.in_flight >= in_flight_max or want.retry_at_s > now_s:
                 continue
             if member not in want.tried:
-                want.askings += 1
+                want.in_flight += 1
                 chosen.append(digest)
                 if len(chosen) == count_max:
                     break
-            elif not want.askings and want.tried.issuperset(self.peers):
-                self._rest(digest, want, now_s)
+            elif not want.in_flight and want.tried.issuperset(self.peers):
+                self._back_off(digest, want, now_s)
         self._ask(member, chosen, now_s)
         return chosen
 
@@ -170,7 +170,7 @@ class Wanted:
             if member not in want.tried:
                 chosen.append(taken[1])
             elif want.tried.issuperset(self.peers):
-                self._rest(taken[1], want, now_s)
+                self._back_off(taken[1], want, now_s)
             else:
                 others.append((taken[1], want))
         for digest, want in others:
@@ -192,7 +192,7 @@ class Wanted:
                 continue
             self._asked.pop(digest, None)
             if want.tried.issuperset(self.peers):
-                self._rest(digest, want, now_s)
+                self._back_off(digest, want, now_s)
             else:
                 self._enqueue(digest, want)
 
@@ -209,7 +209,7 @@ class Wanted:
         want = self._wants.get(digest)
         if want is not None:
             want.tried.discard(member)
-            want.rests_until_s = 0.0
+            want.retry_at_s = 0.0
             if digest not in self._asked:
                 self._enqueue(digest, want)
 
@@ -226,22 +226,22 @@ class Wanted:
         if not want.is_queued and digest not in self._urgent:
             self.forget(digest)
 
-    def _rest(self, digest: bytes, want: _Want, now_s: float) -> None:
+    def _back_off(self, digest: bytes, want: _Want, now_s: float) -> None:
         want.tried.clear()
         if digest in self._urgent:
-            want.rest_s = REST_S_MIN
+            want.backoff_s = BACKOFF_S_MIN
         elif want.owner == COMMITTED:
             # The store's list has it still: others of that list come first.
             self.forget(digest)
             return
-        want.rests_until_s = now_s + want.rest_s
-        want.rest_s = min(2 * want.rest_s, REST_S_MAX)
-        heappush(self._resting, (want.rests_until_s, digest))
+        want.retry_at_s = now_s + want.backoff_s
+        want.backoff_s = min(2 * want.backoff_s, BACKOFF_S_MAX)
+        heappush(self._backing_off, (want.retry_at_s, digest))
 
     def _wake(self, now_s: float) -> None:
         """Gives a turn to what has rested, and to what somebody is too slow with."""
-        while self._resting and self._resting[0][0] <= now_s:
-            digest = heappop(self._resting)[1]
+        while self._backing_off and self._backing_off[0][0] <= now_s:
+            digest = heappop(self._backing_off)[1]
             if (want := self._wants.get(digest)) is not None and digest not in self._asked:
                 self._enqueue(digest, want)
         while self._asked:

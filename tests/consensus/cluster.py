@@ -17,7 +17,6 @@ from chain.block import Block
 from chain.certificate import Certificate, Commit
 from chain.validators import ValidatorSet
 from consensus.effects import (
-    AskAround,
     Broadcast,
     CatchUp,
     Distrust,
@@ -25,6 +24,7 @@ from consensus.effects import (
     FetchBlock,
     Finalize,
     Persist,
+    PollPeers,
     Regossip,
     Send,
     SendDecided,
@@ -400,7 +400,7 @@ class Cluster:
             case CatchUp(certificate, source):
                 for copy in self.copies(source):
                     self._later(0.01, lambda copy=copy: self._synchronise(name, copy))
-            case AskAround():
+            case PollPeers():
                 for other in self.names:
                     self._later(0.01, lambda other=other: self._synchronise(name, other))
             case SendDecided(to, height):

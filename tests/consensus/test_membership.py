@@ -13,7 +13,7 @@ import pytest
 from chain.certificate import Certificate, Commit
 from chain.validators import ValidatorSet, faults_max
 from consensus.abstention import HEIGHTS_BEYOND
-from consensus.effects import AskAround, Broadcast, CatchUp, Effect, Persist, Send, SendDecided
+from consensus.effects import Broadcast, CatchUp, Effect, Persist, PollPeers, Send, SendDecided
 from consensus.messages import Message, Prepare, Status, ViewChange
 from tests.consensus.cluster import Cluster, Faults
 from tests.consensus.forms import (
@@ -119,10 +119,10 @@ class TestObserver:
 
     def test_it_asks_around_by_itself_for_nobody_sees_it_waiting(self) -> None:
         seat = Seat("e")
-        assert len(of(seat.sleep(16), AskAround)) == 3
+        assert len(of(seat.sleep(16), PollPeers)) == 3
         adopt(seat, seat.block("a", b"x"))
         seat.effects.clear()
-        assert of(seat.sleep(4), AskAround) == []
+        assert of(seat.sleep(4), PollPeers) == []
 
     def test_it_says_of_itself_that_it_observes_and_what_it_waits_for(self) -> None:
         seat = Seat("e")
@@ -223,12 +223,12 @@ class TestChange:
         assert again.replica.view == 0
 
     def test_a_primary_that_left_hands_over_to_the_next_in_order(self) -> None:
-        for name, leads in (("c", True), ("d", False), ("a", False)):
+        for name, is_primary in (("c", True), ("d", False), ("a", False)):
             seat = Seat(name)
             adopt_change(seat, seats({name: name for name in "acd"}), proposer="b", view=1)
             seat.perform(seat.replica.set_work(True, seat.now))
             assert (seat.replica.primary, seat.replica.view) == ("c", 0)
-            assert (seat.replica.proposal_due is not None) == leads
+            assert (seat.replica.proposal_due is not None) == is_primary
 
     def test_rule_13_deposes_the_old_proposer_only_where_it_still_leads(self) -> None:
         for after, view in ((FOUR, 1), ({name: name for name in "bcd"}, 0)):
@@ -324,15 +324,15 @@ class TestInStep:
     def test_validators_that_are_connected_and_no_further_are_in_step(self) -> None:
         for me, own in (("b", 1), ("e", 0)):
             seat = Seat(me)
-            assert seat.replica.in_step == own
+            assert seat.replica.validators_in_sync == own
             seat.perform(seat.replica.connected("a", seat.now))
-            assert seat.replica.in_step == own, "a link without a Status tells nothing"
+            assert seat.replica.validators_in_sync == own, "a link without a Status tells nothing"
             self.heard(seat, "ac")
-            assert seat.replica.in_step == own + 2
+            assert seat.replica.validators_in_sync == own + 2
             self.heard(seat, "d", height=2)
-            assert seat.replica.in_step == own + 2, "d is further"
+            assert seat.replica.validators_in_sync == own + 2, "d is further"
             seat.perform(seat.replica.disconnected("a", seat.now))
-            assert seat.replica.in_step == own + 1
+            assert seat.replica.validators_in_sync == own + 1
 
 
 @pytest.mark.parametrize(

@@ -485,7 +485,7 @@ def test_a_prepared_certificate_that_is_forgotten_at_a_jump_would_be_seen(
     ask = Replica._request_view
 
     def forget_and_ask(replica: Replica, view: int) -> None:
-        here = replica._here
+        here = replica._state
         here.record = replace(here.record, prepared=None, committed=False)
         ask(replica, view)
 

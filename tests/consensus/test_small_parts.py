@@ -8,7 +8,12 @@ from chain.certificate import Commit
 from chain.validators import faults_max, quorum
 from consensus.abstention import statuses_needed
 from consensus.ballots import Ballots
-from consensus.censorship import WATCHED_MEMBER_MAX, CensorshipWatch, CommittedBlock, Held
+from consensus.censorship import (
+    WATCHED_MEMBER_MAX,
+    CensorshipWatch,
+    CommittedBlock,
+    WatchedTransaction,
+)
 from consensus.evidence import EVIDENCE_AUTHOR_MAX, MESSAGES_PER_AUTHOR_MAX, EvidenceLog
 from consensus.height_state import HeightState
 from consensus.messages import (
@@ -92,9 +97,9 @@ class TestBallots:
     def test_each_validator_counts_once_at_its_highest_view(self) -> None:
         ballots = self.ballots()
         ballots.add(said("a", Prepare(1, 4, X)))
-        ballots.hear("a", 2)
-        ballots.hear("b", 7)
-        ballots.hear("g", 9)
+        ballots.observe_view("a", 2)
+        ballots.observe_view("b", 7)
+        ballots.observe_view("g", 9)
         assert ballots.views_above(0, "d") == [4, 7]
         assert ballots.views_above(0, "a") == [7]
         assert [ballots.others_at(view, "d") for view in (4, 5, 8)] == [2, 1, 0]
@@ -105,7 +110,7 @@ class TestBallots:
         inside = [nested("a", ViewChange(1, 1, None)), nested("c", ViewChange(1, 9, None))]
         message = new_view("b", 1, 1, block, *inside).signed.message
         assert isinstance(message, NewView)
-        ballots.hear_new_view("b", message)
+        ballots.observe_new_view("b", message)
         assert [ballots.view_of(member) for member in "abc"] == [1, 1, None]
 
 
@@ -230,14 +235,16 @@ def block_of(
     )
 
 
-def held(name: bytes, *, lane: int = 1, received_s: float = 0.0, member: str = "m") -> Held:
-    return Held(name, member, lane, 10, 10, received_s)
+def held(
+    name: bytes, *, lane: int = 1, received_s: float = 0.0, member: str = "m"
+) -> WatchedTransaction:
+    return WatchedTransaction(name, member, lane, 10, 10, received_s)
 
 
 class TestCensorship:
     def watch(self, *, lane: int = 1) -> CensorshipWatch:
         watch = CensorshipWatch()
-        watch.hold(held(b"mine", lane=lane))
+        watch.watch(held(b"mine", lane=lane))
         return watch
 
     def test_two_blocks_with_room_and_five_seconds(self) -> None:
@@ -277,7 +284,7 @@ class TestCensorship:
         watch = CensorshipWatch()
         names = [b"%d" % number for number in range(1_000)]
         for at, name in enumerate(names):
-            watch.hold(held(name, received_s=at / 1_000))
+            watch.watch(held(name, received_s=at / 1_000))
         for at in range(0, 1_000, 5):
             young = {("m", 1): (at + 4) / 1_000}
             watch.committed(block_of(*names[at : at + 5], received_s=young), float(at))
@@ -302,7 +309,7 @@ class TestCensorship:
 
     def test_what_is_as_heavy_as_a_block_waits_for_its_turn(self) -> None:
         watch = CensorshipWatch()
-        watch.hold(held(b"heavy")._replace(weight=500))
+        watch.watch(held(b"heavy")._replace(weight=500))
         for number in range(6, 20):
             watch.committed(block_of(b"%d" % number, weights={"other": 500}), float(number))
         assert watch.suspect(30.0) is None
@@ -323,16 +330,16 @@ class TestCensorship:
         watch = self.watch()
         watch.committed(block_of(room=100), 1.0)
         watch.committed(block_of(room=100), 2.0)
-        watch.release(b"mine")
+        watch.unwatch(b"mine")
         assert watch.suspect(30.0) is None
 
     def test_memory_is_bounded(self) -> None:
         watch = CensorshipWatch()
         for number in range(2 * WATCHED_MEMBER_MAX):
-            watch.hold(held(b"%d" % number, member="greedy"))
-        watch.hold(held(b"mine"))
+            watch.watch(held(b"%d" % number, member="greedy"))
+        watch.watch(held(b"mine"))
         assert b"mine" in watch
         assert len(watch) == WATCHED_MEMBER_MAX + 1
-        watch.release(b"0")
-        watch.hold(held(b"next", member="greedy"))
+        watch.unwatch(b"0")
+        watch.watch(held(b"next", member="greedy"))
         assert b"next" in watch

@@ -19,7 +19,7 @@ from typing import Final
 
 from chain.block import Block
 from chain.certificate import Certificate, Commit
-from consensus.effects import AskAround, Broadcast, CatchUp, Effect, FetchBlock, Send
+from consensus.effects import Broadcast, CatchUp, Effect, FetchBlock, PollPeers, Send
 from consensus.messages import Message, NewView, Packet, Prepare, PrePrepare, ViewChange
 from tests.consensus.cluster import Cluster
 
@@ -242,7 +242,7 @@ class _Recorder(Cluster):
                 yield f"asks for {self._name(block_hash)} of height {height}"
             case CatchUp(certificate=certificate, source=source):
                 yield f"hears from {source} that height {certificate.height} is decided"
-            case AskAround():
+            case PollPeers():
                 yield "asks around for blocks"
             case _:
                 pass

@@ -135,13 +135,13 @@ class TestObservations:
 
     def test_a_refusal_counts_until_this_node_agrees_again(self) -> None:
         observed = Observations(0.0)
-        observed.judged(b"x", "block.time_off")
+        observed.record_verdict(b"x", "block.time_off")
         assert observed.refused(0.0) is None, "nobody has decided it"
         observed.decided(1, b"x", (), 0.0)
         observed.decided(2, b"learnt without a verdict", (), 1.0)
         assert observed.refused(2.0) == Refused(1, "block.time_off", 2.0)
-        observed.judged(b"y", "block.time_off")
-        observed.judged(b"y", None)  # proposed again, its time is not asked for
+        observed.record_verdict(b"y", "block.time_off")
+        observed.record_verdict(b"y", None)  # proposed again, its time is not asked for
         observed.decided(3, b"y", (), 3.0)
         assert observed.refused(3.0) is None
 

@@ -31,7 +31,7 @@ def twice(four: Cluster, height: int = 1, view: int = 0, key: str = LIAR) -> Evi
 
 
 def tell(four: Cluster, name: str, evidence: Evidence, by: str = "manufacturer") -> None:
-    four.nodes[name].node.evidence_pool.told(by, EvidenceShare((EVIDENCE.encode(evidence),)))
+    four.nodes[name].node.evidence_pool.on_share(by, EvidenceShare((EVIDENCE.encode(evidence),)))
 
 
 def accused(four: Cluster, name: str) -> list[str]:

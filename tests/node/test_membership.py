@@ -34,7 +34,7 @@ async def commit(four: Cluster, via: str, raw: bytes) -> int:
 async def readiness(four: Cluster, name: str) -> tuple[SignedReadiness, ...]:
     """The readiness message of the node, once it is ready."""
     replica = four.nodes[name].node.engine.replica
-    await four.until(lambda: replica.in_step >= replica.tip.validators.quorum)
+    await four.until(lambda: replica.validators_in_sync >= replica.tip.validators.quorum)
     return four.nodes[name].backend.readiness()
 
 

@@ -38,7 +38,7 @@ def chosen(pool: Mempool, count: int, ready: Container[bytes] = frozenset()) -> 
         bytes_max=10_000,
         count_max=count,
         weight_max=10_000,
-        weight_aimed=math.inf,
+        weight_target=math.inf,
         is_ready=lambda each: all(name in ready for name in each.attachments),
     )
     return [int(each.id) for each in found]
@@ -87,9 +87,9 @@ def test_a_block_ends_at_the_weight_it_aims_at_and_is_never_empty_for_it() -> No
     for number in range(4):
         pool.add(entry(number, 900))
 
-    def aiming_at(weight_aimed: float) -> list[bytes]:
+    def aiming_at(weight_target: float) -> list[bytes]:
         limits: dict[str, Any] = {"bytes_max": 99, "count_max": 99, "weight_max": 3}
-        found = pool.candidates(**limits, weight_aimed=weight_aimed, is_ready=lambda _: True)
+        found = pool.candidates(**limits, weight_target=weight_target, is_ready=lambda _: True)
         return [each.id for each in found]
 
     assert aiming_at(math.inf) == [b"0", b"1", b"2"]
@@ -105,7 +105,7 @@ def test_a_heavy_transaction_takes_nothing_from_older_ones_and_comes_before_youn
     blocks = []
     while pool:
         found = pool.candidates(
-            bytes_max=999, count_max=99, weight_max=99, weight_aimed=10, is_ready=lambda _: True
+            bytes_max=999, count_max=99, weight_max=99, weight_target=10, is_ready=lambda _: True
         )
         blocks.append([int(each.id) for each in found])
         pool.remove([each.id for each in found])
@@ -172,11 +172,11 @@ def test_what_too_few_hold_waits_beside_the_queue_until_something_is_heard_of_it
     pool.add(entry(2))
     assert chosen(pool, 9, {b"x", b"z"}) == [2, 1]
     assert chosen(pool, 9, {b"x", b"y", b"z"}) == [2, 1], "nothing was heard"
-    assert not pool.heard_of([b"z", b"?"])
-    assert pool.heard_of([b"y"])
+    assert not pool.attachments_replicated([b"z", b"?"])
+    assert pool.attachments_replicated([b"y"])
     assert chosen(pool, 9, {b"x", b"y", b"z"}) == [2, 1, 0]
     assert chosen(pool, 9) == [2], "the attachments were dropped"
-    pool.reconsider()
+    pool.recheck_replication()
     assert len(chosen(pool, 9, {b"x", b"y", b"z"})) == 3
     assert len(pool.remove([b"0", b"1", b"2"])) == 3
     assert len(pool) == pool.bytes == 0

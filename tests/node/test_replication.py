@@ -51,7 +51,7 @@ async def test_a_large_attachment_is_not_proposed_before_a_quorum_holds_it(tmp_p
         await four.until(lambda: store(four, "hospital-b").has(digest))
         entry = four.nodes["hospital-a"].node.parts.mempool.get(waiting)
         assert entry is not None
-        assert not four.nodes["hospital-a"].node._widely_held(entry)
+        assert not four.nodes["hospital-a"].node._is_replicated(entry)
         four.start("wholesaler")
         place = await backend.committed(waiting, 20)
         assert place is not None
@@ -299,7 +299,7 @@ async def test_a_vote_waits_for_an_attachment_until_its_height_is_decided(tmp_pa
     """A proposal may name what does not exist."""
     async with cluster(tmp_path) as four:
         node = four.nodes["wholesaler"].node
-        waiting = asyncio.create_task(node.replication.hold([b"?" * 32]))
+        waiting = asyncio.create_task(node.replication.fetch_for_vote([b"?" * 32]))
         await asyncio.sleep(0.1)
         assert not waiting.done()
         desk = four.nodes["hospital-a"].backend

@@ -262,7 +262,7 @@ EXAMPLES: Final[tuple[Callable[[Peers], Any], ...]] = (
 
 def believed(one: LoneValidator) -> object:
     """All that a node can have from others: blocks, a proposal, a proof, votes, transactions."""
-    here = one.node.engine.replica._here
+    here = one.node.engine.replica._state
     votes = [
         here.ballots.vote(kind, each) for kind in (Prepare, Commit, ViewChange) for each in OTHERS
     ]

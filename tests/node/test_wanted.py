@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.network.wanted import COMMITTED, REST_S_MAX, VOTE_OVERDUE_S, Wanted
+from node.network.wanted import BACKOFF_S_MAX, COMMITTED, VOTE_OVERDUE_S, Wanted
 from storage.pending import NOBODY
 
 OWNERS = ("hospital-a", "wholesaler", COMMITTED)
@@ -29,16 +29,16 @@ def test_what_the_latest_proposal_names_comes_before_what_earlier_ones_named() -
     wanted = Wanted(1_000)
     wanted.peers = PEERS
     for number in range(5_000):
-        wanted.urge(digest(number), NOBODY)
+        wanted.prioritize(digest(number), NOBODY)
     assert wanted.choose_urgent("a", 0.0, 3) == [digest(4_999), digest(4_998), digest(4_997)]
-    wanted.calm()
+    wanted.clear_priorities()
     assert len(wanted) == 0
 
 
 def test_a_vote_asks_an_honest_peer_at_once_and_others_where_there_is_no_progress() -> None:
     wanted = Wanted(10)
     wanted.peers = PEERS
-    wanted.urge(digest(1), NOBODY)
+    wanted.prioritize(digest(1), NOBODY)
     assert wanted.choose_urgent("a", 0.0, 1) == [digest(1)]
     assert wanted.choose_urgent("b", 0.0, 1) == [digest(1)], "one of four may be faulty"
     wanted.progressed(digest(1), 1.0)
@@ -53,7 +53,7 @@ def test_what_no_transaction_names_any_more_is_given_up_unless_a_vote_waits_for_
     for number in range(3):
         wanted.add(digest(number), "wholesaler", NOBODY)
     wanted.add(digest(3), COMMITTED, NOBODY)
-    wanted.urge(digest(0), NOBODY)
+    wanted.prioritize(digest(0), NOBODY)
     wanted.retain({digest(1)})
     assert [number for number in range(4) if digest(number) in wanted] == [0, 1, 3]
 
@@ -76,9 +76,9 @@ def perform(wanted: Wanted, now_s: float, name: str, how: tuple) -> None:
         case "add":
             wanted.add(digest(how[0]), how[1], NOBODY)
         case "urge":
-            wanted.urge(digest(how[0]), NOBODY)
+            wanted.prioritize(digest(how[0]), NOBODY)
         case "calm":
-            wanted.calm()
+            wanted.clear_priorities()
         case "choose" if how[0] in wanted.peers:
             choose = wanted.choose_urgent if how[2] else wanted.choose
             assert len(choose(how[0], now_s, how[1])) <= how[1]
@@ -104,7 +104,7 @@ def test_whatever_happened_the_one_peer_that_is_left_is_asked_for_everything(
         perform(wanted, now_s, name, tuple(how))
         assert all(wanted.count(owner) <= 8 for owner in OWNERS)
     wanted.peers = [last]
-    until_s = now_s + 2 * REST_S_MAX
+    until_s = now_s + 2 * BACKOFF_S_MAX
     while len(wanted) and now_s < until_s:
         for choose in (wanted.choose_urgent, wanted.choose):
             for each in choose(last, now_s, 5):

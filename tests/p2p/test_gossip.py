@@ -146,7 +146,7 @@ def test_what_is_held_falls_due_again_and_again_the_oldest_first_and_some_at_a_t
 
 
 def test_of_those_who_announced_an_id_whoever_answers_is_asked_before_who_does_not():
-    node = GossipNode(13, ("b", "c", "d"), answer_s=2.0)
+    node = GossipNode(13, ("b", "c", "d"), response_s=2.0)
     for peer in "bcd":
         node.gossip.announced(peer, [A], 1.0)
     node.gossip.announced("c", [B, C], 2.0)
@@ -155,7 +155,7 @@ def test_of_those_who_announced_an_id_whoever_answers_is_asked_before_who_does_n
 
 
 def test_what_came_and_is_still_to_be_checked_is_asked_of_nobody_else():
-    node = GossipNode(9, ("b", "c"), answer_s=2.0)
+    node = GossipNode(9, ("b", "c"), response_s=2.0)
     for peer in "bc":
         node.gossip.announced(peer, [A], 0.0)
     node.flush(0.0)
@@ -168,7 +168,7 @@ def test_what_came_and_is_still_to_be_checked_is_asked_of_nobody_else():
 def test_an_id_is_asked_of_everyone_who_announced_it():
     """Four who never answer could keep it away from this node, were more forgotten."""
     peers = tuple("bcdefghijklm")
-    node = GossipNode(13, peers, answer_s=2.0)
+    node = GossipNode(13, peers, response_s=2.0)
     for peer in peers:
         node.gossip.announced(peer, [A], 0.0)
     asked = {member for turn in range(len(peers)) for member, _ in node.flush(2.0 * turn)}
@@ -187,7 +187,7 @@ def test_an_announced_id_is_asked_of_one_and_sent_on_request():
 
 
 def test_who_does_not_answer_is_passed_over_for_the_next_announcer():
-    node = GossipNode(9, ("b", "c", "d"), answer_s=2.0)
+    node = GossipNode(9, ("b", "c", "d"), response_s=2.0)
     for peer in "bcd":
         node.gossip.announced(peer, [A], 0.0)
     assert node.flush(0.0) == [("b", Request((A,)))]

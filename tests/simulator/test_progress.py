@@ -239,7 +239,7 @@ def test_of_the_blocks_that_one_member_sends_unasked_one_waits_at_a_time() -> No
         told = BlockRange(0, tuple(sender.node.sync._read(height, 1)))
         assert len(told.blocks) == 1
         for member in "bbbbbccccc":
-            receiver.node.sync.told(member, told)
+            receiver.node.sync.on_decided(member, told)
         assert receiver.node.engine.waiting_inputs == 2
         simulation.until(lambda: simulation.height("d") >= height, 5)
         assert receiver.node.engine.waiting_inputs == 0

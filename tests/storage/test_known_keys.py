@@ -16,15 +16,15 @@ Chain = Any
 def test_what_is_held_is_never_denied(held: set[bytes], asked: bytes) -> None:
     known = KnownKeys(bits=8)
     known.add(b"".join(sha256(key).digest() + bytes(32) for key in held))
-    assert all(map(known.may_hold, held))
+    assert all(map(known.may_contain, held))
     if not held:
-        assert not known.may_hold(asked)
+        assert not known.may_contain(asked)
 
 
 def test_what_is_new_is_mostly_denied() -> None:
     known = KnownKeys(bits=16)
     known.add(b"".join(sha256(b"held %d" % i).digest() + bytes(32) for i in range(2_000)))
-    perhaps = sum(known.may_hold(b"new %d" % i) for i in range(2_000))
+    perhaps = sum(known.may_contain(b"new %d" % i) for i in range(2_000))
     assert 0 < perhaps < 200
 
 

@@ -25,7 +25,7 @@ def read(path: Path) -> Mark:
 
 def risen(path: Path, mark: Mark) -> None:
     opened = HighWaterMark(RealDisk(), path)
-    opened.rise(mark)
+    opened.advance(mark)
     opened.close()
 
 

@@ -18,18 +18,18 @@ def test_nothing_within_the_window_is_denied() -> None:
     for number, each in enumerate(IDS):
         recent.add([each], 1_000 + number * 7)
         inside = IDS[max(0, number - 100 // 7) : number + 1]
-        assert all(map(recent.may_hold, inside))
+        assert all(map(recent.may_contain, inside))
 
 
 def test_what_is_new_is_denied_and_what_is_old_forgotten() -> None:
     recent = RecentIds(window_ms=100)
-    assert not any(map(recent.may_hold, IDS))
+    assert not any(map(recent.may_contain, IDS))
     recent.add(IDS[:100], 1_000)
-    assert not any(map(recent.may_hold, IDS[100:]))
+    assert not any(map(recent.may_contain, IDS[100:]))
     recent.add(IDS[100:200], 1_100)
-    assert all(map(recent.may_hold, IDS[:200]))
+    assert all(map(recent.may_contain, IDS[:200]))
     recent.add([], 1_200)
-    assert not any(map(recent.may_hold, IDS[:100]))
+    assert not any(map(recent.may_contain, IDS[:100]))
 
 
 @pytest.mark.parametrize("remembers", [False, True])

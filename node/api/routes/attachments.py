@@ -17,7 +17,7 @@ from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, CHUNK_S_MAX
 from node.api.server.problems import Problem, not_found
 from node.backend import Busy
-from node.blocks.admission import NO_ROOM, account_of
+from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from storage.attachments import AttachmentStore, AttachmentWriter
 from storage.errors import (
     AttachmentDamaged,
@@ -63,7 +63,7 @@ async def put(call: Call) -> web.Response:
             fix="send the whole attachment to the path with the SHA-256 of its bytes",
         ) from None
     except QuotaExceeded:
-        raise Busy("attachment.quota", NO_ROOM, QUOTA_RETRY_S) from None
+        raise Busy("attachment.quota", QUOTA_EXCEEDED, QUOTA_RETRY_S) from None
     call.backend.uploaded(digest, size)
     return call.reply(StoredAttachment(digest, size), status=200 if known else 201)
 

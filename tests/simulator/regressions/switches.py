@@ -58,7 +58,7 @@ def locks(patch: pytest.MonkeyPatch) -> None:
     accept = Replica._accept
 
     def accept_the_lock_only(replica: Replica, now: float) -> bool:
-        prepared, proposal = replica._here.record.prepared, replica._here.proposal
+        prepared, proposal = replica._state.record.prepared, replica._state.proposal
         if prepared and proposal and proposal.block_hash != prepared.block_hash:
             return False
         return accept(replica, now)
@@ -72,7 +72,7 @@ def forgets_what_it_prepared(patch: pytest.MonkeyPatch) -> None:
     ask = Replica._request_view
 
     def forget_and_ask(replica: Replica, view: int) -> None:
-        here = replica._here
+        here = replica._state
         here.record = replace(here.record, prepared=None, committed=False)
         ask(replica, view)
 
@@ -82,20 +82,20 @@ def forgets_what_it_prepared(patch: pytest.MonkeyPatch) -> None:
 def accepts_bare_proposals(patch: pytest.MonkeyPatch) -> None:
     def take(replica: Replica, sender: str, message: PrePrepare, block: Any) -> None:
         if message.view == replica.view and sender == replica.primary:
-            replica._here.consider(Proposal(message.view, message.block_hash, fresh=True), block)
+            replica._state.consider(Proposal(message.view, message.block_hash, fresh=True), block)
 
-    patch.setattr(Replica, "_take_pre_prepare", take)
+    patch.setattr(Replica, "_on_pre_prepare", take)
 
 
 def says_it_once(patch: pytest.MonkeyPatch) -> None:
     """Nothing is repeated, and no Status tells the view."""
     status = Replica._status
-    patch.setattr(Replica, "_packets_again", constantly(()))
+    patch.setattr(Replica, "_retransmissions", constantly(()))
 
     def without_view(replica: Replica) -> Any:
-        view, replica._here.view = replica._here.view, 0
+        view, replica._state.view = replica._state.view, 0
         packet = status(replica)
-        replica._here.view = view
+        replica._state.view = view
         return packet
 
     patch.setattr(Replica, "_status", without_view)
@@ -103,7 +103,7 @@ def says_it_once(patch: pytest.MonkeyPatch) -> None:
 
 def any_view_change_is_sound(patch: pytest.MonkeyPatch) -> None:
     for module in (view_change, standing_module):
-        patch.setattr(module, "is_sound", constantly(True))
+        patch.setattr(module, "is_valid_view_change", constantly(True))
 
 
 def every_proposal_is_fresh(patch: pytest.MonkeyPatch) -> None:
@@ -119,8 +119,8 @@ def every_proposal_is_fresh(patch: pytest.MonkeyPatch) -> None:
 
 def jumps(enough: Callable[[Replica], int], to: int) -> Switch:
     def jump(replica: Replica) -> bool:
-        above = replica._here.ballots.views_above(replica.view, replica.me)
-        if not replica._votes or len(above) < enough(replica):
+        above = replica._state.ballots.views_above(replica.view, replica.me)
+        if not replica._can_vote or len(above) < enough(replica):
             return False
         replica._request_view(above[to])
         return True
@@ -131,7 +131,7 @@ def jumps(enough: Callable[[Replica], int], to: int) -> Switch:
 jumps_for_anyone = jumps(lambda replica: 1, 0)
 jumps_to_the_highest = jumps(lambda replica: replica.tip.validators.f + 1, -1)
 never_insists = replaced(
-    Replica, "_insist", lambda replica, now: replica._emit(replica._here.seek())
+    Replica, "_insist", lambda replica, now: replica._emit(replica._state.seek())
 )
 never_jumps = replaced(Replica, "_jump", constantly(False))
 
@@ -154,9 +154,9 @@ def forgets_its_own_votes(patch: pytest.MonkeyPatch) -> None:
     """After a restart its own votes are not counted: it waits for others to repeat them."""
 
     def resume(replica: Replica) -> None:
-        if replica._kept is not None and replica._kept.height == replica.height:
-            replica._here.resume(replica._kept, replica._kept_blocks)
-        replica._kept = None
+        if replica._saved_record is not None and replica._saved_record.height == replica.height:
+            replica._state.resume(replica._saved_record, replica._saved_blocks)
+        replica._saved_record = None
 
     patch.setattr(Replica, "_resume", resume)
 
@@ -209,7 +209,7 @@ def executes_out_of_turn(patch: pytest.MonkeyPatch) -> None:
 
     def receive(replica: Replica, packet: Any, now: float) -> list[Any]:
         if packet.signed.message.height == replica.height + 1:
-            replica._take(packet, now)
+            replica._on_message(packet, now)
         return receive_properly(replica, packet, now)
 
     receive_properly = Replica.receive
@@ -217,7 +217,7 @@ def executes_out_of_turn(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(FutureVotes, "add", add)
     patch.setattr(Tip, "extended_by", constantly(True))
     patch.setattr(Executor, "check_header", constantly(None))
-    patch.setattr(Executor, "_agreed", lambda executor, header, executed, block: executed)
+    patch.setattr(Executor, "_compare_roots", lambda executor, header, executed, block: executed)
 
 
 races_alone = replaced(HeightState, "has_quorum_here", property(constantly(True)))
@@ -239,7 +239,7 @@ def decides_nothing_after_asking(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         Replica,
         "_decide",
-        lambda replica, now: ViewChange not in replica._here.own and decide(replica, now),
+        lambda replica, now: ViewChange not in replica._state.own and decide(replica, now),
     )
 
 
@@ -252,10 +252,10 @@ believes_certificates = replaced(Engine, "_holds", _true)
 
 def believes_far_heights(patch: pytest.MonkeyPatch) -> None:
     def take(replica: Replica, source: str, certificate: Any) -> None:
-        replica._here.certificate = certificate
-        replica._here.source = source
+        replica._state.certificate = certificate
+        replica._state.source = source
 
-    patch.setattr(Replica, "_take_proof", take)
+    patch.setattr(Replica, "_on_certificate", take)
 
 
 carries_anything = replaced(Executor, "_is_admissible", constantly(True))
@@ -266,7 +266,7 @@ def times_what_it_saw_in_this_life(patch: pytest.MonkeyPatch) -> None:
     """The timer of a view starts with its NewView, and not for a quorum that asked for it."""
 
     def has_work(replica: Replica) -> bool:
-        proposal = replica._here.proposal
+        proposal = replica._state.proposal
         if replica.view == 0:
             return replica._work_pending or proposal is not None
         return proposal is not None and proposal.fresh

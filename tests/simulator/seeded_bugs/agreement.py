@@ -66,9 +66,9 @@ def _forgotten_at_a_jump(patch: pytest.MonkeyPatch) -> None:
     jump = Replica._jump
 
     def forgetful(self: Replica) -> bool:
-        here = self._here
+        here = self._state
         if (
-            self._votes
+            self._can_vote
             and len(here.ballots.views_above(self.view, self.me)) > here.tip.validators.f
         ):
             here.record = replace(here.record, prepared=None, committed=False)
@@ -81,7 +81,7 @@ def _view_change_without_proof(patch: pytest.MonkeyPatch) -> None:
     ask = Replica._request_view
 
     def unproven(self: Replica, view: int) -> None:
-        here, prepared = self._here, self._here.record.prepared
+        here, prepared = self._state, self._state.record.prepared
         here.record = replace(here.record, prepared=None)
         ask(self, view)
         here.record = replace(here.record, prepared=prepared)
@@ -105,27 +105,27 @@ def _lowest_view_wins(patch: pytest.MonkeyPatch) -> None:
 def _bare_proposal(patch: pytest.MonkeyPatch) -> None:
     def take(self: Replica, sender: str, message: PrePrepare, block: Block | None) -> None:
         if message.view == self.view and sender == self.primary:
-            self._here.consider(Proposal(message.view, message.block_hash, fresh=True), block)
+            self._state.consider(Proposal(message.view, message.block_hash, fresh=True), block)
 
-    patch.setattr(Replica, "_take_pre_prepare", take)
+    patch.setattr(Replica, "_on_pre_prepare", take)
 
 
 def _new_view_unchecked(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("consensus.replica.new_view_holds", lambda *_: True)
+    patch.setattr("consensus.replica.is_valid_new_view", lambda *_: True)
 
 
 def _late_prepares_count(patch: pytest.MonkeyPatch) -> None:
     prepare, vote_for = Replica._prepare, Replica._vote_for
 
     def remember(self: Replica, block_hash: bytes) -> None:
-        vars(self._here).setdefault("left", {})[self.view] = block_hash
+        vars(self._state).setdefault("left", {})[self.view] = block_hash
         vote_for(self, block_hash)
 
     def late(self: Replica, now: float) -> bool:
-        here = self._here
+        here = self._state
         for view, block_hash in sorted(vars(here).get("left", {}).items()):
             prepares = here.ballots.prepares(view, block_hash)
-            if self._votes and view < self.view and len(prepares) >= here.quorum:
+            if self._can_vote and view < self.view and len(prepares) >= here.quorum:
                 del vars(here)["left"][view]
                 prepared = PreparedCertificate(view, block_hash, prepares)
                 here.record = replace(here.record, prepared=prepared, committed=True)
@@ -139,8 +139,8 @@ def _late_prepares_count(patch: pytest.MonkeyPatch) -> None:
 
 def _commit_before_prepared(patch: pytest.MonkeyPatch) -> None:
     def hasty(self: Replica, now: float) -> bool:
-        here, accepted = self._here, self._here.accepted
-        if not self._votes or accepted is None or here.is_prepared:
+        here, accepted = self._state, self._state.accepted
+        if not self._can_vote or accepted is None or here.is_prepared:
             return False
         prepares = here.ballots.prepares(here.view, accepted.block_hash)
         prepared = PreparedCertificate(here.view, accepted.block_hash, prepares)

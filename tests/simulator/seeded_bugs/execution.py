@@ -38,7 +38,7 @@ def _roots_unchecked(patch: pytest.MonkeyPatch) -> None:
     def agreed(header: Header, executed: Executed, block: Block) -> Executed:
         return with_changes(executed, block=block, block_hash=header.hash)
 
-    patch.setattr(Executor, "_agreed", staticmethod(agreed))
+    patch.setattr(Executor, "_compare_roots", staticmethod(agreed))
 
 
 def _time_not_rising(patch: pytest.MonkeyPatch) -> None:
@@ -160,8 +160,8 @@ def _attachments_not_held(patch: pytest.MonkeyPatch) -> None:
     async def hold_nothing(*_: Any) -> None:
         return
 
-    patch.setattr(Proposals, "_hold_attachments", hold_nothing)
-    patch.setattr(MemberNode, "_widely_held", lambda *_: True)
+    patch.setattr(Proposals, "_await_attachments", hold_nothing)
+    patch.setattr(MemberNode, "_is_replicated", lambda *_: True)
 
 
 def _never_marked(patch: pytest.MonkeyPatch) -> None:

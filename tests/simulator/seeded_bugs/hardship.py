@@ -31,7 +31,7 @@ def _decided_blocks_only(patch: pytest.MonkeyPatch) -> None:
         if self._catch_up is None:
             interval_s = self._timing.retransmit_s
             self._catch_up = Backoff(now + interval_s, interval_s)
-            self._emit(self._here.seek())
+            self._emit(self._state.seek())
 
     patch.setattr(Replica, "_await_block", wait)
     never_insists(patch)
@@ -49,7 +49,7 @@ def _proofs_unchecked(patch: pytest.MonkeyPatch) -> None:
     async def holds(*_: Any, **__: Any) -> bool:
         return True
 
-    patch.setattr(Engine, "_holds", holds)
+    patch.setattr(Engine, "_is_valid_certificate", holds)
 
 
 def _checked_again(patch: pytest.MonkeyPatch) -> None:

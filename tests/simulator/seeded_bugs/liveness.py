@@ -32,17 +32,17 @@ from tests.simulator.seeded_bugs.scripts import (
 
 
 def _timer_never_starts(patch: pytest.MonkeyPatch) -> None:
-    arm = Replica._arm
+    arm = Replica._set_timers
 
     def untimed(self: Replica, now: float) -> None:
         arm(self, now)
         self._timers.view = None
 
-    patch.setattr(Replica, "_arm", untimed)
+    patch.setattr(Replica, "_set_timers", untimed)
 
 
 def _said_once(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Replica, "_packets_again", lambda _: ())
+    patch.setattr(Replica, "_retransmissions", lambda _: ())
 
 
 def _no_relay(patch: pytest.MonkeyPatch) -> None:
@@ -51,8 +51,8 @@ def _no_relay(patch: pytest.MonkeyPatch) -> None:
 
 def _jump_on_f(patch: pytest.MonkeyPatch) -> None:
     def gullible(self: Replica) -> bool:
-        above = self._here.ballots.views_above(self.view, self.me)
-        if not self._votes or len(above) < max(1, self.tip.validators.f):
+        above = self._state.ballots.views_above(self.view, self.me)
+        if not self._can_vote or len(above) < max(1, self.tip.validators.f):
             return False
         before = self.view
         self._request_view(above[0])
@@ -62,7 +62,7 @@ def _jump_on_f(patch: pytest.MonkeyPatch) -> None:
 
 
 def _unsound_view_changes_count(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("consensus.height_state.is_sound", lambda *_: True)
+    patch.setattr("consensus.height_state.is_valid_view_change", lambda *_: True)
 
 
 def _abstains_for_ever(patch: pytest.MonkeyPatch) -> None:
@@ -80,14 +80,14 @@ def _refused_for_good(patch: pytest.MonkeyPatch) -> None:
 
 
 def _late_answer_blamed(patch: pytest.MonkeyPatch) -> None:
-    told = Sync.told
+    told = Sync.on_decided
 
     def strict(self: Sync, member: str, answer: BlockRange) -> None:
         if BLOCK.decode(answer.blocks[0].block).header.height != self._height():
             self._mesh.penalize(member, 50, "sync.other_height")
         told(self, member, answer)
 
-    patch.setattr(Sync, "told", strict)
+    patch.setattr(Sync, "on_decided", strict)
 
 
 def _fetchers_unsupervised(patch: pytest.MonkeyPatch) -> None:

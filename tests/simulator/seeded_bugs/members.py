@@ -241,7 +241,7 @@ def _peers_of_the_start(patch: pytest.MonkeyPatch) -> None:
 
 def _no_hints(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Engine, "_receive_unverified", lambda *_: [])
-    patch.setattr(MemberNode, "ask_around", lambda _: None)
+    patch.setattr(MemberNode, "poll_peers", lambda _: None)
 
 
 BUGS: Final = (

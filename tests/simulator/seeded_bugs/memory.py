@@ -42,12 +42,12 @@ def _not_persisted(patch: pytest.MonkeyPatch) -> None:
 
 
 def _sent_first(patch: pytest.MonkeyPatch) -> None:
-    conclude = Replica._conclude
+    conclude = Replica._apply_rules
 
     def hasty(self: Replica, now: float) -> list[Effect]:
         return sorted(conclude(self, now), key=lambda effect: isinstance(effect, Persist))
 
-    patch.setattr(Replica, "_conclude", hasty)
+    patch.setattr(Replica, "_apply_rules", hasty)
 
 
 def _votes_unsynced(patch: pytest.MonkeyPatch) -> None:
@@ -96,14 +96,14 @@ def _buckets_unsynced(patch: pytest.MonkeyPatch) -> None:
 
 
 def _journal_short(patch: pytest.MonkeyPatch) -> None:
-    go_on = Buckets._go_on
+    go_on = Buckets._write_due
 
     def careless(self: Buckets, tip: int, more: int) -> None:
         go_on(self, tip, more)
         if self._next is not None:
             self._covered = tip
 
-    patch.setattr(Buckets, "_go_on", careless)
+    patch.setattr(Buckets, "_write_due", careless)
 
 
 def _begins_afresh(patch: pytest.MonkeyPatch) -> None:

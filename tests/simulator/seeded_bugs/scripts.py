@@ -137,7 +137,7 @@ def have_sent(simulation: Simulation, kind: type[Message], view: int, names: Ite
     """True once all of `names` have sent their message of this kind in this view."""
     for name in names:
         process = simulation.machines[name].process
-        own = process.node.engine.replica._here.own if process is not None else {}
+        own = process.node.engine.replica._state.own if process is not None else {}
         if kind not in own or own[kind].message.view != view:
             return False
     return True
