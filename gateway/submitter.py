@@ -22,7 +22,7 @@ from ledger.ids import organization_owner
 from ledger.prepare import prepare
 from ledger.state import decoded
 from node.backend import Backend, Busy, Committed
-from node.blocks.admission import NO_ROOM, account_of
+from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms
 from storage.errors import AttachmentErased, QuotaExceeded
 
@@ -154,5 +154,5 @@ class Submitter:
                 "attachment.erased", "attachments", "erased for good; it is not accepted again"
             ) from None
         except QuotaExceeded:
-            raise Busy("attachment.quota", NO_ROOM) from None
+            raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
         return list(items)

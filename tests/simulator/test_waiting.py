@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.timing import Timing
-from node.network.gossip import FLUSH_AGAIN_S
+from node.network.gossip import FLUSH_RETRY_S
 from simulator.simulation import Simulation
 
 
@@ -14,7 +14,7 @@ def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.Monke
         call_later = simulation.loop.call_later
 
         def count(delay, callback, *args, context=None):  # type: ignore[no-untyped-def]
-            if delay == FLUSH_AGAIN_S:
+            if delay == FLUSH_RETRY_S:
                 alarms.append(simulation.loop.now_us)
             return call_later(delay, callback, *args, context=context)
 
@@ -32,7 +32,7 @@ def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.Monke
         alarms.clear()
         simulation.advance(1)
         waiting = len(simulation.names) - 1
-        assert waiting < len(alarms) <= waiting * (1 / FLUSH_AGAIN_S + 1)
+        assert waiting < len(alarms) <= waiting * (1 / FLUSH_RETRY_S + 1)
 
 
 def test_a_deadline_that_comes_nearer_is_kept() -> None:

@@ -42,7 +42,7 @@ from node.api.server.bodies import too_slow
 from node.api.server.body_memory import HELD
 from node.api.server.limits import STREAM_BYTES
 from node.backend import Busy
-from node.blocks.admission import NO_ROOM
+from node.blocks.admission import QUOTA_EXCEEDED
 from storage.attachments import AttachmentWriter
 from storage.errors import QuotaExceeded
 
@@ -207,7 +207,7 @@ async def _upload(
             lambda: backend.attachments.writer(None, size, submitter.account)
         )
     except QuotaExceeded:
-        raise Busy("attachment.quota", NO_ROOM) from None
+        raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
     try:
         await exchange.in_thread(lambda: writer.write(sealer.update(head)))
         await _pump(exchange, sealer, writer, body_size)

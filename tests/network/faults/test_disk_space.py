@@ -11,7 +11,7 @@ import pytest
 
 from client.errors import ApiError
 from ledger.schema.consortium import OrganizationSuspend
-from node.disk_space import disk_room
+from node.disk_space import disk_capacity
 from node.operator.directory import Directory
 from testnet.processes import wait_until
 from tests.network.consortium.test_suspension import VOTERS, decide
@@ -40,7 +40,7 @@ def leave(directory: Directory, percent: float) -> None:
     """Fills the disk of a node up to that much room."""
     ballast = directory.path / "ballast"
     ballast.unlink(missing_ok=True)
-    _, free = disk_room(directory.path, QUOTA_BYTES)
+    _, free = disk_capacity(directory.path, QUOTA_BYTES)
     with ballast.open("wb") as file:
         file.truncate(free - int(QUOTA_BYTES * percent / 100))
 
