@@ -82,7 +82,7 @@ class Resource:
     content: bytes
     pointer: str
 
-    def content_about(self, patient: bytes) -> bytes:
+    def content_for(self, patient: bytes) -> bytes:
         """`content`, in which a number as the reference to its patient has become their
         pseudonym."""
         reference = f"Patient/{patient.hex()}"
@@ -114,7 +114,7 @@ class Bundle:
         named = _PSEUDONYM.match(self.subject or "")
         return None if named is None else bytes.fromhex(named.group(1))
 
-    def who(self) -> dict[str, Value] | None:
+    def identity(self) -> dict[str, Value] | None:
         """A Patient with what tells the patient apart from others; None if the resources say
         nothing of the kind."""
         if self.patient is not None:

@@ -124,7 +124,7 @@ def prepare_for_target(
     builder = TransactionBuilder(network, wallet, random)
     key = target.write_key(builder)
     records = tuple(
-        PutRecord(builder.put(each.content_about(target.owner), key), target.owner, each.type)
+        PutRecord(builder.put(each.content_for(target.owner), key), target.owner, each.type)
         for each in bundle.resources
     )
     return BundleSubmission(

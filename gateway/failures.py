@@ -18,7 +18,7 @@ from chain.errors import InvalidMessage
 from chain.types import Unsigned
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.retry import patiently
+from gateway.database.retry import run_with_retries
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.backend import Backend
@@ -74,7 +74,7 @@ class Failures:
     async def load(self) -> None:
         """Reads the stored failures, once. All are due at once: a restart or another release may
         have removed the cause."""
-        items = await patiently(self._backend, self._storage.items)
+        items = await run_with_retries(self._backend, self._storage.items)
         if self._is_loaded:
             return
         self._is_loaded = True
@@ -92,26 +92,28 @@ class Failures:
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_Stored(place, sender, error))
-            await patiently(self._backend, lambda: self._storage.put(_PLACE.encode(place), raw))
+            await run_with_retries(
+                self._backend, lambda: self._storage.put(_PLACE.encode(place), raw)
+            )
         attempts = 1 if known is None else known.attempts + 1
         pause_s = min(RETRY_S_MIN * 2 ** min(attempts - 1, 16), RETRY_S_MAX)
         due_s = asyncio.get_running_loop().time() + pause_s
         self._waiting.put(sender, place, _Waiting(error, attempts, due_s))
         self._counts[place.consumer] = self._counts.get(place.consumer, 0) + 1
-        if await patiently(self._backend, partial(len, self._storage)) > FAILURES_MAX:
+        if await run_with_retries(self._backend, partial(len, self._storage)) > FAILURES_MAX:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
         """Removes from the storage what the table has dropped."""
-        stored = dict(await patiently(self._backend, self._storage.items))
+        stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_PLACE.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
             _LOG.error("too many failures: one is dropped and will not be retried")
-            await patiently(self._backend, partial(self._storage.remove, name))
+            await run_with_retries(self._backend, partial(self._storage.remove, name))
 
     async def remove(self, place: Place, sender: bytes) -> None:
         """What failed has succeeded."""
-        await patiently(self._backend, lambda: self._storage.remove(_PLACE.encode(place)))
+        await run_with_retries(self._backend, lambda: self._storage.remove(_PLACE.encode(place)))
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, Place, bytes] | None:

@@ -21,7 +21,7 @@ from chain.block import BLOCK
 from chain.codec import Value
 from chain.transaction import BODY, SIGNED
 from gateway.database import DatabaseProblem
-from gateway.database.retry import patiently
+from gateway.database.retry import run_with_retries
 from gateway.failures import Failures, Place
 from gateway.submitter import NoQuorum
 from ledger.actions import Action, decode_action, kind_of
@@ -201,7 +201,7 @@ class Follower:
 
     async def run(self) -> None:
         """Runs until cancelled; the cursors are durable then."""
-        stored = await patiently(self._backend, self._stored)
+        stored = await run_with_retries(self._backend, self._stored)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
         await self._failures.load()

@@ -20,7 +20,7 @@ from client.wallets.wallet import Wallet, update_wallet
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
-from gateway.database.retry import patiently, watch
+from gateway.database.retry import run_with_retries, watch
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.failures import Failures
 from gateway.fair_executor import FairExecutor
@@ -219,7 +219,7 @@ class Gateway:
             tasks.create_task(watch(backend, self.database))
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_recoveries(self.submitter))
-            await patiently(backend, self._prepare)
+            await run_with_retries(backend, self._prepare)
             tasks.create_task(self.index_status.start())
             tasks.create_task(self.event_index_status.start())
             for follower in self._followers:
@@ -264,7 +264,7 @@ class Gateway:
                 for name, height in follower.heights().items()
             }
             | ({visibility.name: visibility.height} if self._followers else {}),
-            "database": self.database.document(),
+            "database": self.database.status(),
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),
             "failures": self.failures.document(),
@@ -335,7 +335,7 @@ class ErasureService:
         """For `status`."""
         return {
             "consumers": self._follower.heights(),
-            "database": self._database.document(),
+            "database": self._database.status(),
             "failures": self._failures.document(),
         }
 

@@ -108,4 +108,6 @@ def _database(directory: Directory, config: NodeConfig) -> Iterator[Database]:
         with closing(open_database(directory.path / GATEWAY_FOLDER, key, url)) as database:
             yield database
     except DatabaseProblem as problem:
-        raise OperatorError("E016", problem.what, why=problem.code, fix=problem.fix) from None
+        raise OperatorError(
+            "E016", problem.description, why=problem.code, fix=problem.fix
+        ) from None

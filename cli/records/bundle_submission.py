@@ -178,7 +178,7 @@ class BundleSubmitter:
 
         A node without a gateway recognises nobody.
         """
-        who = bundle.who()
+        who = bundle.identity()
         claimed = claimed or bundle.pseudonym
         if who is None or (claimed is not None and bundle.patient is None):
             return claimed

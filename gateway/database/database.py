@@ -168,10 +168,10 @@ class Database(ABC):
         with self.writing() as rows:
             rows.run(_COUNT_COMMIT)
 
-    def document(self) -> dict[str, Any]:
+    def status(self) -> dict[str, Any]:
         """For `status`. Does not block."""
         problem = self.problem
-        shown = problem and {"code": problem.code, "cause": problem.what, "fix": problem.fix}
+        shown = problem and {"code": problem.code, "cause": problem.description, "fix": problem.fix}
         return {"engine": self.engine, "problem": shown}
 
     def close(self) -> None:

@@ -18,11 +18,11 @@ SCHEMA: Final = Schema(
 class EncryptedMap:
     """Any number of threads. Every method blocks and raises `DatabaseProblem`."""
 
-    def __init__(self, database: Database, shelf: str) -> None:
+    def __init__(self, database: Database, namespace: str) -> None:
         """`shelf` tells this map from the others in `database`. Does not block."""
         database.declare(SCHEMA)
         self._database = database
-        self._shelf = shelf
+        self._namespace = namespace
 
     def get(self, name: bytes) -> bytes | None:
         """The value of `name`."""
@@ -35,11 +35,11 @@ class EncryptedMap:
         """All names with their values, in the order in which the names were first written."""
         with self._database.reading() as rows:
             asked = "SELECT tag, sealed FROM item WHERE shelf = ? ORDER BY number"
-            return [self._opened(*row) for row in rows.all(asked, (self._shelf,))]
+            return [self._opened(*row) for row in rows.all(asked, (self._namespace,))]
 
     def __len__(self) -> int:
         with self._database.reading() as rows:
-            return int(rows.value("SELECT count(*) FROM item WHERE shelf = ?", (self._shelf,)))
+            return int(rows.value("SELECT count(*) FROM item WHERE shelf = ?", (self._namespace,)))
 
     def put(self, name: bytes, content: bytes) -> None:
         """Sets the value of `name`, durable at return."""
@@ -64,9 +64,9 @@ class EncryptedMap:
             rows.run("DELETE FROM item WHERE shelf = ? AND tag = ?", self._place(name))
 
     def _place(self, name: bytes) -> tuple[str, bytes]:
-        return self._shelf, self._database.keys.tag("item", self._shelf, name)
+        return self._namespace, self._database.keys.tag("item", self._namespace, name)
 
     def _opened(self, tag: bytes, sealed: bytes) -> tuple[bytes, bytes]:
-        plain = self._database.keys.open(sealed, "item", self._shelf, tag)
+        plain = self._database.keys.open(sealed, "item", self._namespace, tag)
         end = 4 + int.from_bytes(plain[:4])
         return plain[4:end], plain[end:]

@@ -50,9 +50,9 @@ class DatabaseProblem(Busy):
     fix."""
 
     def __init__(self, code: str) -> None:
-        what, self.fix = PROBLEMS[code]
-        self.what = f"the gateway's database {what}"
-        super().__init__(code, f"{self.what}: {self.fix}", retry_after_s=5)
+        description, self.fix = PROBLEMS[code]
+        self.description = f"the gateway's database {description}"
+        super().__init__(code, f"{self.description}: {self.fix}", retry_after_s=5)
 
 
 class TooCostly(Exception):  # noqa: N818 - FHIR's name for it

@@ -19,10 +19,10 @@ async def watch(backend: Backend, database: Database) -> None:
     while True:
         await asyncio.sleep(RETRY_S_MAX)
         if (problem := database.problem) is not None and problem.code != "database.damaged":
-            await patiently(backend, database.probe)
+            await run_with_retries(backend, database.probe)
 
 
-async def patiently(backend: Backend, work: Callable[[], T]) -> T:
+async def run_with_retries(backend: Backend, work: Callable[[], T]) -> T:
     """Runs `work` in a thread, and again after each `DatabaseProblem`, which the database itself
     reports in the log and in `status`."""
     pause_s = RETRY_S_MIN

@@ -17,7 +17,7 @@ from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from gateway.errors import ReadError
 from gateway.fhir.http import errors
-from gateway.fhir.http.resources import CARE_PLANS_MAX, reference_in
+from gateway.fhir.http.resources import CARE_PLANS_MAX, document_reference
 from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
@@ -61,7 +61,7 @@ async def content(call: Call) -> web.Response:
 async def reference(call: Call) -> web.Response:
     """The keyed hash by which the chain names a record. Only its readers may know it."""
     opened = await _opened(call)
-    found = await call.backend.in_thread(lambda: reference_in(gateway_of(call), opened))
+    found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
 
 
@@ -122,7 +122,7 @@ async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
 
 def _problem(refusal: ReadError) -> Problem:
     """What a FHIR client is told, as a problem document."""
-    found = errors.of(refusal)
+    found = errors.to_problem(refusal)
     # Clients repeat what failed with 503, and each time would log another access.
     waits = refusal.code == _NOT_RELEASED
     status = HTTPStatus.FAILED_DEPENDENCY if waits else HTTPStatus(found.status)

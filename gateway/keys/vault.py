@@ -162,7 +162,7 @@ class Vault(Cursors):
             rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
             if entry.is_ours:
                 terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
-                terms |= {(_LIKENESS, self._term(each), tag) for each in person.likeness()}
+                terms |= {(_LIKENESS, self._term(each), tag) for each in person.similarity_keys()}
                 rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:

@@ -10,7 +10,7 @@ from typing import Final
 
 from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
-from gateway.database.retry import patiently
+from gateway.database.retry import run_with_retries
 from gateway.follower import READY_POLL_S
 from node.backend import Backend, Busy
 
@@ -42,14 +42,16 @@ class IndexStatus:
     async def start(self) -> None:
         """Finds out whether the index is younger than the chain. Returns when the node has caught
         up: until then, the blocks that it fetches may hold earlier writes of ours."""
-        first = await patiently(self._backend, partial(self._cursors.cursor, self._first_live))
+        first = await run_with_retries(
+            self._backend, partial(self._cursors.cursor, self._first_live)
+        )
         self._rebuilt_at, self._is_loaded = first - 1 if first else None, True
         while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
         tip = self._started_at = self._tip_height()
         if not first:
             self._rebuilt_at = tip
-            await patiently(
+            await run_with_retries(
                 self._backend, partial(self._cursors.advance, self._first_live, tip + 1)
             )
 

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from gateway.fhir.model.demographics import (
     Demographics,
     contradictions,
-    identifying,
-    other_person,
+    identity_conflicts,
+    issued_by,
 )
 from gateway.keys.vault import Vault
 from ledger.identity.persons import are_separated, survivor
@@ -77,7 +77,7 @@ class KnownPatients:
 
     def numbers(self, person: Demographics) -> frozenset[str]:
         """The numbers that prove who `person` is."""
-        return identifying(person.numbers, self._systems)
+        return issued_by(person.numbers, self._systems)
 
     def recognize(
         self, person: Demographics, more: Iterable[tuple[bytes, Demographics]] = ()
@@ -115,14 +115,16 @@ class KnownPatients:
 
     def holders(self, number: str) -> set[bytes] | None:
         """The pseudonyms of those who have `number`; None if its system identifies nobody."""
-        if not identifying((number,), self._systems):
+        if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._numbered(self._state(), number)}
 
     def check_matches_patient(self, patient: bytes, person: Demographics) -> None:
         """Raises `AnotherPerson` if `person` is not whom we know as `patient`."""
         known = self._vault.patients_of(patient)
-        found = [other_person(other, person, self._systems, correcting=False) for _, other in known]
+        found = [
+            identity_conflicts(other, person, self._systems, correcting=False) for _, other in known
+        ]
         if found and all(found):
             raise AnotherPerson(found[0])
 
@@ -146,7 +148,7 @@ class KnownPatients:
         entry = self._vault.entry(record)
         if entry is None:
             raise AnotherPerson(())
-        elements = other_person(entry.person, person, self._systems, correcting=correcting)
+        elements = identity_conflicts(entry.person, person, self._systems, correcting=correcting)
         if elements:
             raise AnotherPerson(elements)
 
@@ -162,7 +164,7 @@ class KnownPatients:
         `patient`, only the pairs with them."""
         state = self._state()
         found: dict[tuple[bytes, bytes], tuple[str, ...]] = {}
-        for number in identifying(self._vault.shared_numbers(), self._systems):
+        for number in issued_by(self._vault.shared_numbers(), self._systems):
             for (one, first), (other, second) in combinations(self._numbered(state, number), 2):
                 pair = (min(one, other), max(one, other))
                 if one != other and not are_separated(state, one, other):

@@ -17,7 +17,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName
 from client.fhir_json import Value, parse
 from gateway.errors import ReadError, Unavailable
-from gateway.fhir.model.belonging import Held, divide, readdressed
+from gateway.fhir.model.separation import StoredRecord, separate_records, with_new_ids
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.contents import Contents, Sealed, name_of
@@ -112,7 +112,7 @@ class PatientRepairs:
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
     ) -> Separation:
         """Separates `patient` from `other`, who is registered if None, and moves to them the
-        records `chosen` and whatever belongs with these (`gateway.fhir.model.belonging`).
+        records `chosen` and whatever belongs with these (`gateway.fhir.model.separation`).
 
         Asked the same again, it gives the same answer: to repeat it would register somebody else.
         Raises `Rejected`, `NoQuorum`, `Busy`, `ReadError`, and `UnfinishedSeparation` once the
@@ -143,7 +143,7 @@ class PatientRepairs:
         in_thread = self._submitter.backend.in_thread
         records = await in_thread(lambda: self._records(patient, chosen))
         keys = await self._keys(records)
-        division = await in_thread(lambda: divide(self._held(records, keys), chosen))
+        division = await in_thread(lambda: separate_records(self._held(records, keys), chosen))
         other = await self._separated(patient, other, actor)
         ids = {each: self._new_id(other, each) for each in division.moved}
         by_id = {each.id: each for each in records}
@@ -186,12 +186,12 @@ class PatientRepairs:
 
     def _held(
         self, records: Iterable[_Record], keys: Mapping[CategoryName, CategoryKey]
-    ) -> list[Held]:
+    ) -> list[StoredRecord]:
         held = []
         for record in records:
             last = [*record.sealed()][-1]
             content = self._open(record.id, last, keys)
-            held.append(Held(record.id, record.versions[0].transaction, _resource(content)))
+            held.append(StoredRecord(record.id, record.versions[0].transaction, _resource(content)))
         return held
 
     def _open(
@@ -241,7 +241,7 @@ class PatientRepairs:
                         draft.retract(new, entry.version)
                         continue
                     place = places[entry.content.category]
-                    content = readdressed(self._open(record.id, entry, keys), ids)
+                    content = with_new_ids(self._open(record.id, entry, keys), ids)
                     if entry.version == 1:
                         draft.put(place, content, new)
                     else:

@@ -25,14 +25,14 @@ from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.database import Rows, cursors
 from gateway.errors import ReadError, Unavailable
-from gateway.fhir.index.index import Earlier, Index, Known
+from gateway.fhir.index.index import Index, IndexedRecord, PastVersion
 from gateway.fhir.index.search import SEARCH_S_MAX
 from gateway.fhir.model.demographics import demographics_of
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
 from gateway.fhir.model.search.entry import ENTRY, Entry
 from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.index import Listing
+from gateway.fhir.model.search.index import SearchItem
 from gateway.fhir.model.search.parameters import TABLE_EDITION, parameters_of
 from gateway.fhir.model.search.ranges import zone_edition
 from gateway.keys.keyring import Keyring
@@ -176,7 +176,7 @@ class RecordIndex:
             permissions = Permissions(state, requester, self._submitter.member, at_ms)
             yield View(self._index, rows, row_filter, state, permissions)
 
-    def known(self, records: Sequence[bytes]) -> dict[bytes, Known]:
+    def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Those of `records` that are in the index, without a check of permissions."""
         with self._reading() as rows:
             return self._index.known(rows, records)
@@ -186,10 +186,10 @@ class RecordIndex:
         known = self.known([record]).get(record)
         return known.type if known is not None and known.type else None
 
-    def ending_in(self, suffix: bytes) -> list[bytes]:
-        """See `Index.ending_in`; without a check of permissions."""
+    def with_suffix(self, suffix: bytes) -> list[bytes]:
+        """See `Index.with_suffix`; without a check of permissions."""
         with self._reading() as rows:
-            return self._index.ending_in(rows, suffix)
+            return self._index.with_suffix(rows, suffix)
 
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
         """What is indexed of the resources of one type that our organization wrote about
@@ -421,24 +421,24 @@ def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
     return replace(entry, references=references)
 
 
-def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> Listing:
+def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> SearchItem:
     owner = owner_of(item.record)
     public = owner == item.author and queries.organization_of_owner(state, owner) is not None
     # Every member reads organizations' own records without a log entry: none is about a patient.
     if public and item.resource and item.resource["resourceType"] not in SHAREABLE_TYPES:
         entry = None
-    return Listing(
+    return SearchItem(
         item.record, item.version, item.category, item.author, item.updated_ms, entry, public=public
     )
 
 
-def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[Earlier]:
+def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
     """The versions up to `last`, back to where the record came into `category`: who may see it now
     may not be permitted to see what it was before."""
     count = min(last, HISTORY_VERSIONS_MAX)
-    versions: list[Earlier] = []
+    versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):
         if each.content is not None and each.content.category != category:
             break
-        versions.append(Earlier(each.version, each.timestamp_ms, each.retracted))
+        versions.append(PastVersion(each.version, each.timestamp_ms, each.retracted))
     return [] if all(each.deleted for each in versions) else versions

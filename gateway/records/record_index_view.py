@@ -4,10 +4,10 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from gateway.database import Rows
-from gateway.fhir.index.index import Index, Known
+from gateway.fhir.index.index import Index, IndexedRecord
 from gateway.fhir.index.search import Search
-from gateway.fhir.index.statements import Visible
-from gateway.fhir.model.search.index import Found, History, Position
+from gateway.fhir.index.statements import ReaderFilter
+from gateway.fhir.model.search.index import History, Position, SearchResult
 from gateway.fhir.model.search.query import Query
 from gateway.records.permissions import Permissions
 from gateway.records.visibility import RowFilter
@@ -35,11 +35,11 @@ class View:
         self.row_filter = row_filter
         self._index = index
         self._rows = rows
-        self._known: dict[bytes, Known] = {}
+        self._known: dict[bytes, IndexedRecord] = {}
 
     def find(
         self, query: Query, position: Position | None = None, *, patients: bool = True
-    ) -> Found:
+    ) -> SearchResult:
         """The page of `query` at `position`, among what the requester may see; without `patients`
         only among what belongs to organizations."""
         return self._search(patients=patients).find(query, position)
@@ -99,5 +99,7 @@ class View:
         return known.type if seen else None
 
     def _search(self, *, patients: bool = True) -> Search:
-        visible = Visible(self.row_filter.condition, partial(same_person, self.state), patients)
+        visible = ReaderFilter(
+            self.row_filter.condition, partial(same_person, self.state), patients
+        )
         return Search(self._index, self._rows, visible)

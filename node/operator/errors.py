@@ -401,7 +401,7 @@ class OperatorError(Exception):
 
 def of_store(problem: StoreProblem, directory: str | Path = "DIR") -> OperatorError:
     """What an operator is told of `problem` in the node's `directory`, with the exact command."""
-    cause = f"{problem.what} ({problem.code})"
+    cause = f"{problem.description} ({problem.code})"
     match problem:
         case StoreBusy():
             return OperatorError("E014", cause)

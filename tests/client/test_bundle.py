@@ -55,7 +55,7 @@ def test_a_bundle_gives_its_resources_in_order_in_canonical_bytes() -> None:
 
 def test_of_a_patient_only_what_tells_them_apart_is_asked_about() -> None:
     found = read(bundle(PATIENT | {"birthDate": "1970-01-01", "photo": [{"data": "AAAA"}]}))
-    assert found.who() == {
+    assert found.identity() == {
         "resourceType": "Patient",
         "identifier": PATIENT["identifier"],
         "birthDate": "1970-01-01",
@@ -63,7 +63,7 @@ def test_of_a_patient_only_what_tells_them_apart_is_asked_about() -> None:
 
 
 def test_a_reference_by_number_asks_for_that_record_number() -> None:
-    who = read(observation("Patient?identifier=urn:hospital|4711")).who()
+    who = read(observation("Patient?identifier=urn:hospital|4711")).identity()
     assert who is not None
     ((number,),) = [who["identifier"]]
     assert (number["system"], number["value"]) == ("urn:hospital", "4711")
@@ -79,7 +79,7 @@ def test_a_reference_by_pseudonym_or_record_names_the_patient(rest: str) -> None
 @pytest.mark.parametrize("reference", ["Patient/p-1", "https://other.example/fhir/Patient/p-1"])
 def test_an_id_of_another_system_names_nobody(reference: str) -> None:
     found = read(observation(reference))
-    assert (found.subject, found.pseudonym, found.who()) == (reference, None, None)
+    assert (found.subject, found.pseudonym, found.identity()) == (reference, None, None)
 
 
 def test_the_files_own_names_for_its_patient_are_understood() -> None:
@@ -94,7 +94,7 @@ def test_a_file_with_a_list_of_several_patients_is_refused() -> None:
 
 def test_organizations_and_practitioners_belong_to_no_patient() -> None:
     found = read(bundle({"resourceType": "Organization"}, {"resourceType": "Practitioner"}))
-    assert (found.patient, found.subject, found.who()) == (None, None, None)
+    assert (found.patient, found.subject, found.identity()) == (None, None, None)
 
 
 def test_what_may_be_about_a_patient_never_becomes_an_organizations() -> None:

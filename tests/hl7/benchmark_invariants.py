@@ -10,7 +10,7 @@ from unittest.mock import patch
 import fhirpathpy
 from fhirpathpy.models import models
 
-from gateway.fhir.model.invariants import broken
+from gateway.fhir.model.invariants import violations
 from gateway.fhir.model.validation import parse_resource, validate
 from tests.hl7.constraints import constraints, for_fhirpathpy
 from tests.hl7.package import fetch, type_name
@@ -43,7 +43,7 @@ def main() -> None:
         )
 
     report("all of validation", lambda: [validate(each) for each in ours])
-    report("invariants", lambda: [list(broken(*each)) for each in generated])
+    report("invariants", lambda: [list(violations(*each)) for each in generated])
     with patch.object(fhirpathpy, "parse", cache(fhirpathpy.parse)):
         report("by fhirpathpy", lambda: [fhirpathpy.evaluate(*each) for each in interpreted])
 

@@ -1,4 +1,4 @@
-"""Writes `gateway/fhir/model/r4/definitions.json`; `scripts/definitions` runs this."""
+"""Generates the JSON files in `gateway/fhir/model/r4`. Run it with `scripts/definitions`."""
 
 import json
 from collections.abc import Iterator
@@ -10,11 +10,13 @@ from tests.hl7.constraints import invariants
 from tests.hl7.package import INTEGRITY, NAME, Json, Package, fetch, last, type_name
 from tests.hl7.parameters import parameters
 
-FILE = Path(__file__).parents[2] / "gateway" / "fhir" / "r4" / "definitions.json"
+FILE = Path(__file__).parents[2] / "gateway" / "fhir" / "model" / "r4" / "definitions.json"
+ELEMENTS_FILE = FILE.with_name("elements.json")
+_FHIR_TYPE = "http://hl7.org/fhir/StructureDefinition/structuredefinition-fhir-type"
 
 
 def generate(package: Package) -> str:
-    """The text of the file: a `gateway.fhir.model.r4.Definitions`."""
+    """Returns the text of `FILE`, which decodes to `gateway.fhir.model.r4.Definitions`."""
     resources = {name: _resource(package, name) for name in sorted(SUPPORTED)}
     paths = package.reachable()
     bindings = {type_name(each): found for each in paths if (found := _bindings(package, each))}
@@ -31,6 +33,46 @@ def generate(package: Package) -> str:
         },
     }
     return _written(definitions, "") + "\n"
+
+
+def generate_elements(package: Package) -> str:
+    """Returns the text of `ELEMENTS_FILE`: a `Definition` for each complex type, by name."""
+    types = {type_name(each): _type(package, each) for each in [*package.reachable(), "Element"]}
+    return _written(types, "") + "\n"
+
+
+def _type(package: Package, path: str) -> Json:
+    is_resource = package.structures.get(path, {}).get("kind") == "resource"
+    elements: list[Json] = []
+    for name, element in package.children(path).items():
+        for member, kind, declared in package.members(element):
+            targets = [last(each) for each in declared.get("targetProfile", ())]
+            fields = {
+                "name": member,
+                "kind": _kind(kind, declared, is_resource_id=is_resource and name == "id"),
+                "many": element["max"] != "1",
+                "required": bool(element["min"]) and member == name,
+                "choice": member != name and name,
+                "targets": kind == "Reference" and "Resource" not in targets and targets,
+            }
+            elements.append({key: value for key, value in fields.items() if value})
+    required_choices = [
+        name
+        for name, element in package.children(path).items()
+        if element["min"] and element["path"].endswith("[x]")
+    ]
+    found = {"is_resource": is_resource, "required_choices": required_choices, "members": elements}
+    return {"name": type_name(path)} | {key: value for key, value in found.items() if value}
+
+
+def _kind(kind: str, declared: Json, *, is_resource_id: bool) -> str:
+    if is_resource_id:
+        return "id"  # R4's snapshot says "string", but the specification (resource.html) says "id"
+    for each in declared.get("extension", ()):
+        # Element.id and Extension.url have a FHIRPath type; this extension names the FHIR type.
+        if each["url"] == _FHIR_TYPE:
+            return each["valueUrl"]
+    return type_name(kind) if "." in kind else kind
 
 
 def _resource(package: Package, kind: str) -> Json:
@@ -92,4 +134,6 @@ def _written(value: Any, indent: str) -> str:
 
 
 if __name__ == "__main__":
-    FILE.write_text(generate(fetch()), "utf-8")
+    published = fetch()
+    FILE.write_text(generate(published), "utf-8")
+    ELEMENTS_FILE.write_text(generate_elements(published), "utf-8")

@@ -12,11 +12,11 @@ import pytest
 from fhirpathpy.models import models
 
 from gateway.fhir.model.definitions import type_definition
-from gateway.fhir.model.invariants import broken
+from gateway.fhir.model.invariants import violations
 from gateway.fhir.model.supported import SUPPORTED
 from gateway.fhir.model.validation import parse_resource
-from tests.gateway.fhir.minimal import faults
-from tests.gateway.fhir.search.archive import value
+from tests.gateway.fhir.index.archive import value
+from tests.gateway.fhir.model.minimal import faults
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import served
 from tests.hl7.constraints import constraints, for_fhirpathpy
@@ -147,7 +147,7 @@ def test_invariants_decide_as_fhirpathpy_does(
             ]
             for _ in range(30):
                 mixed = dict(random.choice(each) for each in used if random.random() < 0.6)
-                reasons = {each.reason for each in broken(type_name(path), value(mixed), path)}
+                reasons = {each.reason for each in violations(type_name(path), value(mixed), path)}
                 is_broken = f"fhir.{rule['key']}" in reasons
                 if is_broken != (
                     fhirpathpy.evaluate(mixed, expression, {}, models["r4"]) == [False]

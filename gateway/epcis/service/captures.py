@@ -17,7 +17,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.committed_events import comparable, compared
 from client.epcis.identity import event_identity
 from client.event_capture import CapturedEvent
-from gateway.database.retry import patiently
+from gateway.database.retry import run_with_retries
 from gateway.epcis.model.documents import Shown
 from gateway.epcis.model.problem import EVENT_EXISTS, EpcisProblem, of_rejection
 from gateway.epcis.service.composing import CaptureOptions, Composer
@@ -150,7 +150,7 @@ class Captures:
             refused = len(job.to_do) if errors and job.behaviour == "rollback" else len(errors)
             captured = len(job.to_do) - refused
             done = job.finished(self._submitter.clock.wall_ms(), captured, tuple(errors))
-            await patiently(self._backend, lambda: self._storage.put(done))
+            await run_with_retries(self._backend, lambda: self._storage.put(done))
             self._room.give_back((job.caller,), _size(job))
 
     async def _capture_all(self, job: Job) -> list[JobError]:

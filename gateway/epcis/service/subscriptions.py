@@ -21,7 +21,7 @@ import aiohttp
 from chain.errors import InvalidMessage
 from client.fhir_json import Number, Value, canonical
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.retry import patiently
+from gateway.database.retry import run_with_retries
 from gateway.epcis.model.documents import EpcFormat, Shown, instant, query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.problem import EpcisProblem
@@ -303,7 +303,7 @@ class Subscriptions:
             self._kept[name] = done
             if tell:
                 keep = partial(self._storage.update, name, SUBSCRIPTION.encode(done))
-                await patiently(self._backend, keep)
+                await run_with_retries(self._backend, keep)
             if page.next is None:
                 return
 

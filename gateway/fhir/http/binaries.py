@@ -19,7 +19,7 @@ from client.crypto.label import encode_label
 from client.fhir_json import canonical
 from gateway.fhir.http.binary_parts import BinaryParts, head_and_tail
 from gateway.fhir.http.composing import Composer
-from gateway.fhir.http.context import Exchange, Resource, answer, version_headers
+from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.fhir.http.negotiation import (
     CONTENT_TYPE,
@@ -28,7 +28,7 @@ from gateway.fhir.http.negotiation import (
     wants_resource,
 )
 from gateway.fhir.http.own_ids import resolve_references
-from gateway.fhir.http.reads import record_named, version_named
+from gateway.fhir.http.reads import resolve_record, version_in_path
 from gateway.fhir.http.writes import check_query, check_valid
 from gateway.fhir.model.bundles import Request, SingleWrite, location
 from gateway.fhir.model.identity import record_id
@@ -72,79 +72,79 @@ class _Uploaded:
     size: int
 
 
-async def create(exchange: Exchange) -> web.Response:
+async def create(context: RequestContext) -> web.Response:
     """`POST Binary`."""
-    check_query(exchange)
-    media_type = exchange.request.headers.get("Content-Type", "").strip()
+    check_query(context)
+    media_type = context.request.headers.get("Content-Type", "").strip()
     if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
-        return await _create_resource(exchange)
-    return await _create_raw(exchange, media_type)
+        return await _create_resource(context)
+    return await _create_raw(context, media_type)
 
 
-async def _create_resource(exchange: Exchange) -> web.Response:
-    resource = await exchange.resource("Binary")
-    await check_valid(exchange, resource)
-    resource = await _resolved(exchange, resource)
-    destination = await _destination(exchange, resource)
+async def _create_resource(context: RequestContext) -> web.Response:
+    resource = await context.resource("Binary")
+    await check_valid(context, resource)
+    resource = await _resolved(context, resource)
+    destination = await _destination(context, resource)
     owner = destination.owner
     bare = without_server_elements(resource)
-    record = new_record_id(owner, exchange.gateway.submitter.random(16))
+    record = new_record_id(owner, context.gateway.submitter.random(16))
     content = canonical(bare)
-    async with exchange.gateway.record_index.being_written([record]):
-        written = await exchange.gateway.writer.write(
+    async with context.gateway.record_index.being_written([record]):
+        written = await context.gateway.writer.write(
             [destination], lambda draft: draft.put(destination, content, record)
         )
-        key = await exchange.gateway.writer.key_for(owner, destination.category)
-        return await _created(exchange, record, written.committed.height, key, bare)
+        key = await context.gateway.writer.key_for(owner, destination.category)
+        return await _created(context, record, written.committed.height, key, bare)
 
 
-async def _create_raw(exchange: Exchange, media_type: str) -> web.Response:
+async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     if not _MEDIA_TYPE.match(media_type):
         raise problem(
             415, "http.media_type", "the media type of the bytes expected", "http.content-type"
         )
-    if exchange.request.headers.get("Content-Encoding", "identity").lower() != "identity":
+    if context.request.headers.get("Content-Encoding", "identity").lower() != "identity":
         raise problem(
             415,
             "http.compressed_body",
             "compressed bodies are not supported",
             "http.content-encoding",
         )
-    exchange.request[HELD].hold(STREAM_BYTES)
-    exchange.call.api.check_writable()
-    context = exchange.request.headers.get(SECURITY_CONTEXT, "")
-    local = relative(context, exchange.base)
+    context.request[HELD].hold(STREAM_BYTES)
+    context.call.api.check_writable()
+    header = context.request.headers.get(SECURITY_CONTEXT, "")
+    local = relative(header, context.base)
     if local is None:
-        raise _no_owner(422 if context else 400)
+        raise _no_owner(422 if header else 400)
     rest: Resource = {
         "resourceType": "Binary",
         "securityContext": {"reference": f"{local[0]}/{local[1]}"},
     }
-    rest = await _resolved(exchange, rest)
+    rest = await _resolved(context, rest)
     try:
-        destination = await _destination(exchange, rest)
+        destination = await _destination(context, rest)
     except FhirProblem:
         raise _no_owner(422) from None
     owner = destination.owner
-    size = await _announced(exchange)
+    size = await _announced(context)
     head, tail = head_and_tail(media_type, rest)
-    record = new_record_id(owner, exchange.gateway.submitter.random(16))
-    key = await exchange.gateway.writer.key_for(owner, destination.category)
-    uploaded = await _upload(exchange, record, key, (head, size, tail))
+    record = new_record_id(owner, context.gateway.submitter.random(16))
+    key = await context.gateway.writer.key_for(owner, destination.category)
+    uploaded = await _upload(context, record, key, (head, size, tail))
 
     def compose(draft: Draft) -> None:
         if draft.key(destination).name != key.name:
             raise Busy("category.rotated", "the key was rotated meanwhile: send it again")
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
-    async with exchange.gateway.record_index.being_written([record]):
-        written = await exchange.gateway.writer.write([destination], compose, timeout_s=COMMIT_S)
+    async with context.gateway.record_index.being_written([record]):
+        written = await context.gateway.writer.write([destination], compose, timeout_s=COMMIT_S)
         described: Resource = {"contentType": media_type, **rest}
-        return await _created(exchange, record, written.committed.height, key, described)
+        return await _created(context, record, written.committed.height, key, described)
 
 
-async def _announced(exchange: Exchange) -> int:
-    size = exchange.request.content_length
+async def _announced(context: RequestContext) -> int:
+    size = context.request.content_length
     if not size:
         raise problem(
             411,
@@ -153,7 +153,7 @@ async def _announced(exchange: Exchange) -> int:
             "http.content-length",
             fix="send Content-Length, and no chunked body",
         )
-    parameters = await exchange.in_thread(exchange.gateway.submitter.parameters)
+    parameters = await context.in_thread(context.gateway.submitter.parameters)
     whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
     if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
         raise problem(
@@ -162,17 +162,17 @@ async def _announced(exchange: Exchange) -> int:
     return size
 
 
-async def _resolved(exchange: Exchange, resource: Resource) -> Resource:
+async def _resolved(context: RequestContext, resource: Resource) -> Resource:
     """With the ledger's ids in place of those that clients chose."""
     entry = SingleWrite(0, None, resource, None)
-    (resolved,) = await exchange.in_thread(lambda: resolve_references(exchange, [entry]))
+    (resolved,) = await context.in_thread(lambda: resolve_references(context, [entry]))
     return resolved.resource or resource
 
 
-async def _destination(exchange: Exchange, resource: Resource) -> Destination:
+async def _destination(context: RequestContext, resource: Resource) -> Destination:
     """The patient and category of a Binary, by the same rules as in a transaction."""
     entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
-    return await Composer(exchange, [entry]).destination()
+    return await Composer(context, [entry]).destination()
 
 
 def _no_owner(status: int) -> FhirProblem:
@@ -189,10 +189,10 @@ def _no_owner(status: int) -> FhirProblem:
 
 
 async def _upload(
-    exchange: Exchange, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
+    context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
 ) -> _Uploaded:
     """Seals the body while it is received, into the node's attachments."""
-    submitter, backend = exchange.gateway.submitter, exchange.call.backend
+    submitter, backend = context.gateway.submitter, context.call.backend
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
     data_key = DataKey(
@@ -203,25 +203,25 @@ async def _upload(
     sealer = ContentSealer(content_size, data_key, key, submitter.random)
     size = sealed_size(content_size)
     try:
-        writer = await exchange.in_thread(
+        writer = await context.in_thread(
             lambda: backend.attachments.writer(None, size, submitter.account)
         )
     except QuotaExceeded:
         raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
     try:
-        await exchange.in_thread(lambda: writer.write(sealer.update(head)))
-        await _pump(exchange, sealer, writer, body_size)
-        digest = await exchange.in_thread(lambda: _finished(sealer, writer, tail))
+        await context.in_thread(lambda: writer.write(sealer.update(head)))
+        await _pump(context, sealer, writer, body_size)
+        digest = await context.in_thread(lambda: _finished(sealer, writer, tail))
     finally:
-        await exchange.in_thread(writer.close)
+        await context.in_thread(writer.close)
     backend.uploaded(digest, size)
     return _Uploaded(data_key, key, digest, size)
 
 
 async def _pump(
-    exchange: Exchange, sealer: ContentSealer, writer: AttachmentWriter, size: int
+    context: RequestContext, sealer: ContentSealer, writer: AttachmentWriter, size: int
 ) -> None:
-    content, kept, seen = exchange.request.content, bytearray(), 0
+    content, kept, seen = context.request.content, bytearray(), 0
 
     def step(raw: bytes) -> None:
         writer.write(sealer.update(base64.b64encode(raw)))
@@ -240,10 +240,10 @@ async def _pump(
         if whole:
             ready = bytes(kept[:whole])
             del kept[:whole]
-            await exchange.in_thread(lambda ready=ready: step(ready))  # type: ignore[misc]
+            await context.in_thread(lambda ready=ready: step(ready))  # type: ignore[misc]
     if seen != size:
         raise _cut()
-    await exchange.in_thread(lambda: step(bytes(kept)))
+    await context.in_thread(lambda: step(bytes(kept)))
 
 
 def _cut() -> FhirProblem:
@@ -260,54 +260,54 @@ def _finished(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes) -> b
 
 
 async def _created(
-    exchange: Exchange, record: bytes, height: int, key: CategoryKey, described: Resource
+    context: RequestContext, record: bytes, height: int, key: CategoryKey, described: Resource
 ) -> web.Response:
-    block = await exchange.in_thread(lambda: exchange.call.backend.store.block(height))
+    block = await context.in_thread(lambda: context.call.backend.store.block(height))
     assert block is not None, "a committed height has its block"
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name
     learnt = IndexItem(record, 1, name.category, name.author, at_ms, shown)
-    await exchange.in_thread(lambda: exchange.gateway.record_index.add([learnt]))
+    await context.in_thread(lambda: context.gateway.record_index.add([learnt]))
     fhir_id = record_id(record)
     headers = {
         **version_headers(1, at_ms),
-        "Location": f"{exchange.base}/{location('Binary', fhir_id, 1)}",
+        "Location": f"{context.base}/{location('Binary', fhir_id, 1)}",
     }
-    if exchange.prefer.back == "minimal":
+    if context.prefer.back == "minimal":
         return web.Response(status=201, headers=headers)
-    return answer(with_server_elements(shown, fhir_id, 1, at_ms), 201, headers)
+    return resource_response(with_server_elements(shown, fhir_id, 1, at_ms), 201, headers)
 
 
 # Download
 
 
-async def read(exchange: Exchange) -> web.StreamResponse:
+async def read(context: RequestContext) -> web.StreamResponse:
     """`GET Binary/id`, also of one version: as a resource if the client asks for FHIR."""
-    version = version_named(exchange)
-    record = await record_named(exchange, "Binary", str(exchange.call.arguments["id"]))
-    stream = await exchange.gateway.reader.stream(exchange.requester, record, version)
+    version = version_in_path(context)
+    record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
+    stream = await context.gateway.reader.stream(context.requester, record, version)
     entry = stream.entry
     headers = version_headers(entry.version, entry.timestamp_ms)
-    if entry.version in if_none_match(exchange.request):
+    if entry.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
-    parts = BinaryParts(stream.pieces, exchange.call.backend)
+    parts = BinaryParts(stream.pieces, context.call.backend)
     await parts.open()
-    if wants_resource(exchange.request, parts.media_type):
+    if wants_resource(context.request, parts.media_type):
         pieces = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
-        return await _sent(exchange, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
+        return await _sent(context, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
     headers |= {**_INERT, "Content-Type": parts.media_type}
-    return await _sent(exchange, headers, parts.as_bytes())
+    return await _sent(context, headers, parts.as_bytes())
 
 
 async def _sent(
-    exchange: Exchange, headers: dict[str, str], pieces: AsyncIterator[bytes]
+    context: RequestContext, headers: dict[str, str], pieces: AsyncIterator[bytes]
 ) -> web.StreamResponse:
     first = await anext(pieces, b"")
     response = web.StreamResponse(headers=headers)
-    if exchange.request.method == "HEAD":
+    if context.request.method == "HEAD":
         return response
-    await response.prepare(exchange.request)
+    await response.prepare(context.request)
     try:
         async with asyncio.timeout(CHUNK_S_MAX):
             await response.write(first)

@@ -11,7 +11,7 @@ from typing import Final
 
 from gateway.fhir.http import errors, reads
 from gateway.fhir.http.composing import StepResult
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.negotiation import version_in
 from gateway.fhir.http.readings import READINGS, Reading
 from gateway.fhir.http.writes import carry_out, check_query, representation
@@ -37,20 +37,20 @@ _INTERACTIONS: Final[dict[str, Interaction]] = {
 }
 
 
-async def bundle(exchange: Exchange) -> Resource:
+async def bundle(context: RequestContext) -> Resource:
     """`POST` to the base URL."""
-    check_query(exchange)
-    value = await exchange.resource("Bundle")
-    asked = await exchange.in_thread(lambda: read_bundle(value))
+    check_query(context)
+    value = await context.resource("Bundle")
+    asked = await context.in_thread(lambda: read_bundle(value))
     if asked.kind == "transaction":
-        responses = await _transaction(exchange, asked)
+        responses = await _transaction(context, asked)
     else:
-        responses = await _batch(exchange, asked)
-    return await exchange.in_thread(lambda: response_bundle(asked.kind, responses))
+        responses = await _batch(context, asked)
+    return await context.in_thread(lambda: response_bundle(asked.kind, responses))
 
 
-async def _transaction(exchange: Exchange, asked: BundleRequest) -> list[EntryResponse]:
-    await exchange.in_thread(lambda: _check_allowed(exchange, asked.entries))
+async def _transaction(context: RequestContext, asked: BundleRequest) -> list[EntryResponse]:
+    await context.in_thread(lambda: _check_allowed(context, asked.entries))
     read_entries = [
         each for each in asked.entries if each.request is not None and each.request.is_read
     ]
@@ -69,16 +69,16 @@ async def _transaction(exchange: Exchange, asked: BundleRequest) -> list[EntryRe
             ),
         )
     if read_entries:
-        return await _read_all(exchange, read_entries)
+        return await _read_all(context, read_entries)
     if not asked.entries:
         return []
     try:
-        done = await carry_out(exchange, asked.entries)
+        done = await carry_out(context, asked.entries)
     except FhirProblem:
         raise
     except Exception as error:
-        raise _whole(errors.of(error)) from error
-    return [_response(exchange, each) for each in done]
+        raise _whole(errors.to_problem(error)) from error
+    return [_response(context, each) for each in done]
 
 
 def _whole(refusal: FhirProblem) -> FhirProblem:
@@ -87,15 +87,15 @@ def _whole(refusal: FhirProblem) -> FhirProblem:
     return FhirProblem(refusal.status, *issues, headers=refusal.headers)
 
 
-def _check_allowed(exchange: Exchange, entries: Sequence[Entry]) -> None:
+def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
     for each in entries:
         request = each.request
         assert request is not None, "an entry without a request was refused"
         if request.is_read:
-            _reading(exchange, each)
+            _reading(context, each)
         else:
             _check_type(each)
-            exchange.require(_LETTERS[request.method], request.type, each.request_expression("url"))
+            context.require(_LETTERS[request.method], request.type, each.request_expression("url"))
 
 
 def _check_type(entry: Entry) -> None:
@@ -107,37 +107,37 @@ def _check_type(entry: Entry) -> None:
         raise refusal.inside(entry.request_expression("url")) from None
 
 
-async def _batch(exchange: Exchange, asked: BundleRequest) -> list[EntryResponse]:
+async def _batch(context: RequestContext, asked: BundleRequest) -> list[EntryResponse]:
     places = asyncio.Semaphore(BATCH_AT_ONCE_MAX)
 
     async def one(entry: Entry) -> EntryResponse:
         async with places:
-            return await _alone(exchange, entry)
+            return await _alone(context, entry)
 
     return list(await asyncio.gather(*(one(each) for each in asked.entries)))
 
 
-async def _alone(exchange: Exchange, entry: Entry) -> EntryResponse:
+async def _alone(context: RequestContext, entry: Entry) -> EntryResponse:
     """One entry of a batch; its refusal does not affect the others."""
     try:
         if entry.problem is not None:
             raise entry.problem  # noqa: TRY301 - it is reported like every other refusal
         assert entry.request is not None, "an entry without a request has a problem"
-        _check_allowed(exchange, [entry])
+        _check_allowed(context, [entry])
         if entry.request.is_read:
-            return await _read(exchange, entry)
-        (done,) = await carry_out(exchange, [entry])
-        return _response(exchange, done)
+            return await _read(context, entry)
+        (done,) = await carry_out(context, [entry])
+        return _response(context, done)
     except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
-        refusal = errors.of(error)
+        refusal = errors.to_problem(error)
         return EntryResponse(refusal.status, outcome=refusal.document())
 
 
-async def _read_all(exchange: Exchange, entries: Sequence[Entry]) -> list[EntryResponse]:
+async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
     """Several at once, so that their log entries share blocks; raises the first refusal."""
     responses = []
     for start in range(0, len(entries), BATCH_AT_ONCE_MAX):
-        some = [_read(exchange, each) for each in entries[start : start + BATCH_AT_ONCE_MAX]]
+        some = [_read(context, each) for each in entries[start : start + BATCH_AT_ONCE_MAX]]
         for result in await asyncio.gather(*some, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
@@ -145,11 +145,11 @@ async def _read_all(exchange: Exchange, entries: Sequence[Entry]) -> list[EntryR
     return responses
 
 
-async def _read(exchange: Exchange, entry: Entry) -> EntryResponse:
+async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     request = entry.request
     assert request is not None, "an entry without a request was refused"
-    reading, arguments = _reading(exchange, entry)
-    found = await reading.work(exchange.of_entry(entry, arguments))
+    reading, arguments = _reading(context, entry)
+    found = await reading.work(context.for_entry(entry, arguments))
     if isinstance(found, reads.FoundVersion):
         response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
         known, place = request.if_none_match, entry.request_expression("ifNoneMatch")
@@ -160,7 +160,7 @@ async def _read(exchange: Exchange, entry: Entry) -> EntryResponse:
     return replace(response, resource=None) if request.method == "HEAD" else response
 
 
-def _reading(exchange: Exchange, entry: Entry) -> tuple[Reading, Mapping[str, str]]:
+def _reading(context: RequestContext, entry: Entry) -> tuple[Reading, Mapping[str, str]]:
     """The interaction that the entry's URL names, if the token allows it, and its arguments."""
     assert entry.request is not None, "an entry without a request was refused"
     place, path = entry.request_expression("url"), entry.request.path
@@ -171,7 +171,7 @@ def _reading(exchange: Exchange, entry: Entry) -> tuple[Reading, Mapping[str, st
             continue
         if reading.permissions:
             resource_type = reading.resource_type or reads.known_type(arguments["type"], place)
-            exchange.require(reading.permissions, resource_type, place)
+            context.require(reading.permissions, resource_type, place)
         return reading, arguments
     raise problem(
         400,
@@ -182,16 +182,16 @@ def _reading(exchange: Exchange, entry: Entry) -> tuple[Reading, Mapping[str, st
     )
 
 
-def _response(exchange: Exchange, done: StepResult) -> EntryResponse:
+def _response(context: RequestContext, done: StepResult) -> EntryResponse:
     written = done.version is not None and done.fhir_id is not None
     place = None
     if done.fhir_id is not None and done.version is not None:
         place = location(done.step.type, done.fhir_id, done.version)
     elif done.fhir_id is not None and done.status == 200:
         place = f"{done.step.type}/{done.fhir_id}"
-    whole = exchange.prefer.back == "representation" and written and done.resource is not None
+    whole = context.prefer.back == "representation" and written and done.resource is not None
     said = None
-    if exchange.prefer.back == "OperationOutcome":
+    if context.prefer.back == "OperationOutcome":
         said = outcome(())
     return EntryResponse(
         done.status,

@@ -14,7 +14,7 @@ from chain.errors import Rejected
 from client.fhir_json import canonical
 from gateway.fhir.http import ledger_resources, own_ids
 from gateway.fhir.http.conditions import matching
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
 from gateway.fhir.http.unchanged import unchanged
@@ -22,7 +22,7 @@ from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
 from gateway.fhir.model.categories import categories
 from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
-from gateway.fhir.model.outcome import Issue, problem, refuse
+from gateway.fhir.model.outcome import Issue, problem, problem_for
 from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.model.patient_links import without_links
 from gateway.fhir.model.planning import (
@@ -74,11 +74,11 @@ class _Change:
 class Composer:
     """Builds and commits one transaction."""
 
-    def __init__(self, exchange: Exchange, entries: Sequence[Entry]) -> None:
-        self._exchange = exchange
-        self._gateway = exchange.gateway
+    def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
+        self._exchange = context
+        self._gateway = context.gateway
         self._entries = tuple(map(_without_ours, entries))
-        self._patients = PatientEntries(exchange, self._entries)
+        self._patients = PatientEntries(context, self._entries)
 
     async def destination(self) -> Destination:
         """Where the resource belongs that the only entry creates, for a caller that writes it
@@ -170,13 +170,13 @@ class Composer:
             for each in planned.external
             if not self._is_there(state, each)
         ]
-        refusal = refuse(422, issues)
+        refusal = problem_for(422, issues)
         if refusal is not None:
             raise refusal
 
     def _is_there(self, state: DecodedState, external: ExternalReference) -> bool:
         if external.type in LEDGER_TYPES:
-            return ledger_resources.is_there(state, external.type, external.id)
+            return ledger_resources.exists(state, external.type, external.id)
         owner = to_pseudonym(external.id)
         if owner is not None and external.type == "Patient":
             found = queries.principal(state, owner)
@@ -203,7 +203,7 @@ class Composer:
         for step in steps:
             self._check_put_creates(step)
             if step.type in LEDGER_TYPES and step.action != "read":
-                drafts.append((step, ledger_resources.draft(self._exchange, step)))
+                drafts.append((step, ledger_resources.to_access_request(self._exchange, step)))
             elif step.action == "create":
                 changes.append(self._creation(step, chosen))
             elif step.action == "keep":
@@ -347,7 +347,7 @@ class Composer:
 
     async def _drafted(self, step: Step, request: AccessRequest) -> StepResult:
         kept = await self._exchange.in_thread(
-            lambda: ledger_resources.requested(self._exchange, request)
+            lambda: ledger_resources.requested_consent(self._exchange, request)
         )
         fhir_id = str(kept.resource["id"])
         return StepResult(step, 201, fhir_id, kept.version, kept.updated_ms, kept.resource)
@@ -411,8 +411,8 @@ def _add(draft: Draft, change: _Change) -> None:
             draft.retract(change.record, change.version)
 
 
-def _time_of(exchange: Exchange, height: int) -> int:
-    block = exchange.call.backend.store.block(height)
+def _time_of(context: RequestContext, height: int) -> int:
+    block = context.call.backend.store.block(height)
     assert block is not None, "a committed height has its block"
     return block.header.timestamp_ms
 

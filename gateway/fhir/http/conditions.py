@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from gateway.fhir.http import patient_searches
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.http.finding import check_scopes
 from gateway.fhir.http.own_ids import parse_search
 from gateway.fhir.model.identity import record_id
@@ -18,35 +18,35 @@ from ledger.schema.person import LINKS_MAX
 
 
 async def matching(
-    exchange: Exchange, conditions: Sequence[Lookup]
+    context: RequestContext, conditions: Sequence[Lookup]
 ) -> dict[Lookup, tuple[str, ...]]:
     """The ids of the resources that match each condition, two if there are several, among those
     that the caller may see. A Patient who is replaced does not count beside others."""
 
     def look() -> dict[Lookup, tuple[str, ...]]:
-        queries = {each: _query(exchange, each) for each in conditions}
-        with exchange.gateway.record_index.view(exchange.requester) as view:
-            return {each: _matches(exchange, view, query) for each, query in queries.items()}
+        queries = {each: _query(context, each) for each in conditions}
+        with context.gateway.record_index.view(context.requester) as view:
+            return {each: _matches(context, view, query) for each, query in queries.items()}
 
     # Other conditional writes wait for this one, so it must not wait behind its caller's searches.
-    turn = b"conditions " + exchange.requester.principal
-    return await exchange.gateway.search_executor.run(turn, look, share=1) if conditions else {}
+    turn = b"conditions " + context.requester.principal
+    return await context.gateway.search_executor.run(turn, look, share=1) if conditions else {}
 
 
-def _query(exchange: Exchange, lookup: Lookup) -> Query:
-    query = parse_search(exchange, lookup.type, decode_pairs(lookup.query))
+def _query(context: RequestContext, lookup: Lookup) -> Query:
+    query = parse_search(context, lookup.type, decode_pairs(lookup.query))
     if not query.criteria:
         raise problem(
             412, "condition.empty", "the condition matches every resource", "http.condition"
         )
-    check_scopes(exchange, query)
+    check_scopes(context, query)
     return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")
 
 
-def _matches(exchange: Exchange, view: View, query: Query) -> tuple[str, ...]:
-    found = patient_searches.find(exchange, view, query).matches
+def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
+    found = patient_searches.find(context, view, query).matches
     if query.type == "Patient":
         used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
         found = tuple(used) or found
-    patient_searches.log_search(exchange, query, len(found[:2]))
+    patient_searches.log_search(context, query, len(found[:2]))
     return tuple(record_id(each) for each in found[:2])

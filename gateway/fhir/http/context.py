@@ -11,7 +11,6 @@ from typing import Final, TypeVar
 from aiohttp import web
 
 from client.fhir_json import Value, canonical, parse
-from gateway.fhir.http.left_out import LeftOut
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from gateway.fhir.http.negotiation import (
     CONTENT_TYPE,
@@ -22,6 +21,7 @@ from gateway.fhir.http.negotiation import (
     prefer_of,
     purpose_of,
 )
+from gateway.fhir.http.omitted import OmittedRecords
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.identity import etag
 from gateway.fhir.model.outcome import problem
@@ -39,7 +39,7 @@ Resource = dict[str, Value]
 
 
 @dataclass(frozen=True, slots=True)
-class Exchange:
+class RequestContext:
     """A request whose headers have been checked. `requester` is the caller with the stated purpose
     of use. With `entry`, query and body are those of this entry of a bundle."""
 
@@ -47,7 +47,7 @@ class Exchange:
     gateway: Gateway
     requester: Requester
     prefer: Prefer
-    left_out: LeftOut = field(default_factory=LeftOut)
+    omitted: OmittedRecords = field(default_factory=OmittedRecords)
     entry: Entry | None = None
 
     @property
@@ -78,19 +78,19 @@ class Exchange:
         """False for a GET, and for a POST that says everything in its URL."""
         return self.request.body_exists if self.entry is None else self.entry.resource is not None
 
-    def of_entry(self, entry: Entry, arguments: Mapping[str, str]) -> "Exchange":
+    def for_entry(self, entry: Entry, arguments: Mapping[str, str]) -> "RequestContext":
         """The exchange for an entry of this bundle, whose URL has `arguments` in its path."""
-        return replace(self.afresh(), call=replace(self.call, arguments=arguments), entry=entry)
+        return replace(self.fresh(), call=replace(self.call, arguments=arguments), entry=entry)
 
-    def afresh(self) -> "Exchange":
+    def fresh(self) -> "RequestContext":
         """The same with nothing left out so far: the entries of a batch share one exchange."""
-        return replace(self, left_out=LeftOut())
+        return replace(self, omitted=OmittedRecords())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs `work` outside of the event loop."""
         return await self.call.backend.in_thread(work)
 
-    async def in_turn(self, work: Callable[[], T]) -> T:
+    async def in_search_thread(self, work: Callable[[], T]) -> T:
         """Runs `work`, which searches, in a thread when it is the caller's turn."""
         return await self.gateway.search_executor.run(self.requester.principal, work)
 
@@ -99,7 +99,7 @@ class Exchange:
         """`RecordIndex.view` for an answer that lists resources, and so has to say if it is
         incomplete. Blocks."""
         with self.gateway.record_index.view(self.requester) as view:
-            self.left_out.undecided |= view.row_filter.incomplete
+            self.omitted.undecided |= view.row_filter.incomplete
             yield view
 
     def may(self, permissions: str, resource_type: str) -> bool:
@@ -156,8 +156,8 @@ def base_of(call: Call) -> str:
     return f"{call.api.base_url(call.request)}{BASE}"
 
 
-def served(
-    work: Callable[[Exchange], Awaitable[web.StreamResponse | Resource]],
+def as_handler(
+    work: Callable[[RequestContext], Awaitable[web.StreamResponse | Resource]],
     check: Callable[[web.Request], None] = check_format,
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
     """Turns `work` into a route that checks the format and the purpose of use first, and
@@ -166,17 +166,17 @@ def served(
     async def respond(call: Call) -> web.StreamResponse:
         check(call.request)
         requester = Requester(call.authenticated.principal, purpose_of(call.request))
-        exchange = Exchange(call, gateway_of(call), requester, prefer_of(call.request))
-        result = await work(exchange)
+        context = RequestContext(call, gateway_of(call), requester, prefer_of(call.request))
+        result = await work(context)
         response = (
-            raw_answer(await exchange.in_thread(partial(canonical, result)))
+            raw_response(await context.in_thread(partial(canonical, result)))
             if isinstance(result, dict)
             else result
         )
         if isinstance(response, web.Response) and isinstance(body := response.body, bytes):
             response.headers["Vary"] = "Accept-Encoding"
             if len(body) >= GZIP_BYTES_MIN and accepts_gzip(call.request):
-                response.body = await exchange.in_thread(lambda: compressed(body))
+                response.body = await context.in_thread(lambda: compressed(body))
                 response.headers["Content-Encoding"] = "gzip"
         return response
 
@@ -188,14 +188,14 @@ def compressed(body: bytes) -> bytes:
     return gzip.compress(body, compresslevel=3, mtime=0)
 
 
-def answer(
+def resource_response(
     resource: Resource, status: int = 200, headers: Mapping[str, str] | None = None
 ) -> web.Response:
     """A response with `resource` as its body."""
-    return raw_answer(canonical(resource), status, headers)
+    return raw_response(canonical(resource), status, headers)
 
 
-def raw_answer(
+def raw_response(
     body: bytes, status: int = 200, headers: Mapping[str, str] | None = None
 ) -> web.Response:
     """A response with canonical JSON as its body."""

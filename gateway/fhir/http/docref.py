@@ -3,7 +3,7 @@
 from typing import Final
 
 from client.fhir_json import Number
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.searches import search
 from gateway.fhir.model.outcome import problem
@@ -12,9 +12,9 @@ _SUMMARY_OF_CARE: Final = "http://loinc.org|34133-9"
 """The type that is meant where none is given."""
 
 
-async def docref(exchange: Exchange) -> Resource:
+async def docref(context: RequestContext) -> Resource:
     """Without `start` and `end`, the most recent current document."""
-    inputs = await Inputs.of(exchange, ("patient", "start", "end", "type", "on-demand", "profile"))
+    inputs = await Inputs.of(context, ("patient", "start", "end", "type", "on-demand", "profile"))
     values = inputs.values
     if "patient" not in values:
         text = "the parameter patient is missing"
@@ -40,7 +40,7 @@ async def docref(exchange: Exchange) -> Resource:
         if inputs.date(name) is not None
     ]
     if period:
-        return await search(exchange, ["DocumentReference"], pairs + period)
-    latest = await search(exchange, ["DocumentReference"], [*pairs, ("_count", "1")])
+        return await search(context, ["DocumentReference"], pairs + period)
+    latest = await search(context, ["DocumentReference"], [*pairs, ("_count", "1")])
     total = Number("0" if latest.get("total") == Number("0") else "1")
     return {**latest, "total": total, "link": inputs.links(None)}

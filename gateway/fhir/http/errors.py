@@ -30,10 +30,10 @@ from gateway.fhir.model.outcome import (
     FhirProblem,
     Issue,
     IssueType,
+    from_denial,
+    from_invalid,
+    from_rejected,
     issue_type,
-    of_denied,
-    of_invalid,
-    of_rejected,
     problem,
 )
 from gateway.fhir.model.search.problem import SearchProblem
@@ -49,7 +49,7 @@ _CONSIDERED_MAX: Final = 16
 
 def respond(error: Exception) -> web.Response:
     """The response for `error`."""
-    refusal = of(error)
+    refusal = to_problem(error)
     return web.Response(
         status=refusal.status,
         body=canonical(refusal.document()),
@@ -57,7 +57,7 @@ def respond(error: Exception) -> web.Response:
     )
 
 
-def of(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
+def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
     """The refusal that tells a FHIR client about `error`; each of its issues has an expression."""
     match error:
         case FhirProblem():
@@ -74,9 +74,9 @@ def of(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
                 fix="narrow it by patient, code or _lastUpdated, or add _total=none",
             )
         case InvalidMessage():
-            return _with_expression(of_invalid(error))
+            return _with_expression(from_invalid(error))
         case Rejected():
-            return _with_expression(of_rejected(error))
+            return _with_expression(from_rejected(error))
         case ReadError():
             return _of_read(error)
         case NoQuorum():
@@ -127,7 +127,7 @@ def unknown(expression: str = "http.id") -> FhirProblem:
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
     """Why a read is denied, with the consents that were considered; the deciding one comes
     first."""
-    refusal = of_denied(decision, expression)
+    refusal = from_denial(decision, expression)
     considered = tuple(
         Issue(
             "suppressed",

@@ -10,15 +10,15 @@ from typing import Final
 
 from client.fhir_json import Number, Value
 from gateway.errors import Denied, TooLarge, Unavailable, Unknown
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.finding import TRIES_MAX, index_opened, pseudonyms, read_page
 from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.limits import EVERYTHING_RECORDS_MAX
 from gateway.fhir.http.own_ids import parse_search
 from gateway.fhir.http.reads import known_type, resolved_id
-from gateway.fhir.http.resources import presented
-from gateway.fhir.http.searches import remarks, searched
+from gateway.fhir.http.resources import to_response_resource
+from gateway.fhir.http.searches import search_entry, warning_entries
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.search.index import Position
 from gateway.fhir.model.search.parameters import parameters_of
@@ -64,14 +64,14 @@ class _Page:
     following: Position | None
 
 
-async def everything(exchange: Exchange) -> Resource:
+async def everything(context: RequestContext) -> Resource:
     """`Patient/{id}/$everything`, by GET or POST."""
-    fhir_id = await resolved_id(exchange, "Patient", exchange.call.arguments["id"])
+    fhir_id = await resolved_id(context, "Patient", context.call.arguments["id"])
     record = to_record(fhir_id)
     owner = to_pseudonym(fhir_id) if record is None else owner_of(record)
     if owner is None:
         raise unknown()
-    inputs = await Inputs.of(exchange, _PARAMETERS)
+    inputs = await Inputs.of(context, _PARAMETERS)
     values = inputs.values
     ends = (("start", "eb"), ("end", "sa"))
     asked = _Parameters(
@@ -81,68 +81,68 @@ async def everything(exchange: Exchange) -> Resource:
         inputs.count(COUNT_MAX) or 0,
         ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
-    page = await _page(exchange, asked, inputs.position())
-    return await exchange.in_thread(lambda: _bundle(exchange, page, inputs.links(page.following)))
+    page = await _page(context, asked, inputs.position())
+    return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
 
 
-async def _page(exchange: Exchange, asked: _Parameters, position: Position | None) -> _Page:
+async def _page(context: RequestContext, asked: _Parameters, position: Position | None) -> _Page:
     for _ in range(TRIES_MAX):
-        opened = await _opened(exchange, asked.owner) if position is None else {}
-        records = await exchange.in_turn(lambda: _records(exchange, asked))
+        opened = await _opened(context, asked.owner) if position is None else {}
+        records = await context.in_search_thread(lambda: _records(context, asked))
         page, following = _cut(records, asked.count, position)
-        read = await read_page(exchange, page, opened)
+        read = await read_page(context, page, opened)
         if read is not None:
             page = tuple(each for each in page if each in read)
             if not page:
-                exchange.left_out.refuse_if_unavailable()
+                context.omitted.raise_if_unavailable()
             return _Page(page, read, len(records), following)
     raise Unavailable("access.unsettled", "the consents changed while it was read")
 
 
-async def _opened(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
+async def _opened(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
     """Opens all that the caller may see, with one log entry for each category and author, and adds
     it to the catalogue. Of a person with several pseudonyms, what the caller may see of each."""
-    persons = await pseudonyms(exchange, [owner])
+    persons = await pseudonyms(context, [owner])
     opened: list[Opened] = []
     denied: list[Denied] = []
     for each in persons:
         try:
-            outcomes = await exchange.gateway.reader.open_groups(exchange.requester, each)
-            opened += exchange.left_out.sift(outcomes.items()).values()
+            outcomes = await context.gateway.reader.open_groups(context.requester, each)
+            opened += context.omitted.sift(outcomes.items()).values()
         except Unknown:
             raise unknown() from None
         except Denied as refusal:
             denied.append(refusal)
     if len(denied) == len(persons):
         raise denied[0]
-    await index_opened(exchange, opened)
+    await index_opened(context, opened)
     return {each.record: each for each in opened}
 
 
-def _records(exchange: Exchange, asked: _Parameters) -> tuple[bytes, ...]:
-    with exchange.view() as view:
+def _records(context: RequestContext, asked: _Parameters) -> tuple[bytes, ...]:
+    with context.view() as view:
         found = [
             record
             for owner in same_person(view.state, asked.owner)
             for record in view.everything(owner, asked.since_ms, asked.types)
         ]
-        seen = tuple(each for each in found if _may_read(exchange, view.visible_type(each)))
+        seen = tuple(each for each in found if _may_read(context, view.visible_type(each)))
         if asked.outside:
-            outside = set(_outside(exchange, view, asked))
+            outside = set(_outside(context, view, asked))
             seen = tuple(each for each in seen if each not in outside)
     if len(seen) > EVERYTHING_RECORDS_MAX:
         raise TooLarge
     return seen
 
 
-def _outside(exchange: Exchange, view: View, asked: _Parameters) -> Iterator[bytes]:
+def _outside(context: RequestContext, view: View, asked: _Parameters) -> Iterator[bytes]:
     """The records of care that ended before `start` or began after `end`."""
     for each in set(asked.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)
         if name is not None and "patient" in known:
             patient = ("patient", f"Patient/{asked.owner.hex()}")
-            query = parse_search(exchange, each, [patient, (name, asked.outside)])
+            query = parse_search(context, each, [patient, (name, asked.outside)])
             query = replace(query, count=COUNT_MAX, total="none")
             found = view.find(query)
             yield from found.matches
@@ -151,8 +151,8 @@ def _outside(exchange: Exchange, view: View, asked: _Parameters) -> Iterator[byt
                 yield from found.matches
 
 
-def _may_read(exchange: Exchange, resource_type: str | None) -> bool:
-    return resource_type is not None and exchange.may("r", resource_type)
+def _may_read(context: RequestContext, resource_type: str | None) -> bool:
+    return resource_type is not None and context.may("r", resource_type)
 
 
 def _cut(
@@ -172,7 +172,7 @@ def _cut(
     return page, following
 
 
-def _bundle(exchange: Exchange, page: _Page, links: list[Value]) -> Resource:
+def _bundle(context: RequestContext, page: _Page, links: list[Value]) -> Resource:
     bundle: Resource = {
         "resourceType": "Bundle",
         "type": "searchset",
@@ -180,8 +180,8 @@ def _bundle(exchange: Exchange, page: _Page, links: list[Value]) -> Resource:
         "link": links,
     }
     entries: list[Value] = [
-        searched(exchange, presented(exchange.gateway, page.opened[each]), "match")
+        search_entry(context, to_response_resource(context.gateway, page.opened[each]), "match")
         for each in page.records
     ]
-    entries += remarks(exchange)
+    entries += warning_entries(context)
     return {**bundle, "entry": entries} if entries else bundle

@@ -11,7 +11,7 @@ from typing import Final
 
 from gateway.errors import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
 from gateway.fhir.http import patient_searches
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.search.criteria import (
     Criterion,
@@ -20,7 +20,7 @@ from gateway.fhir.model.search.criteria import (
     TokenOperand,
     parameters,
 )
-from gateway.fhir.model.search.index import Found, Position
+from gateway.fhir.model.search.index import Position, SearchResult
 from gateway.fhir.model.search.parameters import ID
 from gateway.fhir.model.search.query import Query
 from gateway.records.reading import Opened
@@ -47,7 +47,7 @@ class Scope:
 class Page:
     """The opened results. `denials` are for patients of whom the requester may see nothing."""
 
-    found: Found
+    found: SearchResult
     opened: Mapping[bytes, Opened]
     denials: tuple[Decision, ...]
 
@@ -86,48 +86,48 @@ def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
                 pass
 
 
-def check_scopes(exchange: Exchange, query: Query) -> None:
+def check_scopes(context: RequestContext, query: Query) -> None:
     """Raises `FhirProblem` (403) if the query searches types that the token does not permit to
     search."""
-    exchange.require("s", query.type, "http.type")
+    context.require("s", query.type, "http.type")
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):
-            exchange.require("s", resource_type, f"http.{parameter.name}")
+            context.require("s", resource_type, f"http.{parameter.name}")
 
 
-async def pseudonyms(exchange: Exchange, owners: Sequence[bytes]) -> tuple[bytes, ...]:
+async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[bytes, ...]:
     """`owners`, and the patients who were merged with them."""
 
     def look() -> tuple[bytes, ...]:
-        state = decoded(exchange.call.backend.store.state)
+        state = decoded(context.call.backend.store.state)
         return tuple(dict.fromkeys(each for owner in owners for each in same_person(state, owner)))
 
-    return await exchange.in_thread(look) if owners else ()
+    return await context.in_thread(look) if owners else ()
 
 
-async def open_missing(exchange: Exchange, owner: bytes) -> dict[bytes, Opened]:
+async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
     """Logs and opens what the requester may see of `owner` and the catalogue does not have.
 
     Raises `Denied` if there are records and the requester may see none of them; `Unknown`,
     `Erased`.
     """
-    record_index = exchange.gateway.record_index
+    record_index = context.gateway.record_index
 
     def lacking() -> tuple[bytes, ...]:
-        with record_index.view(exchange.requester) as view:
+        with record_index.view(context.requester) as view:
             return view.missing(owner)
 
-    return await open_and_index(exchange, await exchange.in_turn(lacking))
+    return await open_and_index(context, await context.in_search_thread(lacking))
 
 
-async def open_and_index(exchange: Exchange, records: Sequence[bytes]) -> dict[bytes, Opened]:
+async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
     """Opens `records`, as far as the requester may see them, and adds them to the catalogue.
-    What does not open is noted in `exchange.left_out`."""
+    What does not open is noted in `context.omitted`."""
     found: dict[bytes, Opened] = {}
     while records:
-        outcomes = await exchange.gateway.reader.outcomes(exchange.requester, records)
-        opened = exchange.left_out.sift(zip(records, outcomes, strict=True))
-        await index_opened(exchange, tuple(opened.values()))
+        outcomes = await context.gateway.reader.outcomes(context.requester, records)
+        opened = context.omitted.sift(zip(records, outcomes, strict=True))
+        await index_opened(context, tuple(opened.values()))
         found |= opened
         if not opened:
             break
@@ -137,9 +137,9 @@ async def open_and_index(exchange: Exchange, records: Sequence[bytes]) -> dict[b
     return found
 
 
-async def index_opened(exchange: Exchange, opened: Sequence[Opened]) -> bool:
+async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> bool:
     """Adds opened records to the catalogue; False if it has all of these versions already."""
-    record_index = exchange.gateway.record_index
+    record_index = context.gateway.record_index
 
     def work(part: Sequence[Opened]) -> bool:
         known = record_index.known([each.record for each in part])
@@ -154,72 +154,72 @@ async def index_opened(exchange: Exchange, opened: Sequence[Opened]) -> bool:
     # In parts, so that writes get the database and the threads in between.
     added = False
     for start in range(0, len(opened), BATCH_RECORDS_MAX):
-        added |= await exchange.in_thread(partial(work, opened[start : start + BATCH_RECORDS_MAX]))
+        added |= await context.in_thread(partial(work, opened[start : start + BATCH_RECORDS_MAX]))
     return added
 
 
-async def find(exchange: Exchange, query: Query, position: Position | None) -> Page:
+async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
     """The page of `query` at `position`; all of its records are logged and opened."""
     scope = scope_of(query)
     for _ in range(TRIES_MAX):
-        opened, denials = await _opened_for(exchange, scope)
-        found = await exchange.in_turn(lambda: _found(exchange, query, position))
-        page = await read_page(exchange, (*found.matches, *found.included), opened)
+        opened, denials = await _opened_for(context, scope)
+        found = await context.in_search_thread(lambda: _found(context, query, position))
+        page = await read_page(context, (*found.matches, *found.included), opened)
         if page is not None:
             matches, included = (
                 tuple(each for each in records if each in page)
                 for records in (found.matches, found.included)
             )
             if not matches and (found.matches or not found.total):
-                exchange.left_out.refuse_if_unavailable()
+                context.omitted.raise_if_unavailable()
             return Page(replace(found, matches=matches, included=included), page, denials)
     raise Unavailable("access.unsettled", "the consents changed while it was read")
 
 
 async def _opened_for(
-    exchange: Exchange, scope: Scope
+    context: RequestContext, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
-    for owner in await pseudonyms(exchange, scope.owners):
+    for owner in await pseudonyms(context, scope.owners):
         try:
-            opened |= await open_missing(exchange, owner)
+            opened |= await open_missing(context, owner)
         except Denied as denied:
             denials.append(denied.decision)
         except (Unknown, Erased):
             continue
     lacking = [record for record in scope.records if record not in opened]
     if lacking:
-        known = await exchange.in_thread(lambda: exchange.gateway.record_index.known(scope.records))
+        known = await context.in_thread(lambda: context.gateway.record_index.known(scope.records))
         lacking = [each for each in lacking if each not in known or not known[each].searchable]
-    opened |= await open_and_index(exchange, lacking)
+    opened |= await open_and_index(context, lacking)
     return opened, tuple(denials)
 
 
-def _found(exchange: Exchange, query: Query, position: Position | None) -> Found:
-    with exchange.view() as view:
-        found = patient_searches.find(exchange, view, query, position)
-        known = exchange.gateway.record_index.known(found.included)
+def _found(context: RequestContext, query: Query, position: Position | None) -> SearchResult:
+    with context.view() as view:
+        found = patient_searches.find(context, view, query, position)
+        known = context.gateway.record_index.known(found.included)
     # Included resources have to be of types that the token permits to read.
-    kept = tuple(each for each in found.included if exchange.may("r", known[each].type))
+    kept = tuple(each for each in found.included if context.may("r", known[each].type))
     return replace(found, included=kept)
 
 
 async def read_page(
-    exchange: Exchange, records: Sequence[bytes], opened: Mapping[bytes, Opened]
+    context: RequestContext, records: Sequence[bytes], opened: Mapping[bytes, Opened]
 ) -> dict[bytes, Opened] | None:
     """Logs and opens `records`; None if one of them has changed since the search.
 
-    The records in `opened` are logged already. Those in `exchange.left_out` are not returned.
+    The records in `opened` are logged already. Those in `context.omitted` are not returned.
     """
-    left_out = exchange.left_out
-    wanted = [each for each in records if each not in opened and each not in left_out]
-    outcomes = await exchange.gateway.reader.outcomes(exchange.requester, wanted) if wanted else ()
+    omitted = context.omitted
+    wanted = [each for each in records if each not in opened and each not in omitted]
+    outcomes = await context.gateway.reader.outcomes(context.requester, wanted) if wanted else ()
     if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
         return None
     if any(isinstance(each, TooLarge) for each in outcomes):
         raise TooLarge  # a smaller page helps
-    fresh = left_out.sift(zip(wanted, outcomes, strict=True))
-    if await index_opened(exchange, tuple(fresh.values())):
+    fresh = omitted.sift(zip(wanted, outcomes, strict=True))
+    if await index_opened(context, tuple(fresh.values())):
         return None
     return {**opened, **fresh}

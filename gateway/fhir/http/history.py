@@ -12,17 +12,17 @@ from typing import Final
 from client.fhir_json import Number, Value
 from gateway.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.http import errors, patient_searches
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.limits import HISTORY_VERSIONS_MAX
 from gateway.fhir.http.reads import (
     check_interaction,
     known_type,
-    named,
     opened_resource,
-    record_named,
+    resolve_record,
+    type_and_id,
 )
-from gateway.fhir.http.resources import presented
+from gateway.fhir.http.resources import to_response_resource
 from gateway.fhir.http.searches import searchable_types
 from gateway.fhir.model.identity import etag, instant, record_id
 from gateway.fhir.model.outcome import outcome as operation_outcome
@@ -63,57 +63,57 @@ class _Wanted:
         return every[first : before(self.at.high)]
 
 
-async def of_resource(exchange: Exchange) -> Resource:
+async def instance_history(context: RequestContext) -> Resource:
     """`GET Type/id/_history`."""
-    resource_type, fhir_id = named(exchange)
+    resource_type, fhir_id = type_and_id(context)
     check_interaction(resource_type, "history-instance", "http.type")
-    inputs = await Inputs.of(exchange, _PARAMETERS)
+    inputs = await Inputs.of(context, _PARAMETERS)
     wanted, position = _Wanted.of(inputs), inputs.position()
-    record = await record_named(exchange, resource_type, fhir_id)
-    reader = exchange.gateway.reader
+    record = await resolve_record(context, resource_type, fhir_id)
+    reader = context.gateway.reader
 
     def look() -> tuple[range, int]:
-        with exchange.call.backend.store.snapshot() as state:
+        with context.call.backend.store.snapshot() as state:
             current = queries.record(state, record)
             if current is None:
                 raise errors.unknown()
             last_whole = current.version - 1 if current.retracted else current.version
             return wanted.numbers(state, record), last_whole
 
-    numbers, last_whole = await exchange.in_thread(look)
+    numbers, last_whole = await context.in_thread(look)
     rest = range(numbers.start, numbers.stop if position is None else position.offset)[::-1]
     page = [
         Version(record, each, resource_type, each > last_whole) for each in rest[: wanted.count]
     ]
-    outcomes = await _opened(exchange, page)
+    outcomes = await _opened(context, page)
     if not outcomes:
         # Only those who may read a version may learn that there is a history.
-        last = await reader.open_version(exchange.requester, record, last_whole)
-        await opened_resource(exchange, resource_type, last)
+        last = await reader.open_version(context.requester, record, last_whole)
+        await opened_resource(context, resource_type, last)
     for each in outcomes.values():
         if isinstance(each, ReadError):
             raise each
-        await opened_resource(exchange, resource_type, each)
+        await opened_resource(context, resource_type, each)
     following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
-    bundle = await exchange.in_thread(lambda: _bundle(exchange, page, outcomes))
+    bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
     return {**bundle, "total": Number(str(len(numbers))), "link": inputs.links(following)}
 
 
-async def of_many(exchange: Exchange) -> Resource:
+async def type_history(context: RequestContext) -> Resource:
     """`GET Type/_history` and `GET _history`."""
-    if "type" in exchange.call.arguments:
-        types: Sequence[str] = [known_type(exchange.call.arguments["type"])]
+    if "type" in context.call.arguments:
+        types: Sequence[str] = [known_type(context.call.arguments["type"])]
         check_interaction(types[0], "history-type", "http.type")
     else:
-        types = searchable_types(exchange)
-    patients = patient_searches.lists_patients(exchange, types)
-    inputs = await Inputs.of(exchange, _PARAMETERS)
+        types = searchable_types(context)
+    patients = patient_searches.lists_patients(context, types)
+    inputs = await Inputs.of(context, _PARAMETERS)
     wanted, position = _Wanted.of(inputs), inputs.position()
 
     def look() -> tuple[list[Version], Position | None]:
-        with exchange.view() as view:
+        with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position, patients=patients)
-        with exchange.call.backend.store.snapshot() as state:
+        with context.call.backend.store.snapshot() as state:
             page = [
                 each
                 for each in found.versions
@@ -121,17 +121,17 @@ async def of_many(exchange: Exchange) -> Resource:
             ]
         return page, found.next
 
-    page, following = await exchange.in_turn(look)
-    outcomes = await _opened(exchange, page)
-    bundle = await exchange.in_thread(lambda: _bundle(exchange, page, outcomes))
+    page, following = await context.in_search_thread(look)
+    outcomes = await _opened(context, page)
+    bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
     return {**bundle, "link": inputs.links(following)}
 
 
-async def _opened(exchange: Exchange, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
+async def _opened(context: RequestContext, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
     whole = [each for each in page if not each.deleted]
     asked = [(each.record, each.version) for each in whole]
     return dict(
-        zip(whole, await exchange.gateway.reader.versions(exchange.requester, asked), strict=True)
+        zip(whole, await context.gateway.reader.versions(context.requester, asked), strict=True)
     )
 
 
@@ -142,14 +142,16 @@ def _time(state: StateReader, record: bytes, version: int) -> int:
 
 
 def _bundle(
-    exchange: Exchange, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadError]
+    context: RequestContext,
+    page: Sequence[Version],
+    outcomes: Mapping[Version, Opened | ReadError],
 ) -> Resource:
     entries: list[Value] = [
-        entry for each in page if (entry := _entry(exchange, each, outcomes.get(each)))
+        entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
     ]
-    if warnings := list(exchange.left_out.warnings()):
+    if warnings := list(context.omitted.warnings()):
         # Every entry of a history has a request and a response (bdl-3, bdl-4).
-        request: Resource = {"method": "GET", "url": exchange.path[1:]}
+        request: Resource = {"method": "GET", "url": context.path[1:]}
         entries.append(
             {
                 "request": request,
@@ -161,7 +163,7 @@ def _bundle(
 
 
 def _entry(
-    exchange: Exchange, version: Version, outcome: Opened | ReadError | None
+    context: RequestContext, version: Version, outcome: Opened | ReadError | None
 ) -> Resource | None:
     """None if the caller may not see this version. One that does not open has the reason in
     `response.outcome`, so that it neither hides the others nor goes unnoticed."""
@@ -169,20 +171,20 @@ def _entry(
     method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
     if version.deleted:
         method, status = "DELETE", "204"
-    at_ms = _time(exchange.call.backend.store.state, version.record, version.version)
+    at_ms = _time(context.call.backend.store.state, version.record, version.version)
     response: Resource = {
         "status": status,
         "etag": etag(version.version),
         "lastModified": instant(at_ms),
     }
     entry: Resource = {
-        "fullUrl": f"{exchange.base}/{url}",
+        "fullUrl": f"{context.base}/{url}",
         "request": {"method": method, "url": version.type if method == "POST" else url},
         "response": response,
     }
     if isinstance(outcome, Opened):
         try:
-            resource = presented(exchange.gateway, outcome)
+            resource = to_response_resource(context.gateway, outcome)
         except Unreadable as refusal:
             outcome = refusal
         else:
@@ -193,6 +195,6 @@ def _entry(
                 else None
             )
     if isinstance(outcome, Unavailable | Unreadable | TooLarge):
-        response["outcome"] = errors.of(outcome).document()
+        response["outcome"] = errors.to_problem(outcome).document()
         return entry
     return entry if version.deleted else None

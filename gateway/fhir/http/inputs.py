@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from client.fhir_json import Number, Value, canonical
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.http.reads import unknown_parameter
 from gateway.fhir.http.searches import PAGE_KEY, requester_bytes
 from gateway.fhir.model.identity import to_milliseconds
@@ -26,18 +26,18 @@ _LISTS: Final = frozenset({"_type", "type", "profile"})
 class Inputs:
     """`values` are spelled as in a URL. Methods raise `FhirProblem` (400) for a wrong value."""
 
-    exchange: Exchange
+    context: RequestContext
     values: Mapping[str, str]
 
     @staticmethod
-    async def of(exchange: Exchange, known: Collection[str]) -> "Inputs":
+    async def of(context: RequestContext, known: Collection[str]) -> "Inputs":
         """Reads them; names that are not `known` are refused."""
-        pairs = exchange.query
-        if exchange.has_body:
-            sent = (await exchange.resource("Parameters")).get("parameter", [])
+        pairs = context.query
+        if context.has_body:
+            sent = (await context.resource("Parameters")).get("parameter", [])
             if not isinstance(sent, list) or len(sent) > PARAMETERS_MAX:
                 raise _wrong_parameter(f"a list of at most {PARAMETERS_MAX} parameters expected")
-            pairs += await exchange.in_thread(lambda: [_pair(each) for each in sent])
+            pairs += await context.in_thread(lambda: [_pair(each) for each in sent])
         if sum(len(value) for _, value in pairs) > QUERY_CHARACTERS_MAX:
             raise _wrong_parameter(f"at most {QUERY_CHARACTERS_MAX} characters expected")
         values: dict[str, str] = {}
@@ -47,7 +47,7 @@ class Inputs:
             if name in values and name not in _LISTS:
                 raise problem(400, "search.repeated", "given more than once", f"http.{name}")
             values[name] = f"{values[name]},{value}" if name in values else value
-        return Inputs(exchange, values)
+        return Inputs(context, values)
 
     def instant(self, name: str) -> int | None:
         """Milliseconds since 1970. A space is the plus of a zone that the client did not escape."""
@@ -62,7 +62,7 @@ class Inputs:
         """A date of any precision; without a zone, in the operator's."""
         if name not in self.values:
             return None
-        found = parse_date(self.values[name], self.exchange.gateway.time_zone)
+        found = parse_date(self.values[name], self.context.gateway.time_zone)
         if found is None:
             raise _wrong(name, "a date expected")
         return found
@@ -86,7 +86,7 @@ class Inputs:
         if following is not None:
             pages["next"] = seal_position(following, *self._binding())
         return [
-            {"relation": name, "url": self.exchange.base + self._url(page)}
+            {"relation": name, "url": self.context.base + self._url(page)}
             for name, page in pages.items()
         ]
 
@@ -94,13 +94,13 @@ class Inputs:
         pairs = sorted(each for each in self.values.items() if each[0] != PAGE)
         pairs += [] if page is None else [(PAGE, page)]
         query = urlencode(pairs, quote_via=quote, safe=",:|/")
-        return f"{self.exchange.path}?{query}".removesuffix("?")
+        return f"{self.context.path}?{query}".removesuffix("?")
 
     def _binding(self) -> tuple[bytes, bytes, int, bytes]:
-        gateway = self.exchange.gateway
+        gateway = self.context.gateway
         digest = sha256(self._url(None).encode()).digest()[:16]
         now_ms = gateway.submitter.clock.wall_ms()
-        return digest, gateway.vault.derive(PAGE_KEY), now_ms, requester_bytes(self.exchange)
+        return digest, gateway.vault.derive(PAGE_KEY), now_ms, requester_bytes(self.context)
 
 
 def _pair(parameter: Value) -> tuple[str, str]:

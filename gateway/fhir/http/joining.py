@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.search.criteria import Include
 from gateway.fhir.model.search.extract import extract
@@ -27,7 +27,7 @@ class Joined:
     truncated: bool
 
 
-async def joined(exchange: Exchange, query: Query, resources: Sequence[Resource]) -> Joined:
+async def joined(context: RequestContext, query: Query, resources: Sequence[Resource]) -> Joined:
     """The records to which `resources`, one page of `query`, refer, as its includes select them.
 
     Raises `Unavailable` if one of them cannot be opened now.
@@ -37,20 +37,20 @@ async def joined(exchange: Exchange, query: Query, resources: Sequence[Resource]
         return Joined((), truncated=False)
 
     def look() -> list[bytes]:
-        with exchange.view() as view:
+        with context.view() as view:
             named = dict.fromkeys(
-                record for each in resources for record in _named(exchange, view, includes, each)
+                record for each in resources for record in _named(context, view, includes, each)
             )
         return list(named)
 
-    records = await exchange.in_turn(look)
-    outcomes = await exchange.gateway.reader.outcomes(exchange.requester, records[:INCLUDED_MAX])
-    opened = tuple(exchange.left_out.sift(zip(records, outcomes, strict=False)).values())
+    records = await context.in_search_thread(look)
+    outcomes = await context.gateway.reader.outcomes(context.requester, records[:INCLUDED_MAX])
+    opened = tuple(context.omitted.sift(zip(records, outcomes, strict=False)).values())
     return Joined(opened, truncated=len(records) > INCLUDED_MAX)
 
 
 def _named(
-    exchange: Exchange, view: View, includes: Sequence[Include], resource: Resource
+    context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
 ) -> Iterator[bytes]:
     """The indexed records that the requester may see, and whose type the token permits."""
     references = extract(resource).references
@@ -58,7 +58,7 @@ def _named(
         names = references if include.parameter is None else (include.parameter.name,)
         for name in names:
             for kind, fhir_id in references.get(name, ()):
-                if include.target not in {"", kind} or not exchange.may("r", kind):
+                if include.target not in {"", kind} or not context.may("r", kind):
                     continue
                 record = _record(view, kind, fhir_id)
                 if record is not None and view.visible_type(record) == kind:

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final
 
 from gateway.errors import Denied, Erased, ReadError
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.finding import Page, index_opened, open_missing, scope_of
 from gateway.fhir.http.limits import LEDGER_SCAN_MAX
@@ -21,8 +21,8 @@ from gateway.fhir.http.parties import Parties
 from gateway.fhir.http.patient_searches import check_names_patient
 from gateway.fhir.http.resources import resource_of
 from gateway.fhir.index.search import find_among
-from gateway.fhir.model.audit import of_access
-from gateway.fhir.model.consents import of_consent, of_request, to_draft
+from gateway.fhir.model.audit import audit_event
+from gateway.fhir.model.consents import consent_resource, request_resource, to_draft
 from gateway.fhir.model.identity import (
     to_access,
     to_case,
@@ -33,7 +33,7 @@ from gateway.fhir.model.identity import (
 )
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.planning import Step
-from gateway.fhir.model.provenance import of_version
+from gateway.fhir.model.provenance import provenance as provenance_resource
 from gateway.fhir.model.search.criteria import (
     Chain,
     Criterion,
@@ -43,7 +43,7 @@ from gateway.fhir.model.search.criteria import (
     ReferenceOperand,
 )
 from gateway.fhir.model.search.extract import extract_bytes
-from gateway.fhir.model.search.index import Found, Listing, Position
+from gateway.fhir.model.search.index import SearchItem, Position, SearchResult
 from gateway.fhir.model.search.parameters import ID
 from gateway.fhir.model.search.query import Query
 from gateway.fhir.model.search.ranges import OPEN_HIGH_MS
@@ -90,7 +90,7 @@ class LedgerResource:
 class LedgerFound:
     """A page of such resources."""
 
-    found: Found
+    found: SearchResult
     resources: tuple[Resource, ...]
 
 
@@ -105,15 +105,17 @@ class _Candidate:
 class _ResourceBuilder:
     """Makes resources from one state."""
 
-    def __init__(self, exchange: Exchange, state: DecodedState, view: View | None = None) -> None:
+    def __init__(
+        self, context: RequestContext, state: DecodedState, view: View | None = None
+    ) -> None:
         self._state = state
         self._view = view
-        self._at_ms = exchange.gateway.submitter.next_block_ms()
+        self._at_ms = context.gateway.submitter.next_block_ms()
         parties = Parties(state)
         self.party, self.member = parties.party, parties.member
-        self.our_member = exchange.gateway.submitter.member
-        self._reader = exchange.requester.principal
-        self._is_auditing = exchange.call.may(Scope.LEDGER_AUDIT)
+        self.our_member = context.gateway.submitter.member
+        self._reader = context.requester.principal
+        self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
         self._known: dict[bytes, bool] = {}
 
     def may_know_of(self, patient: bytes) -> bool:
@@ -140,14 +142,14 @@ class _ResourceBuilder:
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
         grantee, granted_by = self.party(grantee_of(consent)), self.party(entry.granted_by)
-        return of_consent(consent, entry, grantee, granted_by, self._at_ms)
+        return consent_resource(consent, entry, grantee, granted_by, self._at_ms)
 
     def request(self, request: bytes, entry: RequestEntry) -> Resource:
-        return of_request(request, entry, self.member(entry.organization))
+        return request_resource(request, entry, self.member(entry.organization))
 
     def access(self, access: bytes, entry: AccessEntry) -> Resource:
         observer = self.member(entry.organization or self.our_member)
-        return of_access(
+        return audit_event(
             access,
             entry,
             self.party(entry.actor),
@@ -163,7 +165,7 @@ class _ResourceBuilder:
         author = owner_of(record) if entry.organization is None else None
         party = self.party(author) if author is not None else self.member(entry.organization or "")
         signer = self.party(entry.signer)
-        return of_version(record, entry, resource_type, party, signer, receipt)
+        return provenance_resource(record, entry, resource_type, party, signer, receipt)
 
     def _type_of(self, record: bytes) -> str | None:
         return None if self._view is None else self._view.visible_type(record)
@@ -172,19 +174,19 @@ class _ResourceBuilder:
 # Reading.
 
 
-async def read(exchange: Exchange, resource_type: str, fhir_id: str) -> LedgerResource:
+async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
     """The resource with this id; raises `FhirProblem` (404) if there is none."""
     if resource_type == "Provenance":
-        return await _read_provenance(exchange, fhir_id)
+        return await _read_provenance(context, fhir_id)
 
     def look() -> Resource | None:
-        with exchange.gateway.record_index.view(exchange.requester) as view:
-            builder = _ResourceBuilder(exchange, view.state, view)
+        with context.gateway.record_index.view(context.requester) as view:
+            builder = _ResourceBuilder(context, view.state, view)
             for each in _named(builder, view.state, resource_type, fhir_id):
                 return each.resource
         return None
 
-    found = await exchange.in_turn(look)
+    found = await context.in_search_thread(look)
     if found is None:
         raise unknown()
     return _ledger_resource(found)
@@ -219,7 +221,7 @@ def _ledger_resource(resource: Resource) -> LedgerResource:
     return LedgerResource(resource, int(str(meta["versionId"])), updated_ms)
 
 
-def is_there(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
+def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
     """True if the target of a reference exists."""
     match resource_type:
         case "AuditEvent":
@@ -241,7 +243,7 @@ def is_there(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
 # A Consent that is posted becomes a request to the patient.
 
 
-def draft(exchange: Exchange, step: Step) -> AccessRequest:
+def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
     """The request for access that a `proposed` Consent stands for. Raises `FhirProblem` for
     everything else: AuditEvents and Provenances are made by the ledger, and only the patient can
     grant consent."""
@@ -254,7 +256,7 @@ def draft(exchange: Exchange, step: Step) -> AccessRequest:
             step.entry.request_expression("method"),
             code="not-supported",
         )
-    submitter = exchange.gateway.submitter
+    submitter = context.gateway.submitter
     if step.resource.get("status") == "active":
         raise problem(
             403,
@@ -264,7 +266,7 @@ def draft(exchange: Exchange, step: Step) -> AccessRequest:
             fix="post it with the status proposed: this asks the patient",
         )
     try:
-        asked = to_draft(step.resource, submitter.member, exchange.gateway.time_zone)
+        asked = to_draft(step.resource, submitter.member, context.gateway.time_zone)
     except FhirProblem as refusal:
         raise refusal.inside(expression) from None
     return AccessRequest(
@@ -276,35 +278,35 @@ def draft(exchange: Exchange, step: Step) -> AccessRequest:
     )
 
 
-def requested(exchange: Exchange, request: AccessRequest) -> LedgerResource:
+def requested_consent(context: RequestContext, request: AccessRequest) -> LedgerResource:
     """The Consent for a committed request. Blocks."""
-    with exchange.call.backend.store.snapshot() as snapshot:
+    with context.call.backend.store.snapshot() as snapshot:
         state = DecodedState(snapshot)
         entry = state.read(access_request_key(request.request), REQUEST)
         assert entry is not None, "it was committed"
-        return _ledger_resource(_ResourceBuilder(exchange, state).request(request.request, entry))
+        return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
 
 
 # Searching.
 
 
-async def find(exchange: Exchange, query: Query, position: Position | None) -> LedgerFound:
+async def find(context: RequestContext, query: Query, position: Position | None) -> LedgerFound:
     """The page of `query`."""
     _check_simple(query)
-    _check_audit(exchange, query)
+    _check_audit(context, query)
     if query.type == "Provenance":
-        return await _find_provenance(exchange, query, position)
+        return await _find_provenance(context, query, position)
 
     def look() -> LedgerFound:
-        with exchange.gateway.record_index.view(exchange.requester) as view:
+        with context.gateway.record_index.view(context.requester) as view:
             if query.type == "Consent":
-                check_names_patient(exchange, view, query)
-            builder = _ResourceBuilder(exchange, view.state, view)
+                check_names_patient(context, view, query)
+            builder = _ResourceBuilder(context, view.state, view)
             candidates = list(islice(_candidates(builder, view, query), LEDGER_SCAN_MAX + 1))
         _check_bounded(candidates)
         return _page(candidates, query, position)
 
-    return await exchange.in_turn(look)
+    return await context.in_search_thread(look)
 
 
 def _check_simple(query: Query) -> None:
@@ -377,11 +379,11 @@ def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_
             yield _Candidate(request, builder.request(request, asked))
 
 
-def _check_audit(exchange: Exchange, query: Query) -> None:
+def _check_audit(context: RequestContext, query: Query) -> None:
     """Raises `FhirProblem` if the query asks about all patients, and the caller is no privacy
     officer."""
     named = scope_of(query).owners or any(name == "_id" for name, _ in query.used)
-    if query.type != "AuditEvent" or named or exchange.call.may(Scope.LEDGER_AUDIT):
+    if query.type != "AuditEvent" or named or context.call.may(Scope.LEDGER_AUDIT):
         return
     raise problem(
         403,
@@ -437,7 +439,7 @@ def _page(candidates: Sequence[_Candidate], query: Query, position: Position | N
         by_key[each.key] = each.resource
         kept = _ledger_resource(each.resource)
         listings.append(
-            Listing(
+            SearchItem(
                 each.key,
                 kept.version,
                 _NOBODY,
@@ -458,49 +460,49 @@ def _is_id(criterion: Criterion) -> bool:
 # Provenance, of records that the requester may see.
 
 
-async def _read_provenance(exchange: Exchange, fhir_id: str) -> LedgerResource:
+async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResource:
     named = to_provenance(fhir_id)
     if named is None:
         raise unknown()
     record, version = named
-    entries = await exchange.in_thread(lambda: _versions(exchange, [record]))
+    entries = await context.in_thread(lambda: _versions(context, [record]))
     entry = next((each for _, each in entries if each.version == version), None)
     if entry is None:
         raise unknown()
-    resource_type = await _type_for(exchange, record)
-    receipt = await exchange.call.backend.receipt(entry.transaction)
-    made = await exchange.in_thread(
+    resource_type = await _type_for(context, record)
+    receipt = await context.call.backend.receipt(entry.transaction)
+    made = await context.in_thread(
         lambda: _build(
-            exchange, lambda builder: builder.provenance(record, entry, resource_type, receipt)
+            context, lambda builder: builder.provenance(record, entry, resource_type, receipt)
         )
     )
     return _ledger_resource(made)
 
 
-async def _type_for(exchange: Exchange, record: bytes) -> str:
+async def _type_for(context: RequestContext, record: bytes) -> str:
     """The type of a record that the requester may see; if it is not known, the record is opened to
     find out, which is logged. Raises as `AuditedReader.open`."""
-    decision = await exchange.gateway.reader.decision(exchange.requester, record)
+    decision = await context.gateway.reader.decision(context.requester, record)
     if decision is not None and not decision.permit:
         raise Erased if decision.why == "scope.erased" else Denied(decision)
-    record_index = exchange.gateway.record_index
-    known = await exchange.in_thread(lambda: record_index.type_of(record))
+    record_index = context.gateway.record_index
+    known = await context.in_thread(lambda: record_index.type_of(record))
     if known is not None:
         return known
-    await index_opened(exchange, await exchange.gateway.reader.open(exchange.requester, [record]))
-    found = await exchange.in_thread(lambda: record_index.type_of(record))
+    await index_opened(context, await context.gateway.reader.open(context.requester, [record]))
+    found = await context.in_thread(lambda: record_index.type_of(record))
     if found is None:
         raise unknown()
     return found
 
 
-def _build(exchange: Exchange, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
-    with exchange.call.backend.store.snapshot() as snapshot:
-        return work(_ResourceBuilder(exchange, DecodedState(snapshot)))
+def _build(context: RequestContext, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
+    with context.call.backend.store.snapshot() as snapshot:
+        return work(_ResourceBuilder(context, DecodedState(snapshot)))
 
 
-def _versions(exchange: Exchange, records: Sequence[bytes]) -> list[tuple[bytes, RecordEntry]]:
-    with exchange.call.backend.store.snapshot() as state:
+def _versions(context: RequestContext, records: Sequence[bytes]) -> list[tuple[bytes, RecordEntry]]:
+    with context.call.backend.store.snapshot() as state:
         return [
             (record, entry)
             for record in records
@@ -509,21 +511,19 @@ def _versions(exchange: Exchange, records: Sequence[bytes]) -> list[tuple[bytes,
 
 
 async def _find_provenance(
-    exchange: Exchange, query: Query, position: Position | None
+    context: RequestContext, query: Query, position: Position | None
 ) -> LedgerFound:
-    records = await _targets(exchange, query)
-    candidates = await exchange.in_turn(lambda: _provenances(exchange, records))
+    records = await _targets(context, query)
+    candidates = await context.in_search_thread(lambda: _provenances(context, records))
     ids = {each for name, value in query.used if name == "_id" for each in value.split(",")}
     candidates = [each for each in candidates if not ids or each.resource["id"] in ids]
     _check_bounded(candidates)
-    page = await exchange.in_turn(lambda: _page(candidates, query, position))
-    whole = [
-        (await _read_provenance(exchange, str(each["id"]))).resource for each in page.resources
-    ]
+    page = await context.in_search_thread(lambda: _page(candidates, query, position))
+    whole = [(await _read_provenance(context, str(each["id"]))).resource for each in page.resources]
     return LedgerFound(page.found, tuple(whole))
 
 
-async def _targets(exchange: Exchange, query: Query) -> list[bytes]:
+async def _targets(context: RequestContext, query: Query) -> list[bytes]:
     """The records whose Provenance is requested; raises `FhirProblem` if none is named."""
     named = [
         found[0]
@@ -553,24 +553,24 @@ async def _targets(exchange: Exchange, query: Query) -> list[bytes]:
         )
     for owner in owners:
         try:
-            await open_missing(exchange, owner)
+            await open_missing(context, owner)
         except ReadError:
             continue
-        named += await exchange.in_turn(lambda owner=owner: _seen_of(exchange, owner))  # type: ignore[misc]
+        named += await context.in_search_thread(lambda owner=owner: _seen_of(context, owner))  # type: ignore[misc]
     return list(dict.fromkeys(named))
 
 
-def _seen_of(exchange: Exchange, owner: bytes) -> tuple[bytes, ...]:
-    with exchange.gateway.record_index.view(exchange.requester) as view:
+def _seen_of(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
+    with context.gateway.record_index.view(context.requester) as view:
         return view.everything(owner, None, ())
 
 
-def _provenances(exchange: Exchange, records: Sequence[bytes]) -> list[_Candidate]:
+def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Candidate]:
     """For those of `records` that the requester may see and that are in the catalogue; without
     receipts, which are only created for the results on a page."""
     found: list[_Candidate] = []
-    with exchange.gateway.record_index.view(exchange.requester) as view:
-        builder = _ResourceBuilder(exchange, view.state, view)
+    with context.gateway.record_index.view(context.requester) as view:
+        builder = _ResourceBuilder(context, view.state, view)
         for record in records:
             resource_type = view.visible_type(record)
             if resource_type is None:
@@ -582,20 +582,20 @@ def _provenances(exchange: Exchange, records: Sequence[bytes]) -> list[_Candidat
     return found
 
 
-async def provenance_of(exchange: Exchange, query: Query, page: Page) -> list[Resource]:
+async def provenance_of(context: RequestContext, query: Query, page: Page) -> list[Resource]:
     """What `_revinclude=Provenance:target` adds to a page: the Provenance of each version on it."""
     wanted = any(each.source == "Provenance" for each in query.revincludes)
-    if not wanted or not exchange.may("r", "Provenance"):
+    if not wanted or not context.may("r", "Provenance"):
         return []
     shown = (*page.found.matches, *page.found.included)
-    return [await _provenance_with_receipt(exchange, page.opened[each]) for each in shown]
+    return [await _provenance_with_receipt(context, page.opened[each]) for each in shown]
 
 
-async def _provenance_with_receipt(exchange: Exchange, opened: Opened) -> Resource:
-    receipt = await exchange.call.backend.receipt(opened.entry.transaction)
+async def _provenance_with_receipt(context: RequestContext, opened: Opened) -> Resource:
+    receipt = await context.call.backend.receipt(opened.entry.transaction)
 
     def make(builder: _ResourceBuilder) -> Resource:
         resource_type = str(resource_of(opened)["resourceType"])
         return builder.provenance(opened.record, opened.entry, resource_type, receipt)
 
-    return await exchange.in_thread(lambda: _build(exchange, make))
+    return await context.in_thread(lambda: _build(context, make))

@@ -13,7 +13,7 @@ from gateway.fhir.model.outcome import Issue
 from gateway.records.reading import Opened
 
 
-class LeftOut:
+class OmittedRecords:
     """Those of one search. `undecided`: see `visibility.RowFilter.incomplete`."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class LeftOut:
                 self._refusals[record] = outcome
         return opened
 
-    def refuse_if_unavailable(self) -> None:
+    def raise_if_unavailable(self) -> None:
         """Raises `Unavailable` if a record may open later. For answers that would be empty."""
         for refusal in self._refusals.values():
             if isinstance(refusal, Unavailable):
@@ -46,7 +46,7 @@ class LeftOut:
             text = "some patient's records were not searched: their consents are not evaluated"
             fix = "search again; if this lasts, read by id and tell the operator"
             yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
-        causes = Counter(errors.of(each).issues[0] for each in self._refusals.values())
+        causes = Counter(errors.to_problem(each).issues[0] for each in self._refusals.values())
         for cause, count in causes.items():
             text = f"records left out: {count}; {cause.text}"
             yield Issue(

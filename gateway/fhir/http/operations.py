@@ -7,7 +7,7 @@ from typing import Final
 from aiohttp import web
 
 from client.fhir_json import Value, canonical
-from gateway.fhir.http.context import Exchange, Resource, base_of, compressed, raw_answer
+from gateway.fhir.http.context import RequestContext, Resource, base_of, compressed, raw_response
 from gateway.fhir.http.negotiation import accepts_gzip, check_format
 from gateway.fhir.http.reads import known_type
 from gateway.fhir.model.capability import capability_statement
@@ -30,8 +30,8 @@ async def metadata(call: Call) -> web.Response:
         lambda: _statement(base, endpoint, call.backend.version, cors=bool(call.api.cors_origins))
     )
     if accepts_gzip(call.request):
-        return raw_answer(packed, headers={"Vary": "Accept-Encoding", "Content-Encoding": "gzip"})
-    return raw_answer(plain, headers={"Vary": "Accept-Encoding"})
+        return raw_response(packed, headers={"Vary": "Accept-Encoding", "Content-Encoding": "gzip"})
+    return raw_response(plain, headers={"Vary": "Accept-Encoding"})
 
 
 @lru_cache(maxsize=16)
@@ -60,11 +60,11 @@ def _parameters(resource_type: str) -> Sequence[Parameter]:
     return [ID, LAST_UPDATED, *(own[name] for name in sorted(own))]
 
 
-async def validate(exchange: Exchange) -> Resource:
+async def validate(context: RequestContext) -> Resource:
     """`POST Type/$validate`: the issues of a resource are the response, not an error."""
-    resource_type = known_type(exchange.call.arguments["type"])
-    mode = _mode(exchange)
-    sent = await exchange.resource(resource_type, "Parameters")
+    resource_type = known_type(context.call.arguments["type"])
+    mode = _mode(context)
+    sent = await context.resource(resource_type, "Parameters")
     resource = sent
     if sent["resourceType"] == "Parameters" and resource_type != "Parameters":
         resource, mode = _inside(sent, mode)
@@ -76,7 +76,7 @@ async def validate(exchange: Exchange) -> Resource:
             ("resourceType",),
         )
         return outcome([wrong])
-    refusal = await exchange.in_thread(lambda: fault_of(resource))
+    refusal = await context.in_thread(lambda: fault_of(resource))
     issues = list(refusal.issues) if refusal is not None else []
     if mode == "update" and "id" not in resource:
         issues.append(
@@ -85,9 +85,9 @@ async def validate(exchange: Exchange) -> Resource:
     return outcome(issues[:ISSUES_MAX])
 
 
-def _mode(exchange: Exchange) -> str:
+def _mode(context: RequestContext) -> str:
     mode = "create"
-    for name, value in exchange.query:
+    for name, value in context.query:
         if name == "profile":
             raise _unsupported_profile()
         if name != "mode" or value not in _MODES:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.index.tables import SUFFIX_BYTES
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.identity import ID, record_id, to_pseudonym, to_record
@@ -29,7 +29,7 @@ _LOOKUPS_MAX: Final = 1_024
 """Pairs of a type and a name in one search."""
 
 
-def is_own(fhir_id: str) -> bool:
+def is_client_id(fhir_id: str) -> bool:
     """True for a valid id that is not spelled like a record's or a pseudonym."""
     return bool(ID.match(fhir_id)) and to_record(fhir_id) is None and to_pseudonym(fhir_id) is None
 
@@ -37,9 +37,9 @@ def is_own(fhir_id: str) -> bool:
 def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
     """The id of the record that a client has named `fhir_id`, a deleted one if there is no other;
     else `fhir_id` itself. Blocks."""
-    if not is_own(fhir_id):
+    if not is_client_id(fhir_id):
         return fhir_id
-    records = gateway.record_index.ending_in(_suffix(gateway, resource_type, fhir_id))
+    records = gateway.record_index.with_suffix(_suffix(gateway, resource_type, fhir_id))
     return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
 
 
@@ -71,7 +71,7 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
     resolved, seen = [], set()
     for entry in entries:
         request = entry.request
-        if request is not None and request.id is not None and is_own(request.id):
+        if request is not None and request.id is not None and is_client_id(request.id):
             creates = request.method == "PUT" and not exists(gateway, request.type, request.id)
             found = None if creates else ledger_id(gateway, request.type, request.id)
             request = replace(request, id=found, own_id=request.id)
@@ -80,7 +80,7 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
             if isinstance(claimed, str):
                 request = replace(request, claimed_id=ledger_id(gateway, request.type, claimed))
                 # Without a match it is created under this id (FHIR R4 §3.1.0.4.3).
-                if is_own(claimed) and not exists(gateway, request.type, claimed):
+                if is_client_id(claimed) and not exists(gateway, request.type, claimed):
                     request = replace(request, own_id=claimed)
         if request is not None and request.own_id is not None:
             if (request.type, request.own_id, request.rest) in seen:
@@ -91,9 +91,9 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
     return resolved
 
 
-def resolve_references(exchange: Exchange, entries: Sequence[Entry]) -> list[Entry]:
+def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
     """`entries` with the ledger's ids in references that name no entry of the bundle. Blocks."""
-    base, look_up = exchange.base, cache(partial(ledger_id, exchange.gateway))
+    base, look_up = context.base, cache(partial(ledger_id, context.gateway))
     inside = {
         (each.resource["resourceType"], each.resource.get("id"))
         for each in entries
@@ -127,7 +127,7 @@ def _is_from_elsewhere(entry: Entry, base: str) -> bool:
 
 
 def parse_search(
-    exchange: Exchange,
+    context: RequestContext,
     resource_type: str,
     pairs: Sequence[tuple[str, str]],
     *,
@@ -135,21 +135,21 @@ def parse_search(
 ) -> Query:
     """As `parse_query`, with the ledger's ids in the criteria. Links keep the names: the id behind
     a name would tell a patient's pseudonym to somebody who finds nothing. Blocks."""
-    gateway = exchange.gateway
+    gateway = context.gateway
     look_up = cache(partial(ledger_id, gateway))
 
     def id_of(kind: str, name: str) -> str:
         if look_up.cache_info().currsize > _LOOKUPS_MAX:
             cause = "too many names together: write them as Type/name, or divide the search"
             raise SearchProblem("search.too_complex", "query", cause, "too-costly")
-        return look_up(kind, name) if is_own(name) else name
+        return look_up(kind, name) if is_client_id(name) else name
 
     return parse_query(
         resource_type,
         pairs,
         gateway.submitter.clock.wall_ms(),
         lenient=lenient,
-        base=exchange.base,
+        base=context.base,
         zone=gateway.time_zone,
         id_of=id_of,
     )

@@ -10,10 +10,10 @@ from dataclasses import replace
 
 from client.fhir_json import canonical
 from gateway.fhir.http.conditions import matching
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX
-from gateway.fhir.http.reads import record_named
+from gateway.fhir.http.reads import resolve_record
 from gateway.fhir.http.resources import resource_of
 from gateway.fhir.model.bundles import Entry, Request
 from gateway.fhir.model.fhirpath_patch import too_costly
@@ -24,7 +24,7 @@ from gateway.fhir.model.validation import validate
 from gateway.records.reading import Opened
 
 
-async def as_updates(exchange: Exchange, entries: Sequence[Entry]) -> Sequence[Entry]:
+async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Sequence[Entry]:
     """`entries` with an update in place of each patch.
 
     Raises `FhirProblem`, and as `AuditedReader.open`.
@@ -35,12 +35,12 @@ async def as_updates(exchange: Exchange, entries: Sequence[Entry]) -> Sequence[E
     if not patches:
         return entries
     conditions = [Lookup(each.type, each.query) for _, each in patches if each.query is not None]
-    found = await matching(exchange, conditions)
+    found = await matching(context, conditions)
     records = [
-        await record_named(exchange, request.type, _target(entry, request, found))
+        await resolve_record(context, request.type, _target(entry, request, found))
         for entry, request in patches
     ]
-    opened = await exchange.gateway.reader.open(exchange.requester, records)
+    opened = await context.gateway.reader.open(context.requester, records)
 
     def apply() -> list[Entry]:
         updates, room = {}, DOCUMENT_BYTES_MAX
@@ -51,7 +51,7 @@ async def as_updates(exchange: Exchange, entries: Sequence[Entry]) -> Sequence[E
                 raise too_costly(f"one request patches at most {DOCUMENT_BYTES_MAX} bytes")
         return [updates.get(each.index, each) for each in entries]
 
-    return await exchange.in_thread(apply)
+    return await context.in_thread(apply)
 
 
 def _target(entry: Entry, request: Request, found: Mapping[Lookup, Sequence[str]]) -> str:

@@ -9,10 +9,15 @@ from collections.abc import Collection, Hashable, Mapping, Sequence
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.categories import tagged_category
-from gateway.fhir.model.demographics import Demographics, contradictions, demographics_of, number_of
+from gateway.fhir.model.demographics import (
+    Demographics,
+    contradictions,
+    demographics_of,
+    format_number,
+)
 from gateway.fhir.model.identity import record_id, to_record
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.ownership import subjects
@@ -46,11 +51,11 @@ _FOUND_ANOTHER: Final = (
 class PatientEntries:
     """The `ownership.People` of one transaction. `new` are those who are new to the hospital."""
 
-    def __init__(self, exchange: Exchange, entries: Sequence[Entry]) -> None:
+    def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
-        self._demo_wallets = exchange.prefer.demo_wallet
-        self._may_update = exchange.may("u", "Patient")
-        self._gateway = gateway = exchange.gateway
+        self._demo_wallets = context.prefer.demo_wallet
+        self._may_update = context.may("u", "Patient")
+        self._gateway = gateway = context.gateway
         self._state = decoded(gateway.submitter.backend.store.state)
         self._at_ms = gateway.submitter.next_block_ms()
         self._people = {
@@ -82,7 +87,7 @@ class PatientEntries:
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
         """See `ownership.People`."""
-        number = number_of(system, value)
+        number = format_number(system, value)
         known = self._gateway.known_patients.holders(number)
         if known is None:
             return None

@@ -15,7 +15,7 @@ from types import MappingProxyType
 from typing import Final
 
 from client.bundle import ADMINISTRATIVE_TYPES
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
@@ -30,7 +30,7 @@ from gateway.fhir.model.search.criteria import (
     TextOperand,
     TokenOperand,
 )
-from gateway.fhir.model.search.index import Found, Position
+from gateway.fhir.model.search.index import Position, SearchResult
 from gateway.fhir.model.search.parameters import ID, Parameter, unqualified
 from gateway.fhir.model.search.query import Query
 from gateway.records.record_index_view import View
@@ -55,10 +55,12 @@ NAMED_PATIENTS_MAX: Final = 50
 """Details that fit more patients name none of them: `name=mr` fits nearly everybody."""
 
 
-def find(exchange: Exchange, view: View, query: Query, position: Position | None = None) -> Found:
+def find(
+    context: RequestContext, view: View, query: Query, position: Position | None = None
+) -> SearchResult:
     """The page of `query` at `position`. For a person: about the patients whom the query names, or
     about none. Raises `FhirProblem` (403) as `check_names_patient`, and if it names too many."""
-    if not _is_person(exchange):
+    if not _is_person(context):
         return view.find(query, position)
     by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
     if not all(_names_patient(view.state, each) for each in by_type):
@@ -66,7 +68,7 @@ def find(exchange: Exchange, view: View, query: Query, position: Position | None
             _check_administrative(each)
         return view.find(query, position, patients=False)
     if not all(_names_few(view, each) for each in by_type):
-        _log(exchange, query, "refused, too many patients fit")
+        _log(context, query, "refused, too many patients fit")
         raise problem(
             403,
             "search.many_patients",
@@ -86,17 +88,17 @@ def find(exchange: Exchange, view: View, query: Query, position: Position | None
     return replace(found, included=kept)
 
 
-def check_names_patient(exchange: Exchange, view: View, query: Query) -> None:
+def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
     """Raises `FhirProblem` (403) if a person searches a type that is about patients, and names none
     of them."""
-    if _is_person(exchange) and not _names_patient(view.state, query):
+    if _is_person(context) and not _names_patient(view.state, query):
         _check_administrative(query)
 
 
-def lists_patients(exchange: Exchange, types: Iterable[str]) -> bool:
+def lists_patients(context: RequestContext, types: Iterable[str]) -> bool:
     """True if a history of `types` includes what is about patients. Raises `FhirProblem` (403) if a
     person asks for a type that is about nothing else."""
-    if _is_person(exchange) and not ADMINISTRATIVE_TYPES.issuperset(types):
+    if _is_person(context) and not ADMINISTRATIVE_TYPES.issuperset(types):
         raise problem(
             403,
             "search.no_person",
@@ -104,19 +106,19 @@ def lists_patients(exchange: Exchange, types: Iterable[str]) -> bool:
             "http.url",
             fix="ask for the history of one resource, or search by patient and _lastUpdated",
         )
-    return not _is_person(exchange)
+    return not _is_person(context)
 
 
-def log_search(exchange: Exchange, query: Query, found: int) -> None:
+def log_search(context: RequestContext, query: Query, found: int) -> None:
     """Logs a person's search, of whichever type: `_has` can ask about patients by any of them."""
-    if _is_person(exchange):
-        _log(exchange, query, f"{found} found")
+    if _is_person(context):
+        _log(context, query, f"{found} found")
 
 
-def _log(exchange: Exchange, query: Query, outcome: str) -> None:
+def _log(context: RequestContext, query: Query, outcome: str) -> None:
     asked = {name for name, _ in query.used}
     names = sorted(each for each in asked if each[0] != "_" or each.startswith(_ASKING))
-    reader = exchange.requester.principal.hex()
+    reader = context.requester.principal.hex()
     _LOG.info(
         "%s searched for %s by %s: %s",
         reader,
@@ -141,8 +143,8 @@ def _check_administrative(query: Query) -> None:
     )
 
 
-def _is_person(exchange: Exchange) -> bool:
-    return exchange.call.authenticated.kind != "service"
+def _is_person(context: RequestContext) -> bool:
+    return context.call.authenticated.kind != "service"
 
 
 def _names_patient(state: DecodedState, query: Query) -> bool:

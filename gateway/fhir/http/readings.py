@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final, Literal
 
 from gateway.fhir.http import docref, everything, history, operations, reads, searches
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +19,7 @@ class Reading:
     path: str
     name: str
     summary: str
-    work: Callable[[Exchange], Awaitable[Resource | reads.FoundVersion]]
+    work: Callable[[RequestContext], Awaitable[Resource | reads.FoundVersion]]
     permissions: str = ""
     resource_type: str | None = None
     method: Literal["GET", "POST"] = "GET"
@@ -70,18 +70,20 @@ READINGS: Final = (
             "DocumentReference",
         )
     ),
-    *_search(Reading("", "searchSystem", "Search in several types", searches.of_system)),
+    *_search(Reading("", "searchSystem", "Search in several types", searches.search_system)),
     *_search(
         Reading(
             "/Patient/{id}/*",
             "searchPatient",
             "Search in several types about a patient",
-            searches.of_compartment,
+            searches.search_compartment,
         )
     ),
-    Reading("/_history", "readSystemHistory", "The versions of all types", history.of_many),
-    Reading("/{type}/_history", "readTypeHistory", "The versions of a type", history.of_many, "s"),
-    *_search(Reading("/{type}", "search", "Search in one type", searches.of_type, "s")),
+    Reading("/_history", "readSystemHistory", "The versions of all types", history.type_history),
+    Reading(
+        "/{type}/_history", "readTypeHistory", "The versions of a type", history.type_history, "s"
+    ),
+    *_search(Reading("/{type}", "search", "Search in one type", searches.search_type, "s")),
     Reading(
         "/{type}/$validate",
         "validateResource",
@@ -96,7 +98,7 @@ READINGS: Final = (
         "/{type}/{id}/_history",
         "readHistory",
         "The versions of a resource, newest first",
-        history.of_resource,
+        history.instance_history,
         "r",
     ),
     Reading(
@@ -111,7 +113,7 @@ READINGS: Final = (
             "/{compartment}/{id}/{type}",
             "searchCompartment",
             "Search in one type about a patient",
-            searches.of_compartment,
+            searches.search_compartment,
             "s",
         )
     ),

@@ -11,13 +11,13 @@ from aiohttp import web
 
 from gateway.database import DatabaseProblem
 from gateway.fhir.http import ledger_resources
-from gateway.fhir.http.context import Exchange, Resource, answer, version_headers
+from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.finding import index_opened, open_missing
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.negotiation import if_none_match
-from gateway.fhir.http.own_ids import is_own, ledger_id
-from gateway.fhir.http.resources import presented
+from gateway.fhir.http.own_ids import is_client_id, ledger_id
+from gateway.fhir.http.resources import to_response_resource
 from gateway.fhir.model.identity import (
     ID,
     to_pseudonym,
@@ -26,7 +26,7 @@ from gateway.fhir.model.identity import (
 )
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.search.query import Query, parse_query
-from gateway.fhir.model.search.summary import cut
+from gateway.fhir.model.search.summary import subset
 from gateway.fhir.model.supported import SUPPORTED, Interaction
 from gateway.records.reading import Opened
 
@@ -58,10 +58,10 @@ def check_interaction(resource_type: str, interaction: Interaction, expression: 
         )
 
 
-def named(exchange: Exchange) -> tuple[str, str]:
+def type_and_id(context: RequestContext) -> tuple[str, str]:
     """Type and id in the path; raises `FhirProblem` (404) if they are not valid."""
-    resource_type = known_type(exchange.call.arguments["type"])
-    fhir_id: str = exchange.call.arguments["id"]
+    resource_type = known_type(context.call.arguments["type"])
+    fhir_id: str = context.call.arguments["id"]
     if not ID.match(fhir_id):
         raise unknown()
     return resource_type, fhir_id
@@ -76,78 +76,78 @@ class FoundVersion:
     updated_ms: int
 
 
-def version_answer(exchange: Exchange, what: FoundVersion) -> web.Response:
+def version_response(context: RequestContext, what: FoundVersion) -> web.Response:
     """The response to a read: 304 if the client has this version."""
     headers = version_headers(what.version, what.updated_ms)
-    if what.version in if_none_match(exchange.request):
+    if what.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
-    return answer(what.resource, headers=headers)
+    return resource_response(what.resource, headers=headers)
 
 
-async def read(exchange: Exchange) -> FoundVersion:
+async def read(context: RequestContext) -> FoundVersion:
     """`GET Type/id` and `GET Type/id/_history/version`."""
-    resource_type, fhir_id = named(exchange)
-    wanted = _wanted(exchange, resource_type)
-    what = await found(exchange, resource_type, fhir_id, version_named(exchange))
-    resource = {**what.resource, "id": fhir_id} if is_own(fhir_id) else what.resource
-    return replace(what, resource=cut(resource, wanted.summary, wanted.elements))
+    resource_type, fhir_id = type_and_id(context)
+    wanted = _wanted(context, resource_type)
+    what = await read_version(context, resource_type, fhir_id, version_in_path(context))
+    resource = {**what.resource, "id": fhir_id} if is_client_id(fhir_id) else what.resource
+    return replace(what, resource=subset(resource, wanted.summary, wanted.elements))
 
 
-def version_named(exchange: Exchange) -> int | None:
+def version_in_path(context: RequestContext) -> int | None:
     """The version in the path, if it has one; raises `FhirProblem` (404) if it is not valid."""
-    if "version" not in exchange.call.arguments:
+    if "version" not in context.call.arguments:
         return None
-    number = to_version(exchange.call.arguments["version"])
+    number = to_version(context.call.arguments["version"])
     if number is None:
         raise unknown("http.version")
     return number
 
 
-async def found(
-    exchange: Exchange, resource_type: str, fhir_id: str, number: int | None
+async def read_version(
+    context: RequestContext, resource_type: str, fhir_id: str, number: int | None
 ) -> FoundVersion:
     """Version `number` of `Type/id`, the current one for None. Raises as `AuditedReader.open`."""
     if resource_type in LEDGER_TYPES:
-        kept = await ledger_resources.read(exchange, resource_type, fhir_id)
+        kept = await ledger_resources.read(context, resource_type, fhir_id)
         if number is not None and number != kept.version:
             raise unknown("http.version")
         return FoundVersion(kept.resource, kept.version, kept.updated_ms)
-    record = await record_named(exchange, resource_type, fhir_id)
-    reader = exchange.gateway.reader
+    record = await resolve_record(context, resource_type, fhir_id)
+    reader = context.gateway.reader
     if number is not None:
-        opened = await reader.open_version(exchange.requester, record, number)
-        resource = await opened_resource(exchange, resource_type, opened)
+        opened = await reader.open_version(context.requester, record, number)
+        resource = await opened_resource(context, resource_type, opened)
     else:
-        (opened,) = await reader.open(exchange.requester, [record])
-        resource = await opened_resource(exchange, resource_type, opened)
+        (opened,) = await reader.open(context.requester, [record])
+        resource = await opened_resource(context, resource_type, opened)
         with suppress(DatabaseProblem):  # A search for the patient indexes what is missing.
-            await index_opened(exchange, [opened])
+            await index_opened(context, [opened])
     return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
 
 
-async def resolved_id(exchange: Exchange, resource_type: str, fhir_id: str) -> str:
+async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
     """See `own_ids.ledger_id`."""
-    if not is_own(fhir_id):
+    if not is_client_id(fhir_id):
         return fhir_id
-    await exchange.gateway.index_status.wait_until_complete()
-    return await exchange.in_thread(lambda: ledger_id(exchange.gateway, resource_type, fhir_id))
+    await context.gateway.index_status.wait_until_complete()
+    return await context.in_thread(lambda: ledger_id(context.gateway, resource_type, fhir_id))
 
 
-async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> bytes:
+async def resolve_record(context: RequestContext, resource_type: str, fhir_id: str) -> bytes:
     """The record that `Type/id` denotes. A Patient may be identified by their pseudonym.
 
     Raises `FhirProblem` (404) if the id is not that of a record, or the record has another type.
     """
-    record_index = exchange.gateway.record_index
-    fhir_id = await resolved_id(exchange, resource_type, fhir_id)
+    record_index = context.gateway.record_index
+    fhir_id = await resolved_id(context, resource_type, fhir_id)
     record = to_record(fhir_id)
     if record is None:
         owner = to_pseudonym(fhir_id) if resource_type == "Patient" else None
         if owner is None:
             raise unknown()
-        return await patient_record(exchange, owner)
+        return await patient_record(context, owner)
     try:
-        known = await exchange.in_thread(lambda: record_index.type_of(record))
+        known = await context.in_thread(lambda: record_index.type_of(record))
     except DatabaseProblem:
         known = None  # As for a record that is not indexed: opening it tells its type.
     if known is not None and known != resource_type:
@@ -155,38 +155,38 @@ async def record_named(exchange: Exchange, resource_type: str, fhir_id: str) -> 
     return record
 
 
-async def patient_record(exchange: Exchange, owner: bytes) -> bytes:
+async def patient_record(context: RequestContext, owner: bytes) -> bytes:
     """The Patient for a pseudonym; the latest one if there are several. Raises as
     `finding.open_missing`."""
-    exchange = exchange.afresh()
-    await open_missing(exchange, owner)
-    record_index = exchange.gateway.record_index
+    context = context.fresh()
+    await open_missing(context, owner)
+    record_index = context.gateway.record_index
 
     def look() -> tuple[bytes, ...]:
-        with record_index.view(exchange.requester) as view:
+        with record_index.view(context.requester) as view:
             return view.everything(owner, None, ("Patient",))
 
-    found = await exchange.in_turn(look)
-    if not found:
-        exchange.left_out.refuse_if_unavailable()
+    read_version = await context.in_search_thread(look)
+    if not read_version:
+        context.omitted.raise_if_unavailable()
         raise unknown()
-    return found[0]
+    return read_version[0]
 
 
-async def opened_resource(exchange: Exchange, resource_type: str, opened: Opened) -> Resource:
+async def opened_resource(context: RequestContext, resource_type: str, opened: Opened) -> Resource:
     """The resource in `opened`; raises `FhirProblem` (404) if it has another type."""
-    resource = await exchange.in_thread(lambda: presented(exchange.gateway, opened))
+    resource = await context.in_thread(lambda: to_response_resource(context.gateway, opened))
     if resource["resourceType"] != resource_type:
         raise unknown()
     return resource
 
 
-def _wanted(exchange: Exchange, resource_type: str) -> Query:
+def _wanted(context: RequestContext, resource_type: str) -> Query:
     """The parts of the resource that the client asks for (`_summary`, `_elements`)."""
-    for name, _ in exchange.query:
+    for name, _ in context.query:
         if name not in {"_summary", "_elements"}:
             raise unknown_parameter()
-    return parse_query(resource_type, exchange.query, 0)
+    return parse_query(resource_type, context.query, 0)
 
 
 def unknown_parameter() -> FhirProblem:

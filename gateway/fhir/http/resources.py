@@ -15,7 +15,7 @@ from gateway.fhir.http.parties import Parties
 from gateway.fhir.model.careplans import with_answer, without_ledger_extensions
 from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.meta import with_server_elements
-from gateway.fhir.model.narrative import displayable
+from gateway.fhir.model.narrative import sanitize
 from gateway.fhir.model.patient_links import with_links
 from gateway.gateway import Gateway
 from gateway.records.reading import Opened
@@ -41,12 +41,12 @@ def resource_of(opened: Opened) -> Resource:
         raise Unreadable("fhir.not_a_resource")
     # An escape such as \u0064 can spell the name as well.
     if b'"div"' in opened.content or b"\\u" in opened.content:
-        value = {name: displayable(each) for name, each in value.items()}
+        value = {name: sanitize(each) for name, each in value.items()}
     entry = opened.entry
     return with_server_elements(value, record_id(opened.record), entry.version, entry.timestamp_ms)
 
 
-def presented(gateway: Gateway, opened: Opened) -> Resource:
+def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
     """The resource in `opened` for a response: a care plan includes the patient's answer, and a
     Patient who else they are. Blocks."""
     resource = resource_of(opened)
@@ -57,7 +57,7 @@ def presented(gateway: Gateway, opened: Opened) -> Resource:
         return resource
     with gateway.submitter.backend.store.snapshot() as state:
         plans = patient_queries.care_plans_of(state, owner_of(opened.record), CARE_PLANS_MAX)
-        named = reference_in(gateway, opened) if plans else None
+        named = document_reference(gateway, opened) if plans else None
         for plan, current in plans:
             for version in range(current.version, 0, -1):
                 entry = patient_queries.care_plan(state, plan, version)
@@ -69,7 +69,7 @@ def presented(gateway: Gateway, opened: Opened) -> Resource:
     return without_ledger_extensions(resource)
 
 
-def reference_in(gateway: Gateway, opened: Opened) -> bytes | None:
+def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
     """The reference by which the chain names this version, which only a reader who can open it can
     compute."""
     content, key = opened.entry.content, gateway.keyring.search(opened.name)

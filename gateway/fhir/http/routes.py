@@ -7,7 +7,7 @@ from aiohttp import web
 
 from client.wire import DISCOVERY_PATH
 from gateway.fhir.http import binaries, bundles, operations, reads, writes
-from gateway.fhir.http.context import BASE, Exchange, Resource, served
+from gateway.fhir.http.context import BASE, RequestContext, Resource, as_handler
 from gateway.fhir.http.negotiation import JSON_TYPES, check_binary_format
 from gateway.fhir.http.readings import READINGS, Reading
 from gateway.fhir.model.patches import JSON_PATCH
@@ -97,9 +97,9 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
 
 
 def _reading(reading: Reading) -> Route:
-    async def work(exchange: Exchange) -> web.Response | Resource:
-        found = await reading.work(exchange)
-        return found if isinstance(found, dict) else reads.version_answer(exchange, found)
+    async def work(context: RequestContext) -> web.Response | Resource:
+        found = await reading.work(context)
+        return found if isinstance(found, dict) else reads.version_response(context, found)
 
     body = (Media(FORM, _SEARCH_FORM),) if reading.path.endswith("_search") else _JSON_BODY
     route = _route(
@@ -107,7 +107,7 @@ def _reading(reading: Reading) -> Route:
         reading.path,
         reading.name,
         reading.summary,
-        served(work),
+        as_handler(work),
         fhir(reading.permissions, reading.resource_type),
         (_FOUND, _UNCHANGED) if reading.work is reads.read else (_FOUND,),
         body if reading.method == "POST" else (),
@@ -142,7 +142,7 @@ FHIR_ROUTES: Final = (
         "",
         "postBundle",
         "A batch, or a transaction: one bundle, one transaction of the ledger",
-        served(bundles.bundle),
+        as_handler(bundles.bundle),
         fhir(""),
         body=_JSON_BODY,
     ),
@@ -160,7 +160,7 @@ FHIR_ROUTES: Final = (
         "/Binary",
         "createBinary",
         "Store a Binary, as FHIR or as its own bytes",
-        served(binaries.create),
+        as_handler(binaries.create),
         fhir("c", "Binary"),
         (_CREATED,),
         (*_JSON_BODY, Media("*/*", _OCTETS)),
@@ -171,7 +171,7 @@ FHIR_ROUTES: Final = (
             path,
             name,
             "A Binary, as FHIR or as its own bytes",
-            served(binaries.read, check_binary_format),
+            as_handler(binaries.read, check_binary_format),
             fhir("r", "Binary"),
             (_BINARY, _UNCHANGED),
         )
@@ -186,7 +186,7 @@ FHIR_ROUTES: Final = (
         "/{type}",
         "createResource",
         "Create a resource; with If-None-Exist, only where there is none like it",
-        served(writes.create),
+        as_handler(writes.create),
         fhir("c"),
         (_CREATED, _THERE),
         _JSON_BODY,
@@ -197,7 +197,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "updateResource",
             "Replace or create a resource",
-            served(writes.update),
+            as_handler(writes.update),
             fhir("u"),
             (_THERE, _CREATED),
             _JSON_BODY,
@@ -209,7 +209,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "patchResource",
             "Change parts of a resource",
-            served(writes.patch),
+            as_handler(writes.patch),
             fhir("ru"),
             (_THERE,),
             _PATCH_BODY,
@@ -221,7 +221,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "deleteResource",
             "Mark a resource as entered in error",
-            served(writes.delete),
+            as_handler(writes.delete),
             fhir("d"),
             (_DELETED, ResponseSpec(204, "deleted")),
         )

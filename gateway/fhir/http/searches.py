@@ -7,14 +7,14 @@ from urllib.parse import quote, urlencode
 
 from client.fhir_json import Number, Value
 from gateway.fhir.http import errors, ledger_resources
-from gateway.fhir.http.context import Exchange, Resource
+from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.finding import Page, check_scopes, find
 from gateway.fhir.http.joining import joined
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.own_ids import parse_search
 from gateway.fhir.http.patient_searches import log_search
 from gateway.fhir.http.reads import check_interaction, known_type
-from gateway.fhir.http.resources import presented, url_of
+from gateway.fhir.http.resources import to_response_resource, url_of
 from gateway.fhir.model.identity import ID
 from gateway.fhir.model.outcome import Issue, outcome, problem
 from gateway.fhir.model.r4 import R4
@@ -23,7 +23,7 @@ from gateway.fhir.model.search.paging import open_position, seal_position
 from gateway.fhir.model.search.parameters import find_parameter
 from gateway.fhir.model.search.query import PAGE, Query
 from gateway.fhir.model.search.several_types import combined
-from gateway.fhir.model.search.summary import cut
+from gateway.fhir.model.search.summary import subset
 from gateway.fhir.model.supported import SUPPORTED
 from gateway.records.reading import Opened
 from ledger.access.decision import Decision
@@ -34,34 +34,34 @@ _TOTAL_METHOD: Final = ("_totalMethod", "count")
 """How fhirpy asks for an accurate total."""
 
 
-async def of_type(exchange: Exchange) -> Resource:
+async def search_type(context: RequestContext) -> Resource:
     """`GET Type?parameters`, and `POST Type/_search`, whose parameters proxies do not log."""
-    resource_type = known_type(exchange.call.arguments["type"])
-    return await search(exchange, [resource_type], await exchange.form())
+    resource_type = known_type(context.call.arguments["type"])
+    return await search(context, [resource_type], await context.form())
 
 
-async def of_system(exchange: Exchange) -> Resource:
+async def search_system(context: RequestContext) -> Resource:
     """`GET ?parameters`: in the types of `_type`, else in all that the token may search."""
-    types, pairs = _without_types(await exchange.form())
-    return await search(exchange, types or searchable_types(exchange), pairs)
+    types, pairs = _without_types(await context.form())
+    return await search(context, types or searchable_types(context), pairs)
 
 
-async def of_compartment(exchange: Exchange) -> Resource:
+async def search_compartment(context: RequestContext) -> Resource:
     """`GET Patient/id/Type` and `GET Patient/id/*`: a search by `patient`."""
-    arguments, pairs = exchange.call.arguments, await exchange.form()
+    arguments, pairs = context.call.arguments, await context.form()
     if arguments.get("compartment", "Patient") != "Patient" or not ID.match(arguments["id"]):
         raise problem(404, "fhir.unknown_compartment", "Patient/[id] expected", "http.url")
     if "type" in arguments:
         types = [known_type(arguments["type"])]
     else:
         types, pairs = _without_types(pairs)
-        types = types or searchable_types(exchange, "patient")
+        types = types or searchable_types(context, "patient")
     name = _patient_parameter(types[0]) if len(types) == 1 else "patient"
     if not all(find_parameter(each, name) for each in types):
         text = "this type is not searched in a patient's compartment, or not along with others"
         raise problem(400, "search.unsupported", text, "http.type", code="not-supported")
     patient = arguments["id"] if name == "_id" else f"Patient/{arguments['id']}"
-    return await search(exchange, types, [(name, patient), *pairs])
+    return await search(context, types, [(name, patient), *pairs])
 
 
 def _patient_parameter(resource_type: str) -> str:
@@ -73,17 +73,17 @@ def _patient_parameter(resource_type: str) -> str:
     return including[0] if including and not find_parameter(resource_type, "patient") else "patient"
 
 
-def searchable_types(exchange: Exchange, parameter: str = "_id") -> list[str]:
+def searchable_types(context: RequestContext, parameter: str = "_id") -> list[str]:
     """The types of records that have `parameter` and that the token may search. Raises
     `FhirProblem` (403) if there is none."""
     types = [
         name
         for name, support in SUPPORTED.items()
         if support.allows("search-type") and name not in LEDGER_TYPES
-        if exchange.may("s", name) and find_parameter(name, parameter)
+        if context.may("s", name) and find_parameter(name, parameter)
     ]
     if not types:
-        exchange.require("s", "*", "http.url")
+        context.require("s", "*", "http.url")
     return types
 
 
@@ -93,7 +93,9 @@ def _without_types(pairs: Sequence[tuple[str, str]]) -> tuple[list[str], list[tu
     return types, [each for each in pairs if each[0] != "_type"]
 
 
-def _query(exchange: Exchange, types: Sequence[str], pairs: Iterable[tuple[str, str]]) -> Query:
+def _query(
+    context: RequestContext, types: Sequence[str], pairs: Iterable[tuple[str, str]]
+) -> Query:
     if len(types) > 1 and not LEDGER_TYPES.isdisjoint(types):
         text = f"{', '.join(sorted(LEDGER_TYPES))} are each searched by themselves"
         raise problem(400, "search.unsupported", text, "http._type", code="not-supported")
@@ -101,90 +103,90 @@ def _query(exchange: Exchange, types: Sequence[str], pairs: Iterable[tuple[str, 
     queries = []
     for each in types:
         check_interaction(each, "search-type", "http.type")
-        queries.append(parse_search(exchange, each, asked, lenient=exchange.prefer.lenient))
-        check_scopes(exchange, queries[-1])
+        queries.append(parse_search(context, each, asked, lenient=context.prefer.lenient))
+        check_scopes(context, queries[-1])
     return combined(queries)
 
 
 async def search(
-    exchange: Exchange, types: Sequence[str], pairs: Iterable[tuple[str, str]]
+    context: RequestContext, types: Sequence[str], pairs: Iterable[tuple[str, str]]
 ) -> Resource:
     """The searchset Bundle of one page."""
-    now_ms = exchange.gateway.submitter.clock.wall_ms()
-    query = await exchange.in_turn(lambda: _query(exchange, types, pairs))
-    position = _position(exchange, query, now_ms)
+    now_ms = context.gateway.submitter.clock.wall_ms()
+    query = await context.in_search_thread(lambda: _query(context, types, pairs))
+    position = _position(context, query, now_ms)
     if query.type in LEDGER_TYPES:
-        return await _of_ledger(exchange, query, position, now_ms)
-    page = await find(exchange, query, position)
-    log_search(exchange, query, page.found.at_least)
-    provenance = await ledger_resources.provenance_of(exchange, query, page)
-    return await exchange.in_thread(
-        lambda: _bundle(exchange, query, now_ms, page, _entries(exchange, query, page), provenance)
+        return await _of_ledger(context, query, position, now_ms)
+    page = await find(context, query, position)
+    log_search(context, query, page.found.at_least)
+    provenance = await ledger_resources.provenance_of(context, query, page)
+    return await context.in_thread(
+        lambda: _bundle(context, query, now_ms, page, _entries(context, query, page), provenance)
     )
 
 
-def requester_bytes(exchange: Exchange) -> bytes:
+def requester_bytes(context: RequestContext) -> bytes:
     """To whom a link to the next page is bound: the caller, with this purpose."""
-    return exchange.requester.principal + exchange.requester.purpose.encode()
+    return context.requester.principal + context.requester.purpose.encode()
 
 
-def _position(exchange: Exchange, query: Query, now_ms: int) -> Position | None:
+def _position(context: RequestContext, query: Query, now_ms: int) -> Position | None:
     if query.page is None:
         return None
-    key = exchange.gateway.vault.derive(PAGE_KEY)
-    return open_position(query.page, query.digest, key, now_ms, requester_bytes(exchange))
+    key = context.gateway.vault.derive(PAGE_KEY)
+    return open_position(query.page, query.digest, key, now_ms, requester_bytes(context))
 
 
-def _entries(exchange: Exchange, query: Query, page: Page) -> list[Value]:
+def _entries(context: RequestContext, query: Query, page: Page) -> list[Value]:
     return [
-        *_matches(exchange, query, page.found.matches, page.opened, "match"),
-        *_matches(exchange, query, page.found.included, page.opened, "include"),
+        *_matches(context, query, page.found.matches, page.opened, "match"),
+        *_matches(context, query, page.found.included, page.opened, "include"),
     ]
 
 
 def _matches(
-    exchange: Exchange,
+    context: RequestContext,
     query: Query,
     records: Sequence[bytes],
     opened: Mapping[bytes, Opened],
     mode: str,
 ) -> Iterable[Value]:
     for record in records:
-        resource = presented(exchange.gateway, opened[record])
-        yield searched(exchange, cut(resource, query.summary, query.elements), mode)
+        resource = to_response_resource(context.gateway, opened[record])
+        yield search_entry(context, subset(resource, query.summary, query.elements), mode)
 
 
-def searched(exchange: Exchange, resource: Resource, mode: str) -> Value:
+def search_entry(context: RequestContext, resource: Resource, mode: str) -> Value:
     """One entry of a searchset."""
     return {
-        "fullUrl": url_of(exchange.base, resource),
+        "fullUrl": url_of(context.base, resource),
         "resource": resource,
         "search": {"mode": mode},
     }
 
 
 async def _of_ledger(
-    exchange: Exchange, query: Query, position: Position | None, now_ms: int
+    context: RequestContext, query: Query, position: Position | None, now_ms: int
 ) -> Resource:
-    found = await ledger_resources.find(exchange, query, position)
-    log_search(exchange, query, found.found.at_least)
-    along = await joined(exchange, query, found.resources)
+    found = await ledger_resources.find(context, query, position)
+    log_search(context, query, found.found.at_least)
+    along = await joined(context, query, found.resources)
     page = Page(replace(found.found, truncated=along.truncated), {}, ())
 
     def make() -> Resource:
-        included = [presented(exchange.gateway, each) for each in along.opened]
+        included = [to_response_resource(context.gateway, each) for each in along.opened]
         entries = [
-            searched(exchange, cut(each, query.summary, query.elements), mode)
+            search_entry(context, subset(each, query.summary, query.elements), mode)
             for mode, resources in (("match", found.resources), ("include", included))
             for each in resources
         ]
-        return _bundle(exchange, query, now_ms, page, entries, [])
+        return _bundle(context, query, now_ms, page, entries, [])
 
-    return await exchange.in_thread(make)
+    return await context.in_thread(make)
 
 
 def _bundle(
-    exchange: Exchange,
+    context: RequestContext,
     query: Query,
     now_ms: int,
     page: Page,
@@ -194,35 +196,35 @@ def _bundle(
     bundle: Resource = {"resourceType": "Bundle", "type": "searchset"}
     if page.found.total is not None and (query.total != "none" or query.summary == "count"):
         bundle["total"] = Number(str(page.found.total))
-    bundle["link"] = list(_links(exchange, query, page.found.next, now_ms))
-    beside = [searched(exchange, each, "include") for each in provenance]
+    bundle["link"] = list(_links(context, query, page.found.next, now_ms))
+    beside = [search_entry(context, each, "include") for each in provenance]
     issues = [*_ignored(query), *_truncated(page), *_denied(page.denials)]
-    all_entries = [*entries, *beside, *remarks(exchange, *issues)]
+    all_entries = [*entries, *beside, *warning_entries(context, *issues)]
     if all_entries:
         bundle["entry"] = all_entries
     return bundle
 
 
 def _links(
-    exchange: Exchange, query: Query, following: Position | None, now_ms: int
+    context: RequestContext, query: Query, following: Position | None, now_ms: int
 ) -> Iterable[Value]:
-    yield {"relation": "self", "url": _url(exchange, query, query.page)}
+    yield {"relation": "self", "url": _url(context, query, query.page)}
     if following is not None:
-        key = exchange.gateway.vault.derive(PAGE_KEY)
-        token = seal_position(following, query.digest, key, now_ms, requester_bytes(exchange))
-        yield {"relation": "next", "url": _url(exchange, query, token)}
+        key = context.gateway.vault.derive(PAGE_KEY)
+        token = seal_position(following, query.digest, key, now_ms, requester_bytes(context))
+        yield {"relation": "next", "url": _url(context, query, token)}
 
 
-def _url(exchange: Exchange, query: Query, page: str | None) -> str:
+def _url(context: RequestContext, query: Query, page: str | None) -> str:
     """The URL with the parameters that were used, so that the client sees which were ignored."""
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
-    url = exchange.base if query.types else f"{exchange.base}/{query.type}"
+    url = context.base if query.types else f"{context.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
 
 
-def remarks(exchange: Exchange, *others: Issue) -> Iterable[Value]:
+def warning_entries(context: RequestContext, *others: Issue) -> Iterable[Value]:
     """Warnings about the response (FHIR R4 §3.1.1.2.3)."""
-    issues = [*others, *exchange.left_out.warnings()]
+    issues = [*others, *context.omitted.warnings()]
     if issues:
         yield {"resource": outcome(issues), "search": {"mode": "outcome"}}
 

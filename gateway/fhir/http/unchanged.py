@@ -7,7 +7,7 @@ decided and logged, and a caller who may not read the resource always gets a new
 from collections.abc import Mapping
 
 from client.crypto.content import sealed_size
-from gateway.fhir.http.context import Exchange
+from gateway.fhir.http.context import RequestContext
 from gateway.records.contents import Contents
 from gateway.records.reading import Opened
 from ledger import queries
@@ -15,28 +15,28 @@ from ledger.schema.record import RecordEntry
 
 
 async def unchanged(
-    exchange: Exchange, updates: Mapping[bytes, tuple[str, bytes]]
+    context: RequestContext, updates: Mapping[bytes, tuple[str, bytes]]
 ) -> dict[bytes, RecordEntry]:
     """The current versions of those records that have this content already. `updates` has the
     type and the content to be sealed, by record."""
-    backend = exchange.call.backend
-    contents = Contents(backend.attachments, exchange.gateway.submitter.network.chain_id)
+    backend = context.call.backend
+    contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)
 
     def of_equal_size() -> list[bytes]:
         with backend.store.snapshot() as state:
             return [
                 record
                 for record, (resource_type, content) in updates.items()
-                if exchange.may("r", resource_type)
+                if context.may("r", resource_type)
                 and (entry := queries.record(state, record)) is not None
                 and contents.size(entry) == sealed_size(len(content))
             ]
 
-    candidates = await exchange.in_thread(of_equal_size) if updates else []
+    candidates = await context.in_thread(of_equal_size) if updates else []
     if not candidates:
         return {}
     return {
         each.record: each.entry
-        for each in await exchange.gateway.reader.outcomes(exchange.requester, candidates)
+        for each in await context.gateway.reader.outcomes(context.requester, candidates)
         if isinstance(each, Opened) and each.content == updates[each.record][1]
     }

@@ -10,7 +10,7 @@ from chain.errors import Rejected
 from client.fhir_json import Value
 from gateway.fhir.http import reads
 from gateway.fhir.http.composing import OVERTAKEN, Composer, StepResult
-from gateway.fhir.http.context import Exchange, Resource, answer, version_headers
+from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.finding import TRIES_MAX
 from gateway.fhir.http.negotiation import JSON_TYPES, if_match
 from gateway.fhir.http.own_ids import resolve_references, resolve_urls
@@ -18,9 +18,9 @@ from gateway.fhir.http.patching import as_updates
 from gateway.fhir.http.reads import (
     check_interaction,
     known_type,
-    named,
     opened_resource,
-    record_named,
+    resolve_record,
+    type_and_id,
 )
 from gateway.fhir.model.bundles import Entry, Method, Request, SingleWrite, condition_in, location
 from gateway.fhir.model.fhirpath_patch import malformed
@@ -33,72 +33,72 @@ from gateway.fhir.model.validation import validate
 PATCH_TYPES: Final = (JSON_PATCH, MERGE_PATCH, *JSON_TYPES)
 
 
-async def create(exchange: Exchange) -> web.Response:
+async def create(context: RequestContext) -> web.Response:
     """`POST Type`. The condition is in If-None-Exist or, as fhirpy sends it, in the URL."""
-    resource_type = known_type(exchange.call.arguments["type"])
+    resource_type = known_type(context.call.arguments["type"])
     check_interaction(resource_type, "create", "http.type")
-    condition = condition_in(exchange.request.headers.get("If-None-Exist"), resource_type)
+    condition = condition_in(context.request.headers.get("If-None-Exist"), resource_type)
     if condition is None and SUPPORTED[resource_type].conditional:
-        condition = urlencode(exchange.query) or None
+        condition = urlencode(context.query) or None
     else:
-        check_query(exchange)
-    resource = await exchange.resource(resource_type)
-    await check_valid(exchange, resource)
+        check_query(context)
+    resource = await context.resource(resource_type)
+    await check_valid(context, resource)
     request = Request("POST", resource_type, if_none_exist=condition)
-    return await _commit(exchange, request, resource)
+    return await _commit(context, request, resource)
 
 
-async def update(exchange: Exchange) -> web.Response:
+async def update(context: RequestContext) -> web.Response:
     """`PUT Type/id` and `PUT Type?condition`."""
-    request = _request(exchange, "PUT", "update")
-    resource = await exchange.resource(request.type)
+    request = _request(context, "PUT", "update")
+    resource = await context.resource(request.type)
     if request.id is not None and resource.get("id") != request.id:
         raise problem(
             400, "fhir.wrong_id", "the id in the URL expected", f"{request.type}.id", code="value"
         )
-    await check_valid(exchange, resource)
-    return await _commit(exchange, request, resource)
+    await check_valid(context, resource)
+    return await _commit(context, request, resource)
 
 
-async def patch(exchange: Exchange) -> web.Response:
+async def patch(context: RequestContext) -> web.Response:
     """`PATCH Type/id` and `PATCH Type?condition`."""
-    request = _request(exchange, "PATCH", "patch")
-    body = await exchange.body(PATCH_TYPES)
-    if exchange.request.content_type == JSON_PATCH and not isinstance(body, list):
+    request = _request(context, "PATCH", "patch")
+    body = await context.body(PATCH_TYPES)
+    if context.request.content_type == JSON_PATCH and not isinstance(body, list):
         raise malformed("an array of operations expected")
-    return await _commit(exchange, request, None, body)
+    return await _commit(context, request, None, body)
 
 
-async def delete(exchange: Exchange) -> web.Response:
+async def delete(context: RequestContext) -> web.Response:
     """`DELETE Type/id` and `DELETE Type?condition`: marks it as entered in error. Earlier versions
     stay in the history, and on the chain."""
-    return await _commit(exchange, _request(exchange, "DELETE", "delete"), None)
+    return await _commit(context, _request(context, "DELETE", "delete"), None)
 
 
-def _request(exchange: Exchange, method: Method, interaction: Interaction) -> Request:
-    resource_type = known_type(exchange.call.arguments["type"])
+def _request(context: RequestContext, method: Method, interaction: Interaction) -> Request:
+    resource_type = known_type(context.call.arguments["type"])
     check_interaction(resource_type, interaction, "http.type")
-    version = if_match(exchange.request)
-    if "id" in exchange.call.arguments:
-        check_query(exchange)
-        return Request(method, *named(exchange), if_match=version)
+    version = if_match(context.request)
+    if "id" in context.call.arguments:
+        check_query(context)
+        return Request(method, *type_and_id(context), if_match=version)
     check_interaction(resource_type, "search-type", "http.type")
-    if not exchange.query:
+    if not context.query:
         raise problem(400, "condition.empty", "an id or a condition expected", "http.url")
-    return Request(method, resource_type, query=urlencode(exchange.query), if_match=version)
+    return Request(method, resource_type, query=urlencode(context.query), if_match=version)
 
 
-async def carry_out(exchange: Exchange, entries: Sequence[Entry]) -> list[StepResult]:
+async def carry_out(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
     """Commits `entries` as one transaction; raises as `Composer.carry_out`.
 
     If another write comes first, it starts again: a patch then applies to that write's result.
     """
 
     async def attempt() -> list[StepResult]:
-        found = await exchange.in_thread(lambda: resolve_urls(exchange.gateway, entries))
-        ready = await as_updates(exchange, found)
-        composer = await exchange.in_thread(
-            lambda: Composer(exchange, resolve_references(exchange, ready))
+        found = await context.in_thread(lambda: resolve_urls(context.gateway, entries))
+        ready = await as_updates(context, found)
+        composer = await context.in_thread(
+            lambda: Composer(context, resolve_references(context, ready))
         )
         return await composer.carry_out()
 
@@ -111,48 +111,50 @@ async def carry_out(exchange: Exchange, entries: Sequence[Entry]) -> list[StepRe
     return await attempt()
 
 
-def check_query(exchange: Exchange) -> None:
+def check_query(context: RequestContext) -> None:
     """Raises `FhirProblem` if there are parameters: this write takes none."""
-    if exchange.query:
+    if context.query:
         raise reads.unknown_parameter()
 
 
-async def check_valid(exchange: Exchange, resource: Resource) -> None:
+async def check_valid(context: RequestContext, resource: Resource) -> None:
     """Raises `FhirProblem` (422) with every issue of `resource`."""
-    refusal = await exchange.in_thread(lambda: validate(resource))
+    refusal = await context.in_thread(lambda: validate(resource))
     if refusal is not None:
         raise refusal
 
 
 async def _commit(
-    exchange: Exchange, request: Request, resource: Resource | None, changes: Value = None
+    context: RequestContext, request: Request, resource: Resource | None, changes: Value = None
 ) -> web.Response:
-    (result,) = await carry_out(exchange, [SingleWrite(0, None, resource, request, patch=changes)])
-    return await _answer(exchange, result)
+    (result,) = await carry_out(context, [SingleWrite(0, None, resource, request, patch=changes)])
+    return await _answer(context, result)
 
 
-async def _answer(exchange: Exchange, result: StepResult) -> web.Response:
+async def _answer(context: RequestContext, result: StepResult) -> web.Response:
     """The response to a single write, as the client prefers it (Prefer)."""
     headers: dict[str, str] = {}
     if result.version is not None and result.updated_ms is not None:
         headers |= version_headers(result.version, result.updated_ms)
     if result.step.action == "delete":
-        if exchange.prefer.back == "OperationOutcome":
-            return answer(_outcome("deleted", "it is marked as entered in error"), headers=headers)
+        if context.prefer.back == "OperationOutcome":
+            return resource_response(
+                _outcome("deleted", "it is marked as entered in error"), headers=headers
+            )
         return web.Response(status=204, headers=headers)
     if result.version is None and result.status == 200:
-        return await _existing(exchange, result)
+        return await _existing(context, result)
     if result.fhir_id is not None and result.version is not None:
         place = location(result.step.type, result.fhir_id, result.version)
-        headers["Location"] = f"{exchange.base}/{place}"
+        headers["Location"] = f"{context.base}/{place}"
     status = result.status if result.status == 201 else 200
-    match exchange.prefer.back:
+    match context.prefer.back:
         case "minimal":
             return web.Response(status=status, headers=headers)
         case "OperationOutcome":
-            return answer(_outcome("written", "it is on the chain"), status, headers)
+            return resource_response(_outcome("written", "it is on the chain"), status, headers)
         case _:
-            return answer(representation(result), status, headers)
+            return resource_response(representation(result), status, headers)
 
 
 def representation(result: StepResult) -> Resource:
@@ -166,21 +168,21 @@ def representation(result: StepResult) -> Resource:
     return with_server_elements(result.resource, fhir_id, result.version, result.updated_ms)
 
 
-async def _existing(exchange: Exchange, result: StepResult) -> web.Response:
+async def _existing(context: RequestContext, result: StepResult) -> web.Response:
     """A conditional create that found a match: 200, with the existing resource (FHIR R4
     §3.1.0.8.1) if the token could get it by a read or a search."""
     assert result.fhir_id is not None, "it was found"
-    may_see = any(exchange.may(each, result.step.type) for each in "rs")
-    if exchange.prefer.back == "minimal" or not may_see:
-        url = f"{exchange.base}/{result.step.type}/{result.fhir_id}"
+    may_see = any(context.may(each, result.step.type) for each in "rs")
+    if context.prefer.back == "minimal" or not may_see:
+        url = f"{context.base}/{result.step.type}/{result.fhir_id}"
         return web.Response(status=200, headers={"Location": url})
-    record = await record_named(exchange, result.step.type, result.fhir_id)
-    (opened,) = await exchange.gateway.reader.open(exchange.requester, [record])
-    resource = await opened_resource(exchange, result.step.type, opened)
+    record = await resolve_record(context, result.step.type, result.fhir_id)
+    (opened,) = await context.gateway.reader.open(context.requester, [record])
+    resource = await opened_resource(context, result.step.type, opened)
     version, updated_ms = opened.entry.version, opened.entry.timestamp_ms
     place = location(result.step.type, result.fhir_id, version)
-    headers = {**version_headers(version, updated_ms), "Location": f"{exchange.base}/{place}"}
-    return answer(resource, 200, headers)
+    headers = {**version_headers(version, updated_ms), "Location": f"{context.base}/{place}"}
+    return resource_response(resource, 200, headers)
 
 
 def _outcome(reason: str, text: str) -> Resource:

@@ -26,8 +26,8 @@ from gateway.fhir.index.tables import (
     rows_of,
     terms_of,
 )
-from gateway.fhir.model.search.entry import Entry, decode_entry, reread
-from gateway.fhir.model.search.index import Group, Listing
+from gateway.fhir.model.search.entry import Entry, decode_entry, decode_trusted
+from gateway.fhir.model.search.index import Group, SearchItem
 
 TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
 _AT_ONCE: Final = 500
@@ -36,7 +36,7 @@ _PLACE: Final = (1 << TIME_SHIFT) - 1
 _SEALED: Final = b"index entry"
 
 
-class Known(NamedTuple):
+class IndexedRecord(NamedTuple):
     """A record in the index. `type` is "" if it is not a FHIR resource; it is not `searchable`
     then, nor after it was deleted or amended."""
 
@@ -47,7 +47,7 @@ class Known(NamedTuple):
     searchable: bool
 
 
-class Earlier(NamedTuple):
+class PastVersion(NamedTuple):
     """A version that was replaced, or the deletion of a record."""
 
     version: int
@@ -69,7 +69,7 @@ class Index:
         """The number of searchable records; reads them all."""
         return int(rows.value("SELECT count(has) FROM resource"))
 
-    def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, Known]:
+    def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Those of `records` that are in the index."""
         found = {}
         for start in range(0, len(records), _AT_ONCE):
@@ -79,10 +79,12 @@ class Index:
                 f" WHERE record IN ({_marks(part)})",
                 part,
             ):
-                found[record] = Known(number, version, resource_type, category, digits is not None)
+                found[record] = IndexedRecord(
+                    number, version, resource_type, category, digits is not None
+                )
         return found
 
-    def ending_in(self, rows: Rows, suffix: bytes) -> list[bytes]:
+    def with_suffix(self, rows: Rows, suffix: bytes) -> list[bytes]:
         """The records that our organization wrote whose id ends in these `SUFFIX_BYTES`, also
         deleted ones."""
         select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
@@ -105,7 +107,7 @@ class Index:
         """The entry in the column `entries.entry`."""
         if self.database.engine == "postgresql":
             stored = self.database.keys.open(stored, _SEALED)
-        return reread(zlib.decompress(stored))
+        return decode_trusted(zlib.decompress(stored))
 
     def _pack(self, entry: bytes) -> bytes:
         # An entry is small, and most of the time would go into clearing zlib's default tables.
@@ -117,7 +119,7 @@ class Index:
 
     # Changes.
 
-    def add(self, rows: Rows, listings: Iterable[Listing], groups: Mapping[Group, int]) -> None:
+    def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
         """Adds the current versions of records in place of any others. `groups` has the `grp` of
         each. Raises `InvalidMessage` for an entry of another edition."""
         latest = {each.record: each for each in listings}
@@ -149,9 +151,9 @@ class Index:
         for table, values in new.items():
             _insert(rows, table, values)
 
-    def _numbered(self, rows: Rows, listings: Iterable[Listing]) -> dict[int, Listing]:
+    def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
         """Gives each listing its `id`, or the next free one of the same time; by `id`."""
-        numbered: dict[int, Listing] = {}
+        numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
             part, wanted = wanted[:_AT_ONCE], wanted[_AT_ONCE:]
@@ -164,7 +166,7 @@ class Index:
                     numbered[number] = listing
         return dict(sorted(numbered.items()))
 
-    def withdraw(self, rows: Rows, known: Known) -> None:
+    def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
         """Deletes all values of a record, so that no search finds it. Its type and group stay."""
         if not known.searchable:
             return
@@ -173,14 +175,14 @@ class Index:
             rows.run(f"DELETE FROM {table} WHERE id = ?", (known.id,))
         rows.run("UPDATE resource SET has = NULL WHERE id = ?", (known.id,))
 
-    def _delete(self, rows: Rows, known: Known) -> None:
+    def _delete(self, rows: Rows, known: IndexedRecord) -> None:
         self.withdraw(rows, known)
         rows.run("DELETE FROM resource WHERE id = ?", (known.id,))
 
     def _terms(self, rows: Rows, number: int) -> list[Values]:
         return [(key, number) for key, _ in terms_of(self.keys, self.entry(rows, number))]
 
-    def set_history(self, rows: Rows, record: bytes, versions: Iterable[Earlier]) -> None:
+    def set_history(self, rows: Rows, record: bytes, versions: Iterable[PastVersion]) -> None:
         """Replaces the history of a record that is in the index."""
         resource_type = self.known(rows, [record])[record].type
         rows.run("DELETE FROM history WHERE record = ?", (record,))

@@ -11,10 +11,17 @@ from gateway.database.sqlite import in_memory
 from gateway.fhir.index.conditions import leads_to
 from gateway.fhir.index.index import Index
 from gateway.fhir.index.matches import Matches
-from gateway.fhir.index.statements import EVERYTHING, Statements, Visible, any_of, one_of
+from gateway.fhir.index.statements import EVERYTHING, ReaderFilter, Statements, any_of, one_of
 from gateway.fhir.index.tables import TIME_SHIFT, first_id, records_of
 from gateway.fhir.model.search.criteria import Include
-from gateway.fhir.model.search.index import INCLUDED_MAX, Found, History, Listing, Position, Version
+from gateway.fhir.model.search.index import (
+    INCLUDED_MAX,
+    History,
+    SearchItem,
+    Position,
+    SearchResult,
+    Version,
+)
 from gateway.fhir.model.search.parameters import parameters_of
 from gateway.fhir.model.search.query import Query
 from ledger.ids import OWNER_BYTES
@@ -36,15 +43,15 @@ class _Resource(NamedTuple):
 class Search:
     """One reader in one snapshot. Methods raise `SearchProblem` for what is too costly."""
 
-    def __init__(self, index: Index, rows: Rows, visible: Visible) -> None:
+    def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
         self._statements = partial(Statements, index, rows, visible)
 
-    def find(self, query: Query, position: Position | None = None) -> Found:
+    def find(self, query: Query, position: Position | None = None) -> SearchResult:
         """The page of `query` at `position`, the first one for None."""
         sql = self._statements()
         matches = Matches(sql, query, position)
         if query.summary == "count":
-            return Found((), sql.count(matches.select))
+            return SearchResult((), sql.count(matches.select))
         numbers = matches.page(query.count + 1)
         page, following = _resources(sql, numbers[: query.count]), None
         if len(numbers) > query.count:
@@ -56,7 +63,9 @@ class Search:
         is_whole = position is None and following is None
         total = len(page) if is_whole else _total(sql, matches, query)
         included, truncated = _included(self._statements(), page, query.includes, query.revincludes)
-        return Found(tuple(each.record for each in page), total, included, truncated, following)
+        return SearchResult(
+            tuple(each.record for each in page), total, included, truncated, following
+        )
 
     def owners(self, query: Query, limit: int) -> set[bytes]:
         """Up to `limit` of the owners of the matches of `query`."""
@@ -127,7 +136,9 @@ class Search:
         return History(tuple(version for _, version in found[:count]), following)
 
 
-def find_among(listings: Sequence[Listing], query: Query, position: Position | None) -> Found:
+def find_among(
+    listings: Sequence[SearchItem], query: Query, position: Position | None
+) -> SearchResult:
     """The page of `query` among resources that were made for one request, by an index in memory.
     Raises `SearchProblem` and `TooCostly`."""
     with closing(in_memory()) as database:

@@ -25,7 +25,7 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 
 
 @dataclass(frozen=True, slots=True)
-class Visible:
+class ReaderFilter:
     """What a reader may see. `condition` gives SQL over the columns `id` and `grp` of a table with
     the given alias; `same_person` all pseudonyms of the person who has one. Without `patients` the
     reader sees only what belongs to organizations."""
@@ -35,13 +35,13 @@ class Visible:
     patients: bool = True
 
 
-EVERYTHING: Final = Visible(lambda _: "1 = 1")
+EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
 
 
 class Statements:
     """For one query in one snapshot. Raises `SearchProblem` when they become too large."""
 
-    def __init__(self, index: Index, rows: Rows, visible: Visible) -> None:
+    def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
         self.index = index
         self.keys = index.keys
         self.visible = visible

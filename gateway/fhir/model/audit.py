@@ -38,7 +38,7 @@ TypeOf = Callable[[bytes], str | None]
 """The resource type of a record; None if the requester may not know it."""
 
 
-def of_access(
+def audit_event(
     access: bytes,
     entry: AccessEntry,
     actor: Party,

@@ -11,7 +11,7 @@ from typing import Final, Literal, get_args
 
 from client.fhir_json import Value
 from gateway.fhir.model.identity import ID, etag, instant, to_etag
-from gateway.fhir.model.outcome import FhirProblem, Issue, IssueType, problem, refuse
+from gateway.fhir.model.outcome import FhirProblem, Issue, IssueType, problem, problem_for
 from gateway.fhir.model.references import Form, form_of
 from gateway.fhir.model.validation import validate, validate_frame
 
@@ -210,7 +210,7 @@ def _check_transaction(entries: Sequence[Entry]) -> None:
     issues = [issue for each in entries if each.problem for issue in each.problem.issues]
     issues += _repeated_urls(entries)
     statuses = {each.problem.status for each in entries if each.problem is not None}
-    refusal = refuse(422 if statuses == {422} else 400, issues)
+    refusal = problem_for(422 if statuses == {422} else 400, issues)
     if refusal is not None:
         raise refusal
 
@@ -273,7 +273,7 @@ def _entry(value: Value, index: int) -> Entry:
         full_url if isinstance(full_url, str) else None,
         resource if isinstance(resource, dict) else None,
         request,
-        refuse(status, issues),
+        problem_for(status, issues),
     )
 
 

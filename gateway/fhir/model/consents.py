@@ -101,7 +101,7 @@ class Draft:
     valid_until_ms: int | None
 
 
-def of_consent(
+def consent_resource(
     consent: bytes, entry: ConsentEntry, grantee: Party, granted_by: Party, at_ms: int
 ) -> Resource:
     """The ledger's consent at block time `at_ms`: `active`, or `inactive` if it was revoked or has
@@ -135,7 +135,7 @@ def of_consent(
     }
 
 
-def of_request(request: bytes, entry: RequestEntry, organization: Member) -> Resource:
+def request_resource(request: bytes, entry: RequestEntry, organization: Member) -> Resource:
     """A request for access: `proposed` until the patient answers, then `rejected`, or `inactive`
     with the consent that the patient granted."""
     patient = owner_of(request)

@@ -40,7 +40,7 @@ class Demographics(Redacted, frozen=True):
     birth_date: Annotated[str, Meta(max_length=10)]
     sex: Annotated[str, Meta(max_length=6)]
 
-    def likeness(self) -> tuple[str, ...]:
+    def similarity_keys(self) -> tuple[str, ...]:
         """What somebody else with the same family name, birth date and sex has too; empty where one
         of these is not known. A hint, and no proof."""
         if len(self.birth_date) < len("1970-01-01") or not self.sex:
@@ -87,12 +87,12 @@ def contradictions(one: Demographics, other: Demographics) -> tuple[str, ...]:
     return tuple(found)
 
 
-def identifying(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
+def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
     """Those of `numbers` that one of `systems` has issued."""
     return frozenset(each for each in numbers if each.rpartition("|")[0] in systems)
 
 
-def other_person(
+def identity_conflicts(
     current: Demographics, new: Demographics, systems: Collection[str], *, correcting: bool
 ) -> tuple[str, ...]:
     """The elements by which `new`, written over `current`, is about somebody else; none if both are
@@ -101,15 +101,15 @@ def other_person(
     They need a number in common if both have one; a former one will do. Otherwise nothing may
     differ, unless the writer is `correcting` what they have read: then one element may.
     """
-    before = identifying(current.numbers, systems)
-    after = identifying(new.numbers, systems)
+    before = issued_by(current.numbers, systems)
+    after = issued_by(new.numbers, systems)
     if before and after and before.isdisjoint((*new.numbers, *new.former)):
         return ("identifier",)
     found = contradictions(current, new)
     return () if correcting and len(found) <= 1 else found
 
 
-def number_of(issuer: str, value: str) -> str:
+def format_number(issuer: str, value: str) -> str:
     """A number as `Demographics` spells it."""
     # A value cannot spell another issuer: only the last bar separates the two.
     return f"{issuer}|{value.strip().replace('|', '%7C')}"
@@ -120,7 +120,7 @@ def _number(identifier: dict[str, Value]) -> str | None:
     issuer = _text(identifier.get("system")) or _assigner(identifier.get("assigner"))
     if not value or not issuer or not _is_number_of_patient(identifier.get("type")):
         return None
-    number = number_of(issuer, value)
+    number = format_number(issuer, value)
     return number if len(number) <= NUMBER_CHARACTERS_MAX else None
 
 

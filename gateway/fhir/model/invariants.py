@@ -20,7 +20,7 @@ from gateway.fhir.model.references import type_of
 _LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
-def broken(kind: str, value: Resource, path: str) -> Iterator[Issue]:
+def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
     """An issue for each invariant of type `kind` that `value` breaks. One that cannot be decided,
     as for a range from grams to ounces, is not broken."""
     for invariant, evaluate in _generated(kind):

@@ -110,16 +110,16 @@ def fault(div: str) -> tuple[str, str] | None:
     return None if reader.says_something else ("txt-2", "a text that says something expected")
 
 
-def displayable(value: Value) -> Value:
+def sanitize(value: Value) -> Value:
     """`value`, in which every narrative that is not valid is replaced by one that says so: its
     author's software may have checked nothing."""
     match value:
         case {"div": div} if not isinstance(div, str) or fault(div) is not None:
             return {"status": "empty", "div": _HIDDEN}
         case dict():
-            return {name: displayable(each) for name, each in value.items()}
+            return {name: sanitize(each) for name, each in value.items()}
         case list():
-            return [displayable(each) for each in value]
+            return [sanitize(each) for each in value]
         case _:
             return value
 

@@ -207,7 +207,7 @@ def problem(
     return FhirProblem(status, Issue(code or issue_type(status), reason, text, expression, fix))
 
 
-def refuse(status: int, issues: Iterable[Issue]) -> FhirProblem | None:
+def problem_for(status: int, issues: Iterable[Issue]) -> FhirProblem | None:
     """A refusal for `issues`; None if there are none."""
     found = tuple(issues)
     return FhirProblem(status, *found) if found else None
@@ -230,7 +230,7 @@ def issue_type(status: int) -> IssueType:
     return "exception" if status >= 500 else "processing"
 
 
-def of_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
+def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
     """The refusal for malformed input. `root` is the type in which the pointer begins."""
     status = 413 if error.code in _TOO_LARGE else 400
     explained = INVALID.get(error.code)
@@ -250,7 +250,7 @@ def of_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
     )
 
 
-def of_rejected(error: Rejected, *expression: str) -> FhirProblem:
+def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
     """The refusal if the ledger's rules reject a write. `expression` is the part of the request
     that is concerned.
 
@@ -268,14 +268,14 @@ def of_rejected(error: Rejected, *expression: str) -> FhirProblem:
     )
 
 
-def of_denied(decision: Decision, *expression: str) -> FhirProblem:
+def from_denial(decision: Decision, *expression: str) -> FhirProblem:
     """The refusal if the ledger's decision denies a read: 403, or 410 if it is erased."""
     assert not decision.permit
-    return of_why(decision.why, *expression)
+    return from_denial_reason(decision.why, *expression)
 
 
-def of_why(why: Why, *expression: str) -> FhirProblem:
-    """As `of_denied`, from the reason alone."""
+def from_denial_reason(why: Why, *expression: str) -> FhirProblem:
+    """As `from_denial`, from the reason alone."""
     if why == "scope.erased":
         return problem(410, why, WHY[why], *expression)
     return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_way_out(why))

@@ -24,7 +24,7 @@ _SIGNATURE: Final = "urn:iso-astm:E1762-95:2013"
 _SOURCE_SIGNATURE: Final = "1.2.840.10065.1.12.1.14"
 
 
-def of_version(
+def provenance(
     record: bytes,
     entry: RecordEntry,
     resource_type: str,

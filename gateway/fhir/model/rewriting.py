@@ -76,7 +76,7 @@ class _Rewriting:
 
     def one(self, member: Value, element: Element, path: str, *, extends: bool) -> Value:
         if extends:
-            return self.object(member, type_definition("FHIRPrimitiveExtension"), path)
+            return self.object(member, type_definition("Element"), path)
         if element.primitive:
             return self.text(member, element, path) if isinstance(member, str) else member
         if element.kind == "Resource":

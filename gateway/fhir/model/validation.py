@@ -22,15 +22,15 @@ from gateway.fhir.model.definitions import (
     resource_definition,
     type_definition,
 )
-from gateway.fhir.model.invariants import broken, unused_contained
+from gateway.fhir.model.invariants import unused_contained, violations
 from gateway.fhir.model.outcome import (
     ISSUES_MAX,
     FhirProblem,
     Issue,
     IssueType,
-    of_invalid,
+    from_invalid,
     problem,
-    refuse,
+    problem_for,
 )
 from gateway.fhir.model.primitives import fault
 from gateway.fhir.model.references import Form, form_of, type_of
@@ -59,7 +59,7 @@ def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
     try:
         value = parse(raw)
     except InvalidMessage as error:
-        raise of_invalid(error, expected or "") from None
+        raise from_invalid(error, expected or "") from None
     if not isinstance(value, dict):
         raise problem(400, "fhir.not_a_resource", "an object expected", code="structure")
     wrong = wrong_type(value, expected)
@@ -78,7 +78,7 @@ def validate(resource: Resource) -> FhirProblem | None:
     definition = resource_definition(name)
     assert definition is not None
     walk.resource(resource, definition, name, 0)
-    return refuse(422, walk.issues)
+    return problem_for(422, walk.issues)
 
 
 def validate_frame(bundle: Resource) -> tuple[Issue, ...]:
@@ -159,7 +159,7 @@ class _Walk:
             self._invariants(value, definition, path)
 
     def _invariants(self, value: Resource, definition: Definition, path: str) -> None:
-        found = list(broken(definition.name, value, path))
+        found = list(violations(definition.name, value, path))
         if definition.is_resource:
             found += unused_contained(value, path)
         for issue in found:
@@ -284,7 +284,7 @@ class _Walk:
                 self._extension(item, f"{path}[{index}]", depth)
 
     def _extension(self, member: Value, path: str, depth: int) -> None:
-        self._object(member, type_definition("FHIRPrimitiveExtension"), path, depth + 1)
+        self._object(member, type_definition("Element"), path, depth + 1)
 
     def _reference(self, member: Value, element: Element, path: str) -> None:
         target = member.get("reference") if isinstance(member, dict) else None

@@ -37,7 +37,7 @@ def fill(engine: str, folder: Path) -> None:
 def refused(database: Database, code: str) -> Iterator[None]:
     with pytest.raises(DatabaseProblem) as caught:
         yield
-    shown = database.document()["problem"]
+    shown = database.status()["problem"]
     assert caught.value.code == shown["code"] == f"database.{code}"
     assert shown["fix"] in caught.value.cause
 
@@ -184,7 +184,7 @@ def test_no_error_shows_the_password(
     database = open_database(tmp_path, KEY, f"postgresql://{url}")
     with pytest.raises(DatabaseProblem, match="unreachable") as caught:
         database.probe()
-    shown = f"{traceback.format_exception(caught.value)} {database.document()} {caplog.text}"
+    shown = f"{traceback.format_exception(caught.value)} {database.status()} {caplog.text}"
     assert "canary" not in shown
 
 

@@ -8,9 +8,9 @@ import pytest
 from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import Harness, served
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.conftest import nothing_unforeseen
+from tests.gateway.http.conftest import no_unexpected_errors
 
-__all__ = ["nothing_unforeseen"]
+__all__ = ["no_unexpected_errors"]
 
 
 @pytest.fixture(scope="session")

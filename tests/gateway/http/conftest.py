@@ -21,7 +21,7 @@ async def harness(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Harness
 
 
 @pytest.fixture(autouse=True)
-def nothing_unforeseen(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+def no_unexpected_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     """Fails if a request caused an unexpected error."""
     yield
     for when in ("setup", "call"):

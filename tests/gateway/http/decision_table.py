@@ -8,8 +8,8 @@ from ledger.access import patient_queries
 from ledger.access.decision import Actor, Decision
 from ledger.schema.consent import AccessedContent, AccessEntry
 from ledger.schema.fields import Purpose
-from tests.gateway.http.about_liz import resources
 from tests.gateway.http.harness import Harness, Hospital, transaction
+from tests.gateway.http.sample_resources import resources
 
 MARK = "CANARYxx"
 """In each record. Also valid base64, for a Binary."""

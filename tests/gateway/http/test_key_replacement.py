@@ -25,7 +25,7 @@ from node.operator.errors import OperatorError
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.http.harness import SECRET, Harness, observation
-from tests.gateway.http.test_commands_decide import keep_wallets
+from tests.gateway.http.test_command_access import keep_wallets
 
 
 class Desk:

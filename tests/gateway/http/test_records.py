@@ -9,8 +9,8 @@ from gateway.fhir.model.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
 from ledger import queries
 from ledger.schema.care import CarePlanRespond
+from tests.gateway.fhir.http.test_care import plan
 from tests.gateway.http.harness import Harness, Hospital, Reply, observation
-from tests.gateway.http.test_care import plan
 
 
 def record_of(harness: Harness, patient: bytes) -> bytes:

@@ -13,8 +13,8 @@ from ledger import queries
 from ledger.identity.persons import are_separated
 from ledger.state import decoded
 from storage.errors import AttachmentErased
+from tests.gateway.fhir.http.test_patients import person, pseudonym
 from tests.gateway.http.harness import Harness, Hospital, Reply, observation, transaction
-from tests.gateway.http.test_patients import person, pseudonym
 
 ROUTES = "/v1/gateway/patients"
 

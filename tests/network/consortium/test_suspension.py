@@ -15,8 +15,8 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
+from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.http.harness import observation, patient, transaction
-from tests.gateway.http.test_ledger_types import proposed
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import Testnet
 

@@ -25,9 +25,9 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import AccessedContent
 from ledger.schema.record import EPOCH, epoch_key
+from tests.gateway.fhir.http.test_ledger_types import proposed
+from tests.gateway.fhir.http.test_transactions import bare
 from tests.gateway.http.harness import Reply, observation
-from tests.gateway.http.test_ledger_types import proposed
-from tests.gateway.http.test_transactions import bare
 from tests.network.gateways import A, B, Gateways, Stolen
 from tests.network.harness import NODES, Testnet, medlock, until
 from tests.network.records.test_bundles import found_in, personal_words

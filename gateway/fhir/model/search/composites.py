@@ -9,7 +9,7 @@ from gateway.fhir.model.search.criteria import Composite, Filter, TextOperand, T
 from gateway.fhir.model.search.operands import OperandReader, alternatives, split, unescape
 from gateway.fhir.model.search.parameters import Parameter, code_first, parameters_of, qualified
 from gateway.fhir.model.search.problem import SearchProblem
-from gateway.fhir.model.search.text import fold_code, sounds
+from gateway.fhir.model.search.text import fold_code, soundex_codes
 
 
 def composite(
@@ -61,7 +61,9 @@ def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
 def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
     """Words, each of which must sound like a word of a name."""
     found = tuple(
-        tuple(Filter(parameter, "", (TextOperand(one, one),)) for one in sounds(unescape(each)))
+        tuple(
+            Filter(parameter, "", (TextOperand(one, one),)) for one in soundex_codes(unescape(each))
+        )
         for each in alternatives(name, text)
     )
     if not all(found):

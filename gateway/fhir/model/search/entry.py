@@ -63,6 +63,6 @@ def decode_entry(raw: bytes) -> Entry:
     return entry
 
 
-def reread(raw: bytes) -> Entry:
+def decode_trusted(raw: bytes) -> Entry:
     """The entry in bytes that `decode_entry` has accepted before."""
     return _READ(memoryview(raw)[1:])

@@ -36,7 +36,7 @@ from gateway.fhir.model.search.ranges import (
     parse_number,
 )
 from gateway.fhir.model.search.references import read_reference
-from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, sounds
+from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
 
 _T = TypeVar("_T")
 _Code = tuple[str | None, str]
@@ -128,7 +128,7 @@ class _Extraction:
             case "string" | "uri":
                 strings = _strings(values)
                 if parameter.phonetic:
-                    strings = (sound for each in strings for sound in sounds(each))
+                    strings = (sound for each in strings for sound in soundex_codes(each))
                 return self._keep(self.strings, parameter, strings)
             case "reference":
                 named = self._keep(self.identifiers, parameter, _reference_identifiers(values))

@@ -13,7 +13,7 @@ Group: TypeAlias = tuple[bytes, bytes, bytes]
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Listing:
+class SearchItem:
     """One record to be found: `record` begins with its owner. `entry` is an encoded `Entry`, or
     None for a record that is not a FHIR resource.
 
@@ -50,7 +50,7 @@ class Position(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SearchResult:
     """One page of records. `total` counts every visible match, and is None if they were not
     counted; `truncated`: there were more included resources than `INCLUDED_MAX`."""
 

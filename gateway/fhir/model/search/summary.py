@@ -21,7 +21,7 @@ _ALWAYS: Final = frozenset({"resourceType", "id", "meta", "implicitRules"})
 _UNKNOWN: Final = ResourceType(frozenset(), frozenset(), {}, (), ())
 
 
-def cut(
+def subset(
     resource: dict[str, Value], summary: Summary, elements: tuple[str, ...] = ()
 ) -> dict[str, Value]:
     """The requested part of `resource`, tagged as `SUBSETTED`; the same object if nothing was

@@ -29,7 +29,7 @@ def fold_code(code: str) -> str:
     return code.lower() if code.isascii() else unicodedata.normalize("NFC", code.casefold())
 
 
-def sounds(text: str) -> list[str]:
+def soundex_codes(text: str) -> list[str]:
     """The American Soundex code of each word, for `phonetic`; other scripts are only folded."""
     found = []
     for word in _WORD.findall(fold(text).replace("'", "").replace("’", "")):

@@ -1,0 +1,96 @@
+"""Ledger entries about a record that FHIR shows too: a patient's answer, an erasure."""
+
+import json
+from typing import Any
+
+from gateway.fhir.http.resources import document_reference
+from gateway.records.permissions import Requester
+from ledger.ids import new_case_id
+from ledger.schema.care import CarePlanPropose, CarePlanRespond, ErasureApprove, ErasureRequest
+from tests.gateway.http.harness import Harness, observation
+
+
+def plan(pseudonym: bytes) -> dict[str, Any]:
+    return {
+        "resourceType": "CarePlan",
+        "status": "active",
+        "intent": "plan",
+        "subject": {"reference": f"Patient/{pseudonym.hex()}"},
+    }
+
+
+async def test_a_care_plan_says_what_the_patient_answered(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    made = await harness.a.post("/CarePlan", plan(pseudonym))
+    assert made.status == 201, made.body
+    path = f"/CarePlan/{made.document['id']}"
+    assert "extension" not in (await harness.a.get(path)).document
+    gateway = harness.a.gateway
+    requester = Requester(harness.a.staff["clinician"].principal, "TREAT")
+    record = bytes.fromhex(made.document["id"])
+    (opened,) = await gateway.reader.open(requester, [record])
+    document = document_reference(gateway, opened)
+    assert document is not None
+    case = new_case_id(pseudonym, bytes(16))
+    await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, document))
+    await harness.submit(wallet, CarePlanRespond(case, 1, "accept", None))
+    read = (await harness.a.get(path)).document
+    (extension,) = read["extension"]
+    parts = {each["url"]: each for each in extension["extension"]}
+    assert parts["answer"]["valueCode"] == "accept"
+    assert parts["answeredBy"]["valueReference"]["reference"] == f"Patient/{pseudonym.hex()}"
+    again = await harness.a.put(path, {**read, "title": "Less salt"})
+    assert again.status == 200, again.body
+    assert "extension" not in again.document
+    found = await harness.a.get(f"/CarePlan?patient={pseudonym.hex()}")
+    assert found.document["total"] == 1
+
+
+async def test_an_author_cannot_seal_an_answer_of_the_patient(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
+    key = harness.a.gateway.vault.current_key(pseudonym)
+    assert key is not None
+    answer = {"url": "answer", "valueCode": "accept"}
+    forged = [{"url": "urn:medlock:extension:care-plan", "extension": [answer]}, {"url": []}]
+    builder = harness.builder(harness.a.staff["service"])
+    record = builder.put(json.dumps(plan(pseudonym) | {"extension": forged}).encode(), key)
+    await harness.finish(builder)
+    await harness.settled()
+    assert (await harness.a.get(f"/CarePlan/{record.hex()}")).document["extension"] == [{"url": []}]
+
+
+async def test_what_is_erased_is_gone_from_every_answer(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
+    erasure = new_case_id(pseudonym, b"e" * 16)
+    await harness.submit(wallet, ErasureRequest(erasure, None, None))
+    harness.clock.now_s += 11 * 365 * 86_400
+    await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
+    await harness.settled()
+    harness.a.tokens.clear()
+    read = await harness.a.get(f"/Observation/{record}")
+    assert read.status == 410, read.body
+    assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
+    everything = await harness.a.get(f"/Patient/{pseudonym.hex()}/$everything")
+    assert everything.status in {404, 410}
+    assert len(harness.a.gateway.record_index) == 0
+    late = await harness.a.post("/Observation", observation(f"Patient/{pseudonym.hex()}"))
+    assert late.status == 410, late.body
+
+
+async def test_records_that_came_another_way_are_found(harness: Harness) -> None:
+    """Written as by `record put`: with ids of their own, by the organization's wallet."""
+    pseudonym, _ = await harness.liz()
+    key = harness.a.gateway.vault.current_key(pseudonym)
+    assert key is not None
+    builder = harness.builder(harness.a.staff["service"])
+    builder.put(
+        b'{"code":{"text":"weight"},"id":"w1","resourceType":"Observation","status":"final"}', key
+    )
+    builder.put(b"no resource at all", key)
+    await harness.finish(builder)
+    await harness.settled()
+    found = await harness.a.get("/Observation?code:text=weight", who="service")
+    assert [each["code"]["text"] for each in found.resources] == ["weight"]
+    whole = await harness.a.get(f"/Observation?patient={pseudonym.hex()}")
+    assert whole.document["total"] == 2

@@ -1,0 +1,78 @@
+"""An index in a database, with a transaction for each call and permissions as functions."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from gateway.database import Database
+from gateway.fhir.index.index import TABLES, Index
+from gateway.fhir.index.search import Search
+from gateway.fhir.index.statements import ReaderFilter, one_of
+from gateway.fhir.model.search.index import Group, SearchItem, Position, SearchResult
+from gateway.fhir.model.search.query import Query
+
+
+class Sees(NamedTuple):
+    """What a reader sees: by owner, category and author, and by record."""
+
+    group: Callable[[bytes, bytes, bytes], bool]
+    record: Callable[[bytes], bool] | None = None
+
+
+class Stored:
+    """Starts empty, whatever `database` has."""
+
+    def __init__(self, database: Database, organization: bytes = b"") -> None:
+        self.database = database
+        self.index = Index(database, organization)
+        self.groups: dict[Group, int] = {}
+        with database.writing() as rows:
+            self.index.clear(rows, "")
+
+    def add(self, *listings: SearchItem) -> None:
+        for each in listings:
+            self.groups.setdefault(each.group, len(self.groups) + 1)
+        with self.database.writing() as rows:
+            self.index.add(rows, listings, self.groups)
+
+    def remove(self, record: bytes) -> None:
+        with self.database.writing() as rows:
+            self.index.remove(rows, [record])
+
+    def remove_owner(self, owner: bytes, category: bytes | None = None) -> None:
+        with self.database.writing() as rows:
+            self.index.remove_owner(rows, owner, category)
+
+    def version(self, record: bytes) -> int | None:
+        with self.database.reading() as rows:
+            known = self.index.known(rows, [record])
+        return known[record].version if known else None
+
+    def sizes(self) -> dict[str, int]:
+        """The number of rows in each table."""
+        with self.database.reading() as rows:
+            return {each: rows.value(f"SELECT count(*) FROM {each}") for each in TABLES}
+
+    @contextmanager
+    def search(self, sees: Sees) -> Iterator[Search]:
+        with self.database.reading() as rows:
+            groups = [number for group, number in self.groups.items() if sees.group(*group)]
+            hidden = []
+            if sees.record is not None:
+                found = rows.all("SELECT id, record FROM resource")
+                hidden = [number for number, record in found if not sees.record(record)]
+
+            def condition(table: str) -> str:
+                return f"{one_of(f'{table}.grp', groups)} AND NOT {one_of(f'{table}.id', hidden)}"
+
+            yield Search(self.index, rows, ReaderFilter(condition))
+
+    def find(self, query: Query, sees: Sees, position: Position | None = None) -> SearchResult:
+        with self.search(sees) as search:
+            return search.find(query, position)
+
+    def compartment(
+        self, owner: bytes, sees: Sees, since_ms: int | None = None, types: Sequence[str] = ()
+    ) -> tuple[bytes, ...]:
+        with self.search(sees) as search:
+            return search.compartment(owner, since_ms, types)

@@ -1,0 +1,118 @@
+"""Searches use the intended index, whatever the engine believes about its tables."""
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import Any, cast
+
+import pytest
+
+from gateway.database import Database, Rows
+from gateway.fhir.index import matches
+from gateway.fhir.index.search import Search
+from gateway.fhir.index.statements import ReaderFilter
+from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.index import SearchItem
+from gateway.records import visibility
+from testnet.bench.hospital import LOINC, pseudonym, records_of
+from tests.gateway.fhir.index.archive import query_of
+from tests.gateway.fhir.index.stored import Stored
+from tests.support.databases import new_database
+
+INDEXES = {
+    "terms_pkey": "PRIMARY KEY (key=?",
+    "refers_pkey": "PRIMARY KEY (param=? AND key=?",
+    "dates_pkey": "PRIMARY KEY (id=?",
+    "resource_pkey": "INTEGER PRIMARY KEY (rowid=?",
+}
+"""How SQLite shows the indexes that only PostgreSQL names."""
+IN_ORDER = {
+    f"Observation?code={LOINC}|7-0": "terms_pkey",
+    "Observation?code=7-0": "terms_pkey",
+    "Observation?code:not=7-0": "terms_pkey",
+    "Observation?specimen:missing=true": "terms_pkey resource_pkey",
+    "Observation?_lastUpdated=gt2023-11-14T22:13:25Z&_sort=_lastUpdated": "terms_pkey",
+    "Patient?identifier=1": "terms_pkey",
+}
+"""These read one page of a list, and sort nothing."""
+SEARCHES = IN_ORDER | {
+    f"Observation?patient={pseudonym(1).hex()}&date=gt2001&_sort=-date": "refers_pkey dates_pkey",
+    "Patient?family=family001": "texts_value",
+    "Patient?birthdate=1970-01-01": "dates_low",
+    "Encounter?date=ge2021": "dates_high",
+    "Condition?patient.family=family001": "texts_value names_id refers_pkey",
+    "Patient?_has:Observation:patient:code=7-0": "terms_pkey refers_id",
+}
+
+
+class Explaining:
+    """Notes the plan of each statement."""
+
+    def __init__(self, rows: Rows, engine: str) -> None:
+        self.rows = rows
+        self.explain = "EXPLAIN QUERY PLAN" if engine == "sqlite" else "EXPLAIN"
+        self.plans: dict[str, str] = {}
+
+    def all(self, sql: str, arguments: Sequence[Any]) -> list[tuple[Any, ...]]:
+        lines = self.rows.all(f"{self.explain} {sql}", arguments)
+        self.plans[sql] = "\n".join(each[-1] for each in lines)
+        return self.rows.all(sql, arguments)
+
+
+@pytest.fixture(scope="module", params=[0, 12], ids=["empty", "full"])
+def stored(request: pytest.FixtureRequest, database: Database) -> Iterator[Stored]:
+    # A database of its own: what another test left behind would change the estimates.
+    with closing(new_database(database.engine)) as own:
+        yield filled(own, request.param)
+
+
+def filled(database: Database, patients: int) -> Stored:
+    database.declare(visibility.SCHEMA)
+    made = Stored(database)
+    listings = [
+        SearchItem(it.record, 1, it.category, it.author, it.updated_ms, extract_bytes(it.resource))
+        for number in range(patients)
+        for it in records_of(number)
+        if it.resource is not None
+    ]
+    with database.writing() as rows:
+        made.index.add(rows, listings, {each.group: 0 for each in listings})
+        if listings and database.engine == "postgresql":
+            rows.run("ANALYZE resource, terms, refers, names, texts, dates")
+    return made
+
+
+def plan_of_page(stored: Stored, url: str) -> str:
+    """Also checks that no statement of the search reads a whole table."""
+    with stored.database.reading() as rows:
+        noted = Explaining(rows, stored.database.engine)
+        search = Search(
+            stored.index, cast("Rows", noted), ReaderFilter(visibility.RowFilter(1).condition)
+        )
+        search.find(query_of(*f"{url}&_count=2&_include=*".split("?")))
+    for plan in noted.plans.values():
+        assert not re.search(r"Seq Scan|SCAN ([vfnr]|t\d+|vp|resource|names|dates)\b", plan), plan
+    return next(plan for sql, plan in noted.plans.items() if "ORDER BY" in sql)
+
+
+def assert_uses(stored: Stored, plan: str, indexes: str) -> None:
+    for each in indexes.split():
+        assert (INDEXES.get(each, each) if stored.database.engine == "sqlite" else each) in plan, (
+            plan
+        )
+
+
+@pytest.mark.parametrize("url", SEARCHES)
+def test_the_plan_names_the_expected_index(stored: Stored, url: str) -> None:
+    plan = plan_of_page(stored, url)
+    assert_uses(stored, plan, SEARCHES[url])
+    assert url not in IN_ORDER or not re.search("Sort|FOR ORDER BY", plan), plan
+
+
+def test_with_a_long_inner_list_has_begins_at_the_patients(
+    stored: Stored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(matches, "PROBED_ROWS_MAX", 0)
+    plan = plan_of_page(stored, "Patient?_has:Observation:patient:code=7-0")
+    assert_uses(stored, plan, "terms_pkey names_id refers_pkey")
+    assert not re.search("Sort|FOR ORDER BY", plan), plan

@@ -1,0 +1,69 @@
+"""Whose each record is, of two people who shared one pseudonym."""
+
+from typing import Any
+
+from gateway.fhir.model.separation import StoredRecord, separate_records, with_new_ids
+
+P, Q = b"p" * 16, b"q" * 16
+
+
+def held(name: str, transaction: str, kind: str, **more: Any) -> StoredRecord:
+    return StoredRecord(
+        P + name.encode().ljust(16), transaction.encode(), {"resourceType": kind} | more
+    )
+
+
+def about(patient: StoredRecord | str) -> dict[str, Any]:
+    named = patient if isinstance(patient, str) else f"Patient/{patient.record.hex()}"
+    return {"subject": {"reference": named}}
+
+
+FATHER = held("father", "1", "Patient", id="p1")
+SON = held("son", "2", "Patient", id="p2")
+
+
+def names(records: tuple[bytes, ...]) -> set[str]:
+    return {each[16:].decode().strip() for each in records}
+
+
+def test_what_is_about_a_patient_goes_with_them() -> None:
+    records = [
+        FATHER,
+        SON,
+        held("by id", "3", "Observation", **about(SON)),
+        held("by version", "3", "Observation", **about(f"Patient/{SON.record.hex()}/_history/2")),
+        held("by own id", "3", "Condition", **about("Patient/p2")),
+        held("by urn", "3", "Condition", **about("urn:uuid:p2")),
+        held("father's", "2", "Observation", **about(FATHER)),
+        held("son's doctor", "2", "Practitioner"),
+        held("his doctor", "1", "Practitioner"),
+        held("report", "4", "DocumentReference", **about(SON), content=[{"reference": "Binary/b"}]),
+        held("scan", "5", "Binary", id="b"),
+        held("whose", "6", "Observation", **about(f"Patient/{P.hex()}")),
+    ]
+    found = separate_records(records, {SON.record})
+    assert names(found.moved) == {
+        *("son", "by id", "by version", "by own id", "by urn", "son's doctor", "report", "scan"),
+    }
+    assert names(found.moved[-1:]) == {"son"}, "the Patient comes last"
+    assert names(found.unclear) == {"whose"}
+
+
+def test_single_records_move_alone() -> None:
+    wrong = held("wrong", "1", "Observation", **about(FATHER))
+    other = held("other", "1", "Observation", **about(FATHER))
+    found = separate_records([FATHER, wrong, other], {wrong.record})
+    assert (names(found.moved), found.unclear) == ({"wrong"}, ())
+
+
+def test_an_id_that_both_patients_have_tells_nothing() -> None:
+    twin = held("twin", "2", "Patient", id="p1")
+    unclear = held("unclear", "3", "Observation", **about("Patient/p1"))
+    assert names(separate_records([FATHER, twin, unclear], {twin.record}).unclear) == {"unclear"}
+
+
+def test_references_follow_and_nothing_else_changes() -> None:
+    old, new = SON.record, Q + b"new".ljust(16)
+    text = f"Patient/{old.hex()} of {P.hex()}, not {FATHER.record.hex()} or {old.hex()}0"
+    changed = f"Patient/{new.hex()} of {Q.hex()}, not {FATHER.record.hex()} or {old.hex()}0"
+    assert with_new_ids(text.encode(), {old: new}) == changed.encode()

@@ -1,0 +1,39 @@
+"""A resource type is one row of `gateway/fhir/model/supported.py`; everything else is generated."""
+
+import re
+from pathlib import Path
+
+from gateway.fhir.model.r4 import R4
+from gateway.fhir.model.search.parameters import TYPES, code_first, parameters_of
+from gateway.fhir.model.supported import SUPPORTED
+
+ROOT = Path(__file__).parents[4]
+
+
+def test_every_row_has_its_definitions() -> None:
+    assert R4.resources.keys() == SUPPORTED.keys(), "run scripts/definitions"
+    assert set(TYPES) == {name for name, each in SUPPORTED.items() if each.allows("search-type")}
+
+
+def test_no_other_code_lists_the_types() -> None:
+    """A type without rules of its own is named in one place. The pages have headings and words for
+    some types, and show the others under "Other entries"."""
+    ordinary = re.compile(r"\b(?:SupplyDelivery|FamilyMemberHistory)\b")
+    naming = [
+        file.relative_to(ROOT).as_posix()
+        for package in ("cli", "client", "gateway", "ledger", "node", "testnet", "web")
+        for file in (ROOT / package).rglob("*")
+        if file.suffix in {".py", ".js"} and ordinary.search(file.read_text("utf-8"))
+    ]
+    assert naming == ["gateway/fhir/model/supported.py"]
+
+
+def test_the_index_can_hold_every_parameter() -> None:
+    for kind in TYPES:
+        table = parameters_of(kind)
+        assert len(table) <= 62, "the bits of a bigint, for :missing"
+        assert set(R4.resources[kind].compartment) <= table.keys()
+        for pair in (one for each in table.values() for one in each.pairs):
+            coded, valued = sorted((table[name] for name in pair.names), key=code_first)
+            assert coded.kind == "token"
+            assert not pair.within or valued.kind in {"token", "reference", "quantity"}

@@ -1,0 +1,225 @@
+"""A table of persons, data and interfaces: whoever asks for something of a patient gets the answer
+of the ledger's decision, and what they read is logged in their name before it is answered.
+
+Types and interactions come from the CapabilityStatement, the rest from the table of routes. What
+has no row here makes the test fail, until somebody has said how it is asked.
+"""
+
+from typing import Any
+
+import pytest
+
+from client.builder import Provision
+from client.bundle import ADMINISTRATIVE_TYPES
+from gateway.fhir.http.ledger_resources import LEDGER_TYPES
+from gateway.fhir.http.routes import FHIR_ROUTES
+from gateway.fhir.model.identity import to_consent
+from gateway.fhir.model.supported import SUPPORTED
+from gateway.http.extension import PATIENT_ROUTES, RECORD_ROUTES
+from ledger.access import patient_queries
+from ledger.access.care_relationships import is_grantee, may_know_of
+from ledger.access.decision import READER_KINDS
+from ledger.ids import organization_owner
+from ledger.schema.fields import Purpose
+from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
+from tests.gateway.http.harness import Harness, Reply, patient
+from tests.gateway.http.sample_resources import ABOUT_LIZ
+
+ROUTE_OF = {
+    "read": "readResource",
+    "vread": "readVersion",
+    "history-instance": "readHistory",
+    "search-type": "searchByUrl",
+}
+"""The route of each interaction that reads."""
+WRITING = {"create", "update", "patch", "delete"}
+READING: dict[str, tuple[str, str, Any]] = {
+    "readResource": ("GET", "/{type}/{id}", None),
+    "readVersion": ("GET", "/{type}/{id}/_history/1", None),
+    "readHistory": ("GET", "/{type}/{id}/_history", None),
+    "searchByUrl": ("GET", "/{type}?_id={id}", None),
+    "searchByForm": ("POST", "/{type}/_search", {"_id": "{id}"}),
+    "postBundle": ("POST", "", "{type}/{id}"),
+    "postBundle/search": ("POST", "/", "{type}?_id={id}"),
+    "readEverything": ("GET", "/Patient/{owner}/$everything?_type={type}", None),
+    "readEverythingByPost": ("POST", "/Patient/{owner}/$everything?_type={type}", None),
+    "searchSystemByUrl": ("GET", "?_id={id}", None),
+    "searchSystemByForm": ("POST", "/_search", {"_id": "{id}", "_type": "Goal,{type}"}),
+    "searchPatientByUrl": ("GET", "/Patient/{owner}/*?_id={id}", None),
+    "searchPatientByForm": ("POST", "/Patient/{owner}/_search", {"_id": "{id}"}),
+    "searchCompartmentByUrl": ("GET", "/Patient/{owner}/{type}", None),
+    "searchCompartmentByForm": ("POST", "/Patient/{owner}/{type}/_search", {"_id": "{id}"}),
+    "findDocuments": ("GET", "/DocumentReference/$docref?patient={owner}", None),
+    "findDocumentsByPost": ("POST", "/DocumentReference/$docref?patient={owner}", None),
+    "readTypeHistory": ("GET", "/{type}/_history", None),
+    "readSystemHistory": ("GET", "/_history", None),
+    "readBinary": ("GET", "/Binary/{id}", None),
+    "readBinaryVersion": ("GET", "/Binary/{id}/_history/1", None),
+    "readContent": ("GET", "/v1/records/{id}/content?purpose={purpose}", None),
+}
+"""How each route is asked for one resource: the method, the path, and a form or the URL of an entry
+in a batch."""
+LISTING = {"readTypeHistory", "readSystemHistory"}
+"""These name no patient, so they are for services only."""
+NOT_READING = {
+    *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
+    *("deleteResource", "recognizePatient", "listDuplicates", "mergePatients", "separatePatients"),
+    *("readNote", "readReference", "getFhirSmartConfiguration"),
+    *("updateResourceByCondition", "deleteResourceByCondition"),
+    *("patchResource", "patchResourceByCondition"),
+}
+"""Who is who is tested in `test_repairs`, notes and references in `test_records`, what writes
+reveal in `test_patch`."""
+
+
+def test_every_route_has_a_row() -> None:
+    routes = {each.name for each in (*FHIR_ROUTES, *RECORD_ROUTES, *PATIENT_ROUTES)}
+    assert routes == {each.partition("/")[0] for each in READING} | NOT_READING
+
+
+async def asked(person: Person, route: str, purpose: Purpose, **names: str) -> Reply:
+    method, path, body = READING[route]
+    path = path.format(**names, purpose=purpose)
+    headers = {"Purpose-Of-Use": purpose, "Accept": "application/fhir+json"}
+    request: dict[str, Any] = {}
+    if isinstance(body, dict):
+        request["data"] = {name: value.format(**names) for name, value in body.items()}
+    elif body is not None:
+        entry = {"request": {"method": "GET", "url": body.format(**names)}}
+        request["resource"] = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}
+    if path.startswith("/v1"):
+        path, headers = person.hospital.runner.url + path, {}
+    return await person.hospital.ask(method, path, who=person.kind, headers=headers, **request)
+
+
+@pytest.fixture
+async def table(harness: Harness) -> Table:
+    return await decision_table(harness)
+
+
+async def rows(table: Table) -> list[tuple[str, str, str]]:
+    """(type, id, route) of all that the CapabilityStatement says can be read about a patient."""
+    harness = table.harness
+    binary = {
+        "resourceType": "Binary",
+        "contentType": "text/plain",
+        "securityContext": {"reference": f"Patient/{table.liz.hex()}"},
+        "data": MARK,
+    }
+    made = await harness.a.post("/Binary", binary)
+    assert made.status == 201, made.body
+    ids = {"Binary": made.headers["Location"].split("/")[-3]}
+    whole = await harness.a.get(f"/Patient/{table.liz.hex()}/$everything", who="service")
+    ids |= {each["resourceType"]: each["id"] for each in whole.resources}
+    statement = (await harness.a.get("/metadata", who=None)).document
+    found = []
+    for each in statement["rest"][0]["resource"]:
+        kind, codes = each["type"], {one["code"] for one in each["interaction"]}
+        codes.discard("history-type")  # asked for one type, below
+        if kind in ADMINISTRATIVE_TYPES | LEDGER_TYPES:
+            continue
+        assert kind in ABOUT_LIZ or kind == "Binary", f"about_liz has no {kind}"
+        assert codes <= ROUTE_OF.keys() | WRITING, f"no row for one of {codes}"
+        routes = [ROUTE_OF[code] for code in sorted(codes - WRITING)]
+        found += [(kind, ids[kind], route) for route in routes]
+    once = READING.keys() - ROUTE_OF.values() - {"readBinary", "readBinaryVersion"}
+    for route in sorted(once):
+        kind = "DocumentReference" if route.startswith("findDocuments") else "Observation"
+        found.append((kind, ids[kind], route))
+    return [*found, ("Binary", ids["Binary"], "readBinary")]
+
+
+@pytest.mark.long
+async def test_whoever_asks_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
+    told = set()
+    for kind, fhir_id, route in await rows(table):
+        record = bytes.fromhex(fhir_id)
+        for person in table.people:
+            for purpose in PURPOSES:
+                table.new_accesses()
+                where = (kind, route, person.hospital.member, person.kind, purpose)
+                names = {"type": kind, "id": fhir_id, "owner": table.liz.hex()}
+                reply = await asked(person, route, purpose, **names)
+                permitted = table.is_permitted(person, record, purpose)
+                permitted &= route not in LISTING or person.kind == "service"
+                assert (MARK in reply.body.decode()) == permitted, (where, reply.status, reply.body)
+                assert table.is_logged(person, record, purpose) == permitted, where
+                if permitted:
+                    told.add((person.hospital.member, person.kind, purpose))
+    assert told == {
+        ("hospital-a", "clinician", "TREAT"),
+        *(("hospital-a", "service", purpose) for purpose in PURPOSES),
+        *(("hospital-b", kind, "HRESCH") for kind in READER_KINDS),
+    }
+
+
+@pytest.mark.slow
+async def test_what_the_ledger_says_of_a_patient_is_for_those_who_may_know_of_them(
+    table: Table,
+) -> None:
+    """Hospital B may do research on Liz, and knows nothing of Ann. Nothing is opened, so nothing is
+    logged."""
+    harness = table.harness
+    ann = bytes.fromhex((await harness.a.post("/Patient", patient("Ann"))).document["id"])
+    builder = harness.builder(harness.wallet(ann[:16]))
+    builder.grant_consent(ann[:16], organization_owner("wholesaler"), Provision("deny"))
+    await harness.finish(builder)
+    state, at_ms = harness.solo.store.state, harness.a.gateway.submitter.next_block_ms()
+    told = set()
+    for name, owner in (("Liz", table.liz), ("Ann", ann[:16])):
+        about = f"patient={owner.hex()}"
+        await harness.a.get(f"/Patient/{owner.hex()}")
+        for kind in sorted(LEDGER_TYPES):
+            (first, *_) = (await harness.a.get(f"/{kind}?{about}", who="service")).resources
+            for person in table.people:
+                wallet = person.wallet
+                known = may_know_of(state, wallet.principal, owner, at_ms)
+                readers = READER_KINDS
+                if kind == "AuditEvent":
+                    readers += ("auditor",)
+                elif kind == "Consent":
+                    consent = to_consent(first["id"])
+                    assert consent is not None
+                    known |= is_grantee(consent, wallet.principal, person.hospital.member)
+                else:
+                    record = bytes.fromhex(first["target"][0]["reference"].split("/")[1])
+                    known = table.is_permitted(person, record, "TREAT")
+                table.new_accesses()
+                for route in [
+                    ROUTE_OF[each] for each in SUPPORTED[kind].interactions if each in ROUTE_OF
+                ]:
+                    names = {"type": kind, "id": first["id"]}
+                    reply = await asked(person, route, "TREAT", **names)
+                    found = [reply.document, *reply.resources] if reply.status == 200 else []
+                    is_told = first["id"] in {each.get("id") for each in found}
+                    where = (name, kind, route, person.hospital.member, person.kind)
+                    assert is_told == (known and person.kind in readers), (where, reply.body)
+                    if is_told:
+                        told.add((name, kind, person.hospital.member))
+                assert table.new_accesses() == []
+    own = {(name, kind, "hospital-a") for name in ("Liz", "Ann") for kind in LEDGER_TYPES}
+    assert told == own | {("Liz", "AuditEvent", "hospital-b"), ("Liz", "Consent", "hospital-b")}
+
+
+@pytest.mark.slow
+async def test_without_a_quorum_each_read_is_in_the_local_log_before_it_is_answered(
+    table: Table,
+) -> None:
+    harness = table.harness
+    log, state = harness.a.gateway.local_log, harness.solo.store.state
+    people = {each.name: each for each in table.people}
+    asking = await rows(table)
+    harness.a.solo.is_ready = False
+    try:
+        for kind, fhir_id, route in asking:
+            reader = people["hospital-a-service" if route in LISTING else "hospital-a-clinician"]
+            before = len(log.pending(patient_queries.local_log(state, "hospital-a")))
+            names = {"type": kind, "id": fhir_id, "owner": table.liz.hex()}
+            reply = await asked(reader, route, "TREAT", **names)
+            assert MARK in reply.body.decode(), (kind, route, reply.body)
+            lines = log.pending(patient_queries.local_log(state, "hospital-a"))[before:]
+            assert {(each.actor, each.purpose) for each in lines} == {
+                (reader.wallet.principal, "TREAT")
+            }, (kind, route)
+    finally:
+        harness.a.solo.is_ready = True
