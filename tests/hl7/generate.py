@@ -50,6 +50,7 @@ def _type(package: Package, path: str) -> Json:
             fields = {
                 "name": member,
                 "kind": _kind(kind, declared, is_resource_id=is_resource and name == "id"),
+                "primitive": kind[0].islower(),
                 "many": element["max"] != "1",
                 "required": bool(element["min"]) and member == name,
                 "choice": member != name and name,

@@ -20,7 +20,7 @@ from tests.gateway.fhir.model.minimal import faults
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import served
 from tests.hl7.constraints import constraints, for_fhirpathpy
-from tests.hl7.generate import FILE, generate
+from tests.hl7.generate import ELEMENTS_FILE, FILE, generate, generate_elements
 from tests.hl7.package import Package, fetch, last, type_name
 from tests.hl7.parameters import US_CORE
 
@@ -46,6 +46,7 @@ def package() -> Package:
 
 def test_the_committed_definitions_are_the_generated_ones(package: Package) -> None:
     assert FILE.read_text("utf-8").splitlines() == generate(package).splitlines()
+    assert ELEMENTS_FILE.read_text("utf-8").splitlines() == generate_elements(package).splitlines()
 
 
 def test_another_package_is_refused(tmp_path: Path) -> None:
@@ -76,7 +77,6 @@ async def test_the_capability_statement_has_every_parameter_of_r4(
 
 
 def test_the_validator_knows_the_elements_of_r4(package: Package) -> None:
-    """It reads them from fhir.resources, which has R4B."""
     different = set()
     for path in package.reachable():
         published = {

@@ -21,7 +21,7 @@ from gateway.fhir.http.negotiation import (
     prefer_of,
     purpose_of,
 )
-from gateway.fhir.http.omitted import OmittedRecords
+from gateway.fhir.http.left_out import OmittedRecords
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.identity import etag
 from gateway.fhir.model.outcome import problem

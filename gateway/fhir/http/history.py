@@ -127,7 +127,9 @@ async def type_history(context: RequestContext) -> Resource:
     return {**bundle, "link": inputs.links(following)}
 
 
-async def _opened(context: RequestContext, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
+async def _opened(
+    context: RequestContext, page: Sequence[Version]
+) -> dict[Version, Opened | ReadError]:
     whole = [each for each in page if not each.deleted]
     asked = [(each.record, each.version) for each in whole]
     return dict(

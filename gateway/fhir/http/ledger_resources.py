@@ -43,7 +43,7 @@ from gateway.fhir.model.search.criteria import (
     ReferenceOperand,
 )
 from gateway.fhir.model.search.extract import extract_bytes
-from gateway.fhir.model.search.index import SearchItem, Position, SearchResult
+from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.model.search.parameters import ID
 from gateway.fhir.model.search.query import Query
 from gateway.fhir.model.search.ranges import OPEN_HIGH_MS

@@ -17,8 +17,8 @@ from gateway.fhir.model.search.criteria import Include
 from gateway.fhir.model.search.index import (
     INCLUDED_MAX,
     History,
-    SearchItem,
     Position,
+    SearchItem,
     SearchResult,
     Version,
 )

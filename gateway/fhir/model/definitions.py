@@ -7,7 +7,6 @@ from importlib.resources import files
 from msgspec import Struct, json
 
 from gateway.fhir.model import r4
-from gateway.fhir.model.primitives import is_primitive
 from gateway.fhir.model.supported import KNOWN_TYPES
 
 
@@ -20,14 +19,11 @@ class Element(Struct, frozen=True):
 
     name: str
     kind: str
+    primitive: bool = False
     many: bool = False
     required: bool = False
     choice: str | None = None
     targets: tuple[str, ...] = ()
-
-    @property
-    def primitive(self) -> bool:
-        return is_primitive(self.kind)
 
     @property
     def path(self) -> str:

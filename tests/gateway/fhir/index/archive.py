@@ -8,7 +8,7 @@ from typing import Any
 from client.fhir_json import Value, parse
 from gateway.database import Database
 from gateway.fhir.model.search.extract import extract_bytes
-from gateway.fhir.model.search.index import SearchItem, Position, SearchResult
+from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.model.search.query import Query, decode_pairs, parse_query
 from tests.gateway.fhir.index.stored import Sees, Stored
 

@@ -8,7 +8,7 @@ from gateway.database import Database
 from gateway.fhir.index.index import TABLES, Index
 from gateway.fhir.index.search import Search
 from gateway.fhir.index.statements import ReaderFilter, one_of
-from gateway.fhir.model.search.index import Group, SearchItem, Position, SearchResult
+from gateway.fhir.model.search.index import Group, Position, SearchItem, SearchResult
 from gateway.fhir.model.search.query import Query
 
 

@@ -11,6 +11,7 @@ from gateway.fhir.model.definitions import (
     resource_definition,
     type_definition,
 )
+from gateway.fhir.model.primitives import is_primitive
 from gateway.fhir.model.supported import KNOWN_TYPES
 from tests.gateway.fhir.model.minimal import model_of
 
@@ -27,6 +28,7 @@ def test_every_known_type_loads_with_everything_inside() -> None:
         if definition.name in seen:
             continue
         seen[definition.name] = definition
+        assert all(each.primitive == is_primitive(each.kind) for each in definition.members)
         waiting += [
             type_definition(each.kind)
             for each in definition.elements.values()
@@ -36,7 +38,6 @@ def test_every_known_type_loads_with_everything_inside() -> None:
 
 
 def test_the_table_of_bindings_names_elements_that_exist() -> None:
-    test_every_known_type_loads_with_everything_inside()
     beyond = {"Bundle", "BundleEntryRequest", "BundleEntrySearch"}
     for name, element in CODES.keys() | CODINGS.keys() | SYSTEMS.keys():
         if name not in beyond:
