@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from aiohttp import web
 
 from client.fhir_json import Value, canonical, parse
+from gateway.fhir.http.left_out import OmittedRecords
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from gateway.fhir.http.negotiation import (
     CONTENT_TYPE,
@@ -21,7 +22,6 @@ from gateway.fhir.http.negotiation import (
     prefer_of,
     purpose_of,
 )
-from gateway.fhir.http.left_out import OmittedRecords
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.identity import etag
 from gateway.fhir.model.outcome import problem
