@@ -15,12 +15,18 @@ from client.verifier import parse_trusted
 from client.wire import from_hex
 from node.operator.config import split_address
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 R = TypeVar("R")
 DURATION_S_MAX: Final = 86_400
 EXISTING_FILE: Final = click.Path(path_type=Path, exists=True, dir_okay=False)
+passphrase_option = click.option(
+    "--passphrase-fd",
+    type=int,
+    envvar="MEDLOCK_PASSPHRASE_FD",
+    help="Read the passphrase from this file descriptor.",
+)
 
 
 def node_directory(command: Command) -> Command:
@@ -66,7 +72,7 @@ def genesis_file(file: Path | None, directory: Path | None, usage: str) -> Path:
     if file is not None:
         return file
     if directory is None:
-        raise OperatorError("E070", "no genesis file is given", fix=f"give {usage} or --dir DIR")
+        raise InvalidArgument("no genesis file is given", fix=f"give {usage} or --dir DIR")
     return Directory(directory).genesis_path
 
 
@@ -110,7 +116,7 @@ def check_address(option: str, text: str) -> None:
     try:
         split_address(text)
     except ValueError as expected:
-        raise OperatorError("E070", f"{option} {text} is invalid: expected {expected}") from None
+        raise InvalidArgument(f"{option} {text} is invalid: expected {expected}") from None
 
 
 def check_peer_address(text: str) -> None:
@@ -118,9 +124,9 @@ def check_peer_address(text: str) -> None:
     try:
         check_node_address(text, "address")
     except InvalidMessage as refusal:
-        raise OperatorError("E070", f"--address {text} is refused: {refusal.cause}") from None
+        raise InvalidArgument(f"--address {text} is refused: {refusal.cause}") from None
     if split_address(text)[0] in {"0.0.0.0", "::"}:  # noqa: S104 - refused here
-        raise OperatorError("E070", "peers cannot reach that", fix="give --address HOST:PORT")
+        raise InvalidArgument("peers cannot reach that", fix="give --address HOST:PORT")
 
 
 def identifier(text: str, size: int, name: str) -> bytes:
@@ -128,7 +134,7 @@ def identifier(text: str, size: int, name: str) -> bytes:
     try:
         return from_hex(text, size, name)
     except InvalidMessage as refusal:
-        raise OperatorError("E070", f"{name} is invalid: {refusal.cause}") from None
+        raise InvalidArgument(f"{name} is invalid: {refusal.cause}") from None
 
 
 def trusted_block(text: str | None) -> tuple[int, bytes] | None:
@@ -136,4 +142,4 @@ def trusted_block(text: str | None) -> tuple[int, bytes] | None:
     try:
         return parse_trusted(text) if text else None
     except InvalidMessage as refusal:
-        raise OperatorError("E070", f"--trusted is invalid: {refusal.cause}") from None
+        raise InvalidArgument(f"--trusted is invalid: {refusal.cause}") from None

@@ -13,7 +13,7 @@ import aiohttp
 import click
 
 from cli.arguments import Duration
-from cli.output import say
+from cli.output import print_progress
 from client.api import Client
 from client.errors import WalletError
 from client.transport import RetryPolicy, Transport
@@ -21,7 +21,7 @@ from client.wallets.passphrase import forbid_core_dumps, read_passphrase
 from client.wallets.wallet import Wallet, load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, NoTestnet, OperatorError
 from node.operator.keys import ADMINISTRATOR_WALLET, SERVICE_WALLET, check_wallet_file
 from testnet.state import (
     DEFAULT_DIRECTORY,
@@ -274,7 +274,7 @@ def _find_wallet(
         known = f"; demo wallets are {', '.join(names)}"
     elif directory is not None:
         known = f"; those of {directory.path} are {' and '.join(OWN_WALLETS)}"
-    raise OperatorError("E070", f"there is no wallet {named!r}{known}")
+    raise InvalidArgument(f"there is no wallet {named!r}{known}")
 
 
 def _own_wallet(directory: Directory, name: str) -> Path:
@@ -286,14 +286,12 @@ def _own_wallet(directory: Directory, name: str) -> Path:
 
 def _no_wallet(options: ConnectionOptions) -> OperatorError:
     if options.default_wallet is None:
-        return OperatorError(
-            "E070",
+        return InvalidArgument(
             "no wallet is given",
             why="a person does this with their own wallet, which is not in a node's directory",
             fix="give --as WALLET, a file or a demo wallet",
         )
-    return OperatorError(
-        "E070",
+    return InvalidArgument(
         "no wallet is given",
         why="the command acts as somebody, and cannot tell as whom",
         fix="give --as WALLET, a file or a demo wallet; or --dir DIR, your node's directory",
@@ -310,7 +308,7 @@ def _named_directory(options: ConnectionOptions, testnet: Testnet | None) -> Dir
     """The node's directory that `--node` or `--dir` names, if one does."""
     if options.node is not None:
         if testnet is None:
-            raise OperatorError("E060", f"--node {options.node} names a node of a test network")
+            raise NoTestnet(f"--node {options.node} names a node of a test network")
         return testnet.directory(options.node)
     if options.directory is not None and testnet is None:
         return Directory(options.directory)
@@ -321,9 +319,7 @@ def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Dire
     """The directory of the node; None if only `--api`, or a test network, identifies it."""
     directory = _named_directory(options, testnet)
     if directory is None and testnet is None and options.api is None:
-        raise OperatorError(
-            "E070", "no node is given", fix="give --api URL, --dir DIR or --node NAME"
-        )
+        raise InvalidArgument("no node is given", fix="give --api URL, --dir DIR or --node NAME")
     return directory
 
 
@@ -344,14 +340,15 @@ def _address(options: ConnectionOptions, directory: Directory | None) -> Address
         return Address(options.api, _trust(config, also_others=True), options.timeout_s)
     assert directory is not None, "the caller has found one"
     if not directory.has_node():
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"{directory.path} has no node",
             why="a member without a node uses that of another member",
             fix="give --api URL too, the API of that node",
         )
     if directory.running() is None:
-        say(f"No node runs in {directory.path}; waiting up to {options.timeout_s:g} s for it.")
+        print_progress(
+            f"No node runs in {directory.path}; waiting up to {options.timeout_s:g} s for it."
+        )
     return own_address(directory, config, options.timeout_s)
 
 

@@ -7,14 +7,33 @@ from chain.errors import InvalidMessage, Rejected
 from client.errors import ApiError, ClientError, NotARecipient, Tampered, WalletError
 from client.verifier import NotVerified
 from ledger.codes import REJECTIONS
-from node.operator.errors import OperatorError, of_store
+from node.operator.errors import (
+    CommitTimeout,
+    FileUnusable,
+    InternalError,
+    InvalidArgument,
+    MalformedFile,
+    NodeBusy,
+    NodeUnreachable,
+    NotAuthorized,
+    NotFound,
+    OperatorError,
+    RecordDenied,
+    RequestRejected,
+    ResponseTimeout,
+    TransactionRejected,
+    UnexpectedResponse,
+    VerificationFailed,
+    WalletLocked,
+    store_error,
+)
 from storage.errors import StoreProblem
 
-_CODE_OF_STATUS: Final = (
-    ({HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}, "E030"),
-    ({HTTPStatus.NOT_FOUND, HTTPStatus.GONE}, "E034"),
-    ({HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}, "E023"),
-    ({HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.GATEWAY_TIMEOUT}, "E040"),
+_ERROR_BY_STATUS: Final = (
+    ({HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}, NotAuthorized),
+    ({HTTPStatus.NOT_FOUND, HTTPStatus.GONE}, NotFound),
+    ({HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}, NodeBusy),
+    ({HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.GATEWAY_TIMEOUT}, CommitTimeout),
 )
 
 _NOT_READ: Final = "a wallet opens only with its passphrase, and none could be read"
@@ -30,7 +49,7 @@ _WHY: Final = {
 }
 """Replaces the general explanation of the error code where that would mislead."""
 
-_MEMBERS: Final = "Check the id; medlock organization list shows the members."
+_MEMBERS: Final = "Check the id; medlock consortium organization list shows the members."
 _LOCATE: Final = "medlock supply locate ITEM shows where it is."
 _FIX: Final = {
     "access.basis_not_in_force": (
@@ -46,7 +65,7 @@ _FIX: Final = {
     "organization.unknown": _MEMBERS,
     "product.unknown_organization": _MEMBERS,
     "readiness.other_key": (
-        "Fetch it from the node again; medlock organization list --json shows the key that the "
+        "Fetch it from the node again; medlock consortium organization list --json shows the key that the "
         "ledger expects."
     ),
     "supply.not_custodian": (
@@ -71,11 +90,11 @@ def explain(error: Exception) -> OperatorError:
         case OperatorError():
             return error
         case ApiError():
-            return _client(_api_code(error), error)
+            return _client(_api_error_type(error), error)
         case ClientError():
-            return _client(_client_code(error), error)
+            return _client(_client_error_type(error), error)
         case StoreProblem():
-            return of_store(error)
+            return store_error(error)
         case ExceptionGroup():
             return explain(error.exceptions[0])
         case _:
@@ -87,8 +106,7 @@ def refused(code: str, field: str, rule_now: str = "") -> OperatorError:
     it, which can say more."""
     rule = REJECTIONS.get(code)
     location = f" at {field}" if field else ""
-    return OperatorError(
-        "E033",
+    return TransactionRejected(
         f"rejected: {code}{location}",
         why=rule_now or (rule.rule if rule else None),
         fix=_FIX.get(code, rule.fix if rule else None),
@@ -98,43 +116,45 @@ def refused(code: str, field: str, rule_now: str = "") -> OperatorError:
 def _other(error: Exception) -> OperatorError:
     match error:
         case InvalidMessage():
-            return OperatorError("E018", _at(error.code, error.field, error.cause))
+            return MalformedFile(_at(error.code, error.field, error.cause))
         case Rejected():
-            return OperatorError("E033", _at(f"rejected: {error.code}", error.field, ""))
+            return TransactionRejected(_at(f"rejected: {error.code}", error.field, ""))
         case OSError():
             prefix = f"{error.filename}: " if error.filename else ""
-            return OperatorError("E016", f"{prefix}{error.strerror or type(error).__name__}")
+            return FileUnusable(f"{prefix}{error.strerror or type(error).__name__}")
         case _:
-            return OperatorError("E099", f"unexpected {type(error).__name__}")
+            return InternalError(f"unexpected {type(error).__name__}")
 
 
-def _client(code: str, error: ClientError) -> OperatorError:
+def _client(kind: type[OperatorError], error: ClientError) -> OperatorError:
     cause = _at(error.code, error.field, error.cause)
-    return OperatorError(code, cause, why=_WHY.get(error.code), fix=_FIX.get(error.code, error.fix))
+    return kind(cause, why=_WHY.get(error.code), fix=_FIX.get(error.code, error.fix))
 
 
-def _client_code(error: ClientError) -> str:
+def _client_error_type(error: ClientError) -> type[OperatorError]:
     match error:
         case WalletError():
-            return "E031"
+            return WalletLocked
         case NotARecipient():
-            return "E032"
+            return RecordDenied
         case Tampered() | NotVerified():
-            return "E050"
+            return VerificationFailed
         case _:
-            return "E035"
+            return RequestRejected
 
 
-def _api_code(error: ApiError) -> str:
+def _api_error_type(error: ApiError) -> type[OperatorError]:
     """Chosen by HTTP status; 0 stands for a node that cannot be reached."""
     if error.code in {"api.url", "api.other_address"}:
-        return "E070"
+        return InvalidArgument
     if error.status == 0:
-        return "E043" if error.code == "api.timeout" else "E020"
-    for statuses, code in _CODE_OF_STATUS:
+        return ResponseTimeout if error.code == "api.timeout" else NodeUnreachable
+    for statuses, kind in _ERROR_BY_STATUS:
         if error.status in statuses:
-            return code
-    return "E022" if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR else "E035"
+            return kind
+    return (
+        UnexpectedResponse if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR else RequestRejected
+    )
 
 
 def _at(code: str, field: str, cause: str) -> str:

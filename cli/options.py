@@ -21,7 +21,7 @@ from client.files import read_bounded
 from client.privacy_api import PrivacyApi
 from client.wallets.wallet import Wallet
 from ledger.schema.fields import Outcome, Purpose
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 DAY_MS: Final = 86_400_000
@@ -99,7 +99,7 @@ def as_purposes(given: Sequence[str]) -> tuple[Purpose, ...]:
 def end_ms(until: str | None, days: int | None) -> int | None:
     """UTC milliseconds of `--until` or `--days`; None where neither is given."""
     if until is not None and days is not None:
-        raise OperatorError("E070", "--until and --days exclude each other")
+        raise InvalidArgument("--until and --days exclude each other")
     if days is not None:
         return now_ms() + days * DAY_MS
     return None if until is None else time_ms(until, "--until", end_of_day=True)
@@ -110,14 +110,14 @@ def time_ms(text: str, option: str, *, end_of_day: bool = False) -> int:
     try:
         moment = dt.datetime.fromisoformat(text)
     except ValueError:
-        raise OperatorError(
-            "E070", f"{option} must be a date such as 2026-12-31, or an ISO 8601 time"
+        raise InvalidArgument(
+            f"{option} must be a date such as 2026-12-31, or an ISO 8601 time"
         ) from None
     if moment.tzinfo is None:
         moment = moment.replace(tzinfo=dt.UTC)
     milliseconds = int(moment.timestamp() * 1_000)
     if not 0 <= milliseconds < 1 << 53:
-        raise OperatorError("E070", f"{option} must be between 1970 and the year 9999")
+        raise InvalidArgument(f"{option} must be between 1970 and the year 9999")
     return milliseconds + DAY_MS if end_of_day and len(text) == len("2026-12-31") else milliseconds
 
 
@@ -159,7 +159,7 @@ def read_note(path: Path | None, question: str | None = None) -> str | None:
         if question is None:
             return None
         if not sys.stdin.isatty():
-            raise OperatorError("E070", "a reason is required", fix="give --note-file FILE")
+            raise InvalidArgument("a reason is required", fix="give --note-file FILE")
         return str(click.prompt(question, err=True))
     if str(path) == "-":
         raw = sys.stdin.buffer.read(NOTE_BYTES_MAX + 1)
@@ -168,9 +168,9 @@ def read_note(path: Path | None, question: str | None = None) -> str | None:
     try:
         words = raw.decode().strip()
     except UnicodeDecodeError:
-        raise OperatorError("E070", "--note-file must be UTF-8 text") from None
+        raise InvalidArgument("--note-file must be UTF-8 text") from None
     if not words or len(raw) > NOTE_BYTES_MAX:
-        raise OperatorError("E070", f"--note-file must be 1 to {NOTE_BYTES_MAX} bytes long")
+        raise InvalidArgument(f"--note-file must be 1 to {NOTE_BYTES_MAX} bytes long")
     return words
 
 

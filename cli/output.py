@@ -89,7 +89,7 @@ def print_line(text: str) -> None:
     click.echo(_harmless(text))
 
 
-def say(text: str) -> None:
+def print_progress(text: str) -> None:
     """A line of progress, on stderr."""
     click.echo(_harmless(text), err=True)
 
@@ -106,11 +106,11 @@ def print_error(error: OperatorError, *, as_json: bool) -> int:
     try:
         click.echo(words, err=True)
     except OSError:
-        forget(sys.stderr)
+        discard_buffer(sys.stderr)
     return int(error.exit_code)
 
 
-def forget(stream: TextIO) -> None:
+def discard_buffer(stream: TextIO) -> None:
     """Discards what `stream` has buffered: flushing it at exit would fail again, with code 120."""
     descriptor = os.open(os.devnull, os.O_WRONLY)
     os.dup2(descriptor, stream.fileno())

@@ -12,7 +12,7 @@ from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.records.staff_names import STAFF_NAMESPACE
-from node.operator.errors import OperatorError
+from node.operator.errors import MalformedFile
 
 BACKUP_BYTES_MAX: Final = 1 << 30
 NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
@@ -34,8 +34,7 @@ def restore_from(database: Database, backup: bytes) -> dict[str, int]:
     try:
         plain = database.keys.open(backup.removeprefix(_MAGIC), _MAGIC)
     except DatabaseProblem:
-        raise OperatorError(
-            "E018",
+        raise MalformedFile(
             "the file is not a backup of this gateway by this release, or it was changed",
             why="a backup opens only with the keys/gateway.key under which it was made",
             fix="restore that key first, or use another backup",

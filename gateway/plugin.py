@@ -21,7 +21,7 @@ from node.clock import Clock
 from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
 from node.workers import ThreadWorkers, Workers, using
 
@@ -116,8 +116,7 @@ def time_zone_of(config: NodeConfig) -> tzinfo:
     try:
         return tzlocal.reload_localzone()
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise OperatorError(
-            "E004",
+        raise InvalidSetting(
             "time_zone is not set, and the system's time zone cannot be determined",
             fix='set it in node.toml, for example time_zone = "Europe/Berlin"',
         ) from None

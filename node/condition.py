@@ -62,7 +62,7 @@ class Reason(Value, frozen=True):
 NOT_ADMITTED: Final = Reason(
     "member.not_admitted",
     "waiting to be admitted: no node of the consortium has connected with this one yet",
-    "send card.json to a member, who runs medlock organization admit CARD; the node goes on by "
+    "send card.json to a member, who runs medlock consortium organization admit CARD; the node goes on by "
     "itself after the vote. If that is over, check that the members can reach its address, or "
     "run medlock node find-peers",
 )

@@ -36,7 +36,7 @@ from node.member import MemberNode
 from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import DiskFull
 from p2p.wire import DAYS_LEFT_MAX, DiskLevel, DiskReport
 
 _LOG: Final = logging.getLogger("medlock.disk")
@@ -120,8 +120,7 @@ class DiskSpace:
         percent = min(100 * free // total, 100)
         self._update(DiskReport(self._level_for(total, free, days_left), percent, days_left))
         if self.level == "full":
-            raise OperatorError(
-                "E028",
+            raise DiskFull(
                 f"{self._path} is on a disk with {free >> 20} MiB free",
                 fix=f"make room on that disk; where that needs the node, rm {self._reserve} first",
             )

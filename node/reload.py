@@ -2,7 +2,7 @@
 clients, the addresses of its peers.
 
 All of it is read and checked first, so a configuration with an error changes nothing. How it went
-stands in the log and in `DIR/log/reload.json`, where `medlock reload` reads it.
+stands in the log and in `DIR/log/reload.json`, where `medlock node reload` reads it.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from node.api.server.listener import Certificate, Runner, TlsFiles, load_certifi
 from node.operator import logs
 from node.operator.config import SETTINGS, NodeConfig
 from node.operator.directory import Directory, unusable
-from node.operator.errors import OperatorError
+from node.operator.errors import InternalError, OperatorError
 
 _LOG: Final = logging.getLogger("medlock.reload")
 _TLS: Final = frozenset(("api_tls_certificate", "api_tls_key"))
@@ -150,4 +150,4 @@ def tls_files(config: NodeConfig) -> TlsFiles | None:
 def _as_operator_error(error: Exception) -> OperatorError:
     if isinstance(error, OperatorError):
         return error
-    return OperatorError("E099", f"unexpected {type(error).__name__}")
+    return InternalError(f"unexpected {type(error).__name__}")

@@ -9,7 +9,7 @@ from chain.codec import Value
 from chain.text import fingerprint
 from ledger.schema.consortium import ActivationEntry
 from ledger.versions import RULE_SETS
-from node.operator.errors import OperatorError
+from node.operator.errors import UpgradeRequired
 from p2p.mesh import PeerView
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 
@@ -40,7 +40,7 @@ def check_software(
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:
             needs = _needs(activation)
-        raise OperatorError("E037", f"{needs}; install it and start again")
+        raise UpgradeRequired(f"{needs}; install it and start again")
 
 
 def warnings_of(

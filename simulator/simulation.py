@@ -23,7 +23,7 @@ from chain.genesis import Parameters
 from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.metrics import Metrics
-from node.operator.errors import OperatorError
+from node.operator.errors import OperatorError, UpgradeRequired
 from p2p.versions import SoftwareVersion
 from simulator.administrators import Administrators
 from simulator.amendments import Amendments
@@ -52,7 +52,6 @@ SAMPLE_S: Final = 1.0
 """How often what grows is looked at."""
 WAIT_S: Final = 120.0
 """How long `until` waits unless told otherwise."""
-RELEASE_TOO_OLD: Final = "E037"
 
 
 class NotReached(Exception):  # noqa: N818 - what did not happen
@@ -210,7 +209,7 @@ class Simulation(Cluster):
         machine.outdated = True
         needed = self.parameters.version_at(machine.height + 1)
         is_due = needed > machine.release.rules_version or not machine.honest
-        if error.code != RELEASE_TOO_OLD or not is_due:
+        if not isinstance(error, UpgradeRequired) or not is_due:
             sentence = f"ended, though it has the rules of its next block: {error}"
             self.report(Violation("stopped", machine.name, machine.height, sentence))
 

@@ -14,7 +14,7 @@ from client.genesis_file import save_card, save_genesis
 from client.wallets.wallet import save_wallet
 from node.operator.config import load_file
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import UnknownNode
 from node.operator.founding import make_genesis
 from node.operator.keys import (
     RANDOM_PASSPHRASE,
@@ -115,7 +115,7 @@ def _placed(
 def _check_overrides(settings: Settings, names: Collection[str]) -> None:
     for name in settings.overrides or {}:
         if name and name not in names:
-            raise OperatorError("E061", f"no node is named {name!r}; there are {', '.join(names)}")
+            raise UnknownNode(f"no node is named {name!r}; there are {', '.join(names)}")
 
 
 def _lay_out(

@@ -18,7 +18,12 @@ from client.errors import ApiError
 from client.transport import Request, RetryPolicy, Transport
 from node.condition import CUT_OFF
 from node.operator.config import NodeConfig
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    InvalidArgument,
+    NetworkNotReady,
+    NotADevelopmentNode,
+    OperatorError,
+)
 from testnet.processes import (
     console_tail,
     kill,
@@ -122,7 +127,7 @@ async def await_ready(
                 late = [
                     n.name for n, is_ready in zip(testnet.nodes, ready, strict=True) if not is_ready
                 ]
-                raise OperatorError("E041", f"not ready after {timeout_s:g} s: {', '.join(late)}")
+                raise NetworkNotReady(f"not ready after {timeout_s:g} s: {', '.join(late)}")
             await asyncio.sleep(POLL_S)
 
 
@@ -145,7 +150,7 @@ async def await_agreement(
         if reached and len({(each.height, each.block_hash) for each in statuses}) == 1:
             return statuses
         if time.monotonic() >= deadline_s:
-            raise OperatorError("E041", f"the nodes are not at one height after {timeout_s:g} s")
+            raise NetworkNotReady(f"the nodes are not at one height after {timeout_s:g} s")
         await asyncio.sleep(POLL_S)
 
 
@@ -156,13 +161,13 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
     """
     named = [name for group in groups for name in group]
     if len(set(named)) != len(named):
-        raise OperatorError("E070", "a node stands in two groups")
+        raise InvalidArgument("a node stands in two groups")
     for name in named:
         testnet.node(name)
     rest = [node.name for node in testnet.nodes if node.name not in named]
     whole = [list(group) for group in (*groups, rest) if group]
     if len(whole) < 2:
-        raise OperatorError("E070", "a partition has two groups at least", fix="A,B/C,D")
+        raise InvalidArgument("a partition has two groups at least", fix="A,B/C,D")
     orders = {
         name: [other for each in whole if name not in each for other in each]
         for group in whole
@@ -245,8 +250,7 @@ async def _call_development_api(testnet: Testnet, name: str, call: Request) -> N
     except ApiError as error:
         if error.code != "http.no_such_path":
             raise
-        raise OperatorError(
-            "E019",
+        raise NotADevelopmentNode(
             f"{name} takes no development commands: development is false",
             fix=f"set development = true in {testnet.directory(name).config_path} and restart it",
         ) from None
@@ -255,8 +259,7 @@ async def _call_development_api(testnet: Testnet, name: str, call: Request) -> N
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:
     words = console_tail(testnet.directory(name))
     said = f"; it said:\n{words}" if words else ""
-    return OperatorError(
-        "E041",
+    return NetworkNotReady(
         f"{name} ended with exit code {returncode}{said}",
         fix=f"medlock testnet logs {name} --dir {testnet.path}",
     )

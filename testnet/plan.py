@@ -9,7 +9,7 @@ from typing import Final
 
 from chain.types import Role
 from client.crypto.sealing import Random
-from node.operator.errors import OperatorError
+from node.operator.errors import CannotListen, InvalidArgument
 
 VALIDATORS_MAX: Final = 13
 HOST: Final = "127.0.0.1"
@@ -48,7 +48,7 @@ def plan_members(validators: int) -> tuple[PlannedMember, ...]:
     Raises `OperatorError` (E070) outside of 1 to 13.
     """
     if not 1 <= validators <= VALIDATORS_MAX:
-        raise OperatorError("E070", f"a test network has 1 to {VALIDATORS_MAX} validators")
+        raise InvalidArgument(f"a test network has 1 to {VALIDATORS_MAX} validators")
     further: list[tuple[str, str, Role]] = [
         (f"hospital-{letter}", f"Hospital {letter.upper()}", "hospital")
         for letter in "cdefghijk"[: max(0, validators - len(_CORE))]
@@ -76,7 +76,7 @@ def free_ports(count: int, below: Callable[[int], int] = secrets.randbelow) -> l
             else:
                 held.append(holder)
         if len(held) < count:
-            raise OperatorError("E011", f"no {count} free ports between {PORT_MIN} and {PORT_MAX}")
+            raise CannotListen(f"no {count} free ports between {PORT_MIN} and {PORT_MAX}")
         return [holder.getsockname()[1] for holder in held]
     finally:
         for holder in held:

@@ -8,7 +8,7 @@ from typing import Final
 
 from client.files import write_atomically
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import NoTestnet, UnknownNode
 
 STATE_FILE: Final = "testnet.json"
 WALLETS: Final = "wallets"
@@ -69,7 +69,7 @@ class Testnet:
             if node.name == name:
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise OperatorError("E061", f"no node is named {name!r}; there are {names}")
+        raise UnknownNode(f"no node is named {name!r}; there are {names}")
 
     def launcher_of(self, name: str) -> list[str]:
         """The words that stand before the command of the node `name`."""
@@ -89,16 +89,14 @@ def is_testnet(path: Path) -> bool:
 def load_testnet(path: Path) -> Testnet:
     """The network in `path`; E060 where there is none."""
     if not is_testnet(path):
-        raise OperatorError("E060", f"no test network in {path}")
+        raise NoTestnet(f"no test network in {path}")
     try:
         document = json.loads((path / STATE_FILE).read_bytes())
         nodes = tuple(TestnetNode(**each) for each in document.pop("nodes"))
         organizations = tuple(document.pop("organizations"))
         return Testnet(path=path, organizations=organizations, nodes=nodes, **document)
     except (ValueError, TypeError, KeyError) as error:
-        raise OperatorError(
-            "E060", f"{path / STATE_FILE} is damaged ({type(error).__name__})"
-        ) from None
+        raise NoTestnet(f"{path / STATE_FILE} is damaged ({type(error).__name__})") from None
 
 
 def save_testnet(testnet: Testnet) -> None:

@@ -1,4 +1,4 @@
-"""`medlock organization`: the members of the consortium, their suspension and their keys."""
+"""`medlock consortium organization`: the members of the consortium, their suspension and their keys."""
 
 from pathlib import Path
 from typing import Any
@@ -11,7 +11,7 @@ from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, identif
 from cli.consortium.proposal import propose
 from cli.keys.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.node.genesis import member_document
-from cli.output import json_option, lines, print_document, say, table
+from cli.output import json_option, lines, print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command, member_command
 from client.governance_api import Consortium, GovernanceApi
 from ledger.schema.consortium import (
@@ -23,7 +23,7 @@ from ledger.schema.consortium import (
 from ledger.schema.identity import OrganizationEntry
 from ledger.schema.succession import FormerMemberEntry
 from node.operator.directory import Directory, read_card
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, InvalidMemberCard
 
 
 @click.group()
@@ -71,7 +71,7 @@ def card_command(path: Path | None, directory: Path | None) -> None:
     its author by phone: anybody can make a card in any name."""
     if path is None:
         if directory is None:
-            raise OperatorError("E070", "no card is given", fix="give CARD or --dir DIR")
+            raise InvalidArgument("no card is given", fix="give CARD or --dir DIR")
         path = Directory(directory).card_path
     document = member_document(read_card(path))
     print_document(
@@ -90,17 +90,16 @@ def card_command(path: Path | None, directory: Path | None) -> None:
 @administrator_command
 def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
     """Propose to admit the organization of CARD, as an administrator of any member. Its node then
-    follows the chain; `medlock validator admit` gives it a seat."""
+    follows the chain; `medlock consortium validator admit` gives it a seat."""
     card = read_card(path)
     found = card_fingerprint(card)
     if expected not in {None, found}:
-        raise OperatorError(
-            "E013",
+        raise InvalidMemberCard(
             f"{path} has the fingerprint {found}",
             why="it is not the card whose fingerprint you were told",
             fix="ask the organization for its card.json again",
         )
-    say(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
+    print_progress(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
     propose(invocation, OrganizationAdmit(card))
 
 
@@ -125,12 +124,11 @@ def reinstate(invocation: Invocation, name: str) -> None:
 @click.option("--successor", metavar="ORG", help="The member that takes over patients and keys.")
 @click.option("--loss", metavar="TEXT", help="Without a successor: tell the voters what is lost.")
 @administrator_command
-def release(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
+def remove(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
     """Propose to release ORG from the consortium for good, as an administrator of any member. It
     must have no seat, no goods and no open shipments."""
     if (successor is None) == (not loss):
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "a proposal to release a member needs either a successor or a loss",
             fix="give --successor ORG, or say with --loss TEXT what is lost without one",
         )
@@ -153,16 +151,14 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
         if wallet.organization is None or subject != OrganizationRelease(
             wallet.organization, successor, ""
         ):
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 f"this is no proposal to release your organization with {successor} as successor",
-                fix=f"medlock proposal show {proposal_id} says what it asks for",
+                fix=f"medlock consortium proposal show {proposal_id} says what it asks for",
             )
         await session.organization(successor)
         keys = {each.id: each.encryption_key for each in await session.api.members()}
         if all(each.public != keys[wallet.organization] for each in wallet.organization_keys):
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 "this wallet does not have the organization's present encryption key",
                 fix="use the service wallet: give the node's directory with --dir, and no --as",
             )

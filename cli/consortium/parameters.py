@@ -1,4 +1,4 @@
-"""`medlock parameters`: the limits and time-outs of the consortium, and proposals to change
+"""`medlock consortium parameters`: the limits and time-outs of the consortium, and proposals to change
 them."""
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from cli.session import Invocation, Session, administrator_command, member_comma
 from client.governance_api import GovernanceApi
 from ledger.governance.amendments import changed
 from ledger.schema.consortium import ParametersChange, ParameterValue
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 _DIGITS_MAX = 18
 
@@ -33,7 +33,7 @@ def show(invocation: Invocation) -> None:
         (name, values[name], *each) for name, each in PARAMETER_RANGES.items()
     ]
     rows += [
-        ("rules_version", values["rules_version"], "-", "-", "see medlock rules show"),
+        ("rules_version", values["rules_version"], "-", "-", "see medlock consortium rules show"),
         ("state_buckets", values["state_buckets"], "-", "-", "never changes"),
     ]
     ranges = {name: each._asdict() for name, each in PARAMETER_RANGES.items()}
@@ -54,11 +54,10 @@ def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
         try:
             check_parameters(changed(present, subject))
         except InvalidMessage as refusal:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 f"{refusal.field.removeprefix('parameters.')} has to be {refusal.cause}",
                 why="with another value the chain could stop, and no vote could undo that",
-                fix="medlock parameters show lists the values and their limits",
+                fix="medlock consortium parameters show lists the values and their limits",
             ) from None
         return await open_proposal(session, subject)
 
@@ -70,14 +69,13 @@ def _subject(settings: Sequence[str]) -> ParametersChange:
     for text in settings:
         name, _, number = text.partition("=")
         if name not in PARAMETER_RANGES:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 f"no parameter that a vote can change is named {name!r}",
-                fix="medlock parameters show lists them",
+                fix="medlock consortium parameters show lists them",
             )
         if name in values or not (number.isascii() and number.isdigit()):
-            raise OperatorError("E070", f"{text} is refused", fix=f"give {name}=NUMBER once")
+            raise InvalidArgument(f"{text} is refused", fix=f"give {name}=NUMBER once")
         if len(number) > _DIGITS_MAX:
-            raise OperatorError("E070", f"{name} is at most {PARAMETER_RANGES[name].highest}")
+            raise InvalidArgument(f"{name} is at most {PARAMETER_RANGES[name].highest}")
         values[name] = int(number)
     return ParametersChange(tuple(ParameterValue(*each) for each in sorted(values.items())))

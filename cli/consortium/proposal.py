@@ -1,4 +1,4 @@
-"""`medlock proposal`: the members' proposals, and the votes on them."""
+"""`medlock consortium proposal`: the members' proposals, and the votes on them."""
 
 import asyncio
 import dataclasses
@@ -16,7 +16,7 @@ from chain.readiness import SignedReadiness, check_readiness
 from cli.arguments import EXISTING_FILE, identifier
 from cli.error_mapping import explain
 from cli.options import moment
-from cli.output import lines, print_document, say, table
+from cli.output import lines, print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command, member_command
 from client.api import Listed
 from client.errors import ClientError
@@ -32,7 +32,7 @@ from ledger.schema.consortium import (
     concerned,
 )
 from ledger.schema.fields import Side
-from node.operator.errors import OperatorError
+from node.operator.errors import MalformedFile
 
 READINESS_BYTES_MAX: Final = 65_536
 ASK_S_MAX: Final = 5.0
@@ -42,7 +42,7 @@ _ID_BYTES: Final = 16
 
 @click.group()
 def proposal() -> None:
-    """List proposals, and vote on them. `medlock organization`, `validator`, `parameters` and
+    """List proposals, and vote on them. `medlock consortium organization`, `validator`, `parameters` and
     `rules` open proposals."""
 
 
@@ -157,7 +157,7 @@ def _say_consequences(subject: Subject) -> None:
         return
     member, successor = subject.organization, subject.successor
     if successor is None:
-        say(
+        print_progress(
             f"Without a successor, nobody releases the keys of what {member} wrote. Only patients, "
             "and readers who have a key or get one from the patient, can still open those records; "
             "emergency access cannot. Its patients can no longer get first keys, recover lost ones "
@@ -165,11 +165,11 @@ def _say_consequences(subject: Subject) -> None:
             "verifications of its products, and only a regulator recalls them."
         )
     else:
-        say(
+        print_progress(
             f"{successor} gets the encryption keys of {member}, which open everything that was "
             f"ever sealed to it, and takes over its patients. Before the deciding vote, "
             f"{successor} has to vote in favour, and the operator of {member} has to run "
-            f"medlock organization hand-over PROPOSAL --to {successor}."
+            f"medlock consortium organization hand-over PROPOSAL --to {successor}."
         )
 
 
@@ -188,7 +188,7 @@ def print_opened(made: Mapping[str, Any]) -> None:
     print_document(
         made,
         f"proposal {made['proposal']}\nopened at height {made['height']}; "
-        f"each member votes with medlock proposal vote {made['proposal']} for (or against)",
+        f"each member votes with medlock consortium proposal vote {made['proposal']} for (or against)",
     )
 
 
@@ -247,7 +247,7 @@ async def _shown_by(session: Session, base: str) -> tuple[SignedReadiness, ...]:
         async with there.connect(session.wallet) as (api, _):
             return await GovernanceApi(api).readiness()
     except ClientError as error:
-        say(f"{base} did not prove readiness: {explain(error).cause}")
+        print_progress(f"{base} did not prove readiness: {explain(error).cause}")
         return ()
 
 
@@ -263,7 +263,9 @@ def _fitting(
         try:
             check_readiness(signed, session.network.genesis_hash)
         except InvalidMessage:
-            say(f"the readiness of {statement.member} is not signed with its key and is ignored")
+            print_progress(
+                f"the readiness of {statement.member} is not signed with its key and is ignored"
+            )
             continue
         if (
             statement.member not in latest
@@ -272,7 +274,7 @@ def _fitting(
             latest[statement.member] = signed
     for member, signed in sorted(latest.items()):
         said = signed.readiness
-        say(
+        print_progress(
             f"{member} has the chain up to height {said.height}, and the rules up to version "
             f"{said.rules_version}"
         )
@@ -284,9 +286,9 @@ def _read_readiness(path: Path) -> tuple[SignedReadiness, ...]:
     try:
         return readiness_in(json.loads(raw[:READINESS_BYTES_MAX]))
     except ClientError as refusal:
-        raise OperatorError("E018", f"{path}: {refusal.cause}") from None
+        raise MalformedFile(f"{path}: {refusal.cause}") from None
     except (ValueError, RecursionError):
-        raise OperatorError("E018", f"{path} is not JSON") from None
+        raise MalformedFile(f"{path} is not JSON") from None
 
 
 def _document(each: Listed[ProposalEntry]) -> dict[str, Any]:

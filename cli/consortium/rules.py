@@ -1,4 +1,4 @@
-"""`medlock rules`: the versions of the rules that the chain and the nodes have, and proposals to
+"""`medlock consortium rules`: the versions of the rules that the chain and the nodes have, and proposals to
 activate the next one."""
 
 from typing import Any
@@ -10,7 +10,7 @@ from cli.output import print_document, table
 from cli.session import Invocation, administrator_command, member_command
 from ledger.schema.consortium import ACTIVATION_BLOCKS, ACTIVATION_BLOCKS_MAX, RulesActivate
 from ledger.versions import RULE_SETS
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 
 @click.group()
@@ -59,8 +59,7 @@ def activate(invocation: Invocation, version: int, after_blocks: int, *, forced:
     """Propose to activate VERSION, as an administrator of any member. The vote that decides has to
     show that every validator has it. An activation cannot be undone."""
     if version not in RULE_SETS:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"this release has the rules up to version {max(RULE_SETS)}, not {version}",
             why="the proposal tells the other operators which release they need",
             fix="install the release that has this version, and run its command",

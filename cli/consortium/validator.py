@@ -1,4 +1,4 @@
-"""`medlock validator`: proposals to add or remove validators."""
+"""`medlock consortium validator`: proposals to add or remove validators."""
 
 import click
 
@@ -9,7 +9,7 @@ from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 
 @click.group()
 def validator() -> None:
-    """Propose to add or remove a validator. `medlock organization list` shows the validators."""
+    """Propose to add or remove a validator. `medlock consortium organization list` shows the validators."""
 
 
 @validator.command()

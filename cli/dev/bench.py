@@ -4,7 +4,7 @@ import asyncio
 
 import click
 
-from cli.output import json_option, print_document, say, table
+from cli.output import json_option, print_document, print_progress, table
 
 
 @click.command()
@@ -34,14 +34,13 @@ from cli.output import json_option, print_document, say, table
 def bench(
     *, scale: float, grow_to: int | None, items_to: int | None, resources_to: int | None
 ) -> None:
-    """Measure the performance of a new network of four nodes on this machine."""
     from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
 
     if resources_to is None:
-        report = asyncio.run(measure(scale, grow_to, items_to, say))
+        report = asyncio.run(measure(scale, grow_to, items_to, print_progress))
     elif grow_to is None and items_to is None:
-        report = measure_resources(resources_to, say)
+        report = measure_resources(resources_to, print_progress)
     else:
         raise click.UsageError("--resources-to starts no network: run it by itself.")
     rows = [

@@ -92,7 +92,7 @@ def _enrol_staff(runner: DemoRunner) -> None:
             file = runner.file(f"{name}.json", json.dumps(card))
             runner.expect_success(
                 "An administrator enrols the wallet's owner.",
-                *("principal", "enrol", file, "--as", administrator),
+                *("principal", "enroll", file, "--as", administrator),
                 outcome=lambda made: f"on the chain at height {made['height']}",
             )
 
@@ -286,7 +286,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     steward = f"{HOSPITAL}-administrator"
     held = runner.expect_success(
         "Hospital A is legally required to keep the records, and places a hold.",
-        *("hold", "place", "--patient", patient.pseudonym, "--as", steward),
+        *("legal-hold", "place", "--patient", patient.pseudonym, "--as", steward),
         outcome=lambda placed: f"in force from height {placed['height']} on",
     )
     runner.expect_error(
@@ -296,7 +296,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     )
     runner.expect_success(
         "Hospital A releases the hold.",
-        *("hold", "release", held["hold"], "--as", steward),
+        *("legal-hold", "lift", held["hold"], "--as", steward),
         outcome=lambda released: f"released at height {released['height']}",
     )
     record = bytes.fromhex(patient.record)

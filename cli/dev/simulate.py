@@ -10,8 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cli.output import Bar, json_option, print_document, print_error, say, wants_json
-from node.operator.errors import DEBUG_VARIABLE, OperatorError
+from cli.output import Bar, json_option, print_document, print_error, print_progress, wants_json
+from node.operator.errors import (
+    DEBUG_VARIABLE,
+    AssertionsDisabled,
+    InvalidSimulation,
+    OperatorError,
+)
 
 if TYPE_CHECKING:
     from simulator.reports.report import Report
@@ -31,7 +36,7 @@ class _Simulate(click.Command):
         try:
             return super().parse_args(ctx, _with_report(args))
         except click.UsageError as refusal:
-            error = OperatorError("E080", refusal.format_message(), fix="medlock simulate --help")
+            error = InvalidSimulation(refusal.format_message(), fix="medlock simulate --help")
             print_error(error, as_json="--json" in given)
             ctx.exit(HARNESS)
 
@@ -39,7 +44,7 @@ class _Simulate(click.Command):
         """Ends with 4, too, where the command itself fails: 1 means a violation."""
         try:
             if not __debug__:
-                raise OperatorError("E015")  # noqa: TRY301 - printed like the others
+                raise AssertionsDisabled  # noqa: TRY301 - printed like the others
             return super().invoke(ctx)
         except (click.exceptions.Exit, click.Abort, BrokenPipeError):
             raise
@@ -49,7 +54,7 @@ class _Simulate(click.Command):
             if os.environ.get(DEBUG_VARIABLE):
                 raise
             cause = f"the simulator failed: unexpected {type(error).__name__}"
-            failure = OperatorError("E080", cause, fix=f"{DEBUG_VARIABLE}=1 shows where; report it")
+            failure = InvalidSimulation(cause, fix=f"{DEBUG_VARIABLE}=1 shows where; report it")
         print_error(failure, as_json=wants_json())
         return HARNESS
 
@@ -124,9 +129,7 @@ def simulate(  # noqa: PLR0913 - one parameter an option
     table: bool,
     real_signatures: bool,
 ) -> int:
-    """Simulate networks under faults, in virtual time, and check every invariant.
-
-    With FILES, run these scenarios (TOML), each with its own seed or with --seeds. Without FILES,
+    """With FILES, run these scenarios (TOML), each with its own seed or with --seeds. Without FILES,
     run one random scenario for each seed. Exit codes: 0 success, 1 an invariant was violated, 2 a
     goal was never reached, 3 two runs of one seed differ, 4 the simulator failed or its input is
     invalid, 130 interrupted.
@@ -139,7 +142,9 @@ def simulate(  # noqa: PLR0913 - one parameter an option
         if merge:
             finished = command.merge(files)
         elif shrink is not None:
-            smaller = command.shrink(files, shrink, output, within_s=within, say=say)
+            smaller = command.shrink(
+                files, shrink, output, within_s=within, print_progress=print_progress
+            )
             print_document(smaller.document, smaller.text)
             return int(smaller.ending)
         else:
@@ -158,7 +163,7 @@ def simulate(  # noqa: PLR0913 - one parameter an option
         for path, text in ((junit, finished.junit), (report, _text_of(finished.document))):
             command.write(path, text)
     except command.InvalidInput as fault:
-        raise OperatorError("E080", str(fault)) from None
+        raise InvalidSimulation(str(fault)) from None
     finally:
         logging.disable(silenced)
     print_document(finished.document, finished.table if table else finished.text)
@@ -180,6 +185,6 @@ def _progress(bar: Bar, total: int) -> "Callable[[Report], None]":
         bar.to(report.seeds, f"{report.seeds:,} of {total:,}, {rate:.1f} a second{failures}")
         if report.wall_s - told_s >= SAY_EVERY_S and not sys.stderr.isatty():
             told_s = report.wall_s
-            say(f"{report.seeds:,} of {total:,} seeds, {rate:.1f} a second{failures}")
+            print_progress(f"{report.seeds:,} of {total:,} seeds, {rate:.1f} a second{failures}")
 
     return tell

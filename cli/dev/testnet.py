@@ -20,11 +20,25 @@ from cli.dev.demo import run_patient_demo
 from cli.dev.demo_people import HOSPITAL, demo_links, enrol_people, link_as
 from cli.dev.demo_runner import StepResult
 from cli.dev.sample_goods import PACKS, load_goods
-from cli.output import Bar, json_option, print_document, print_line, say, table, wants_json
+from cli.output import (
+    Bar,
+    json_option,
+    print_document,
+    print_line,
+    print_progress,
+    table,
+    wants_json,
+)
 from cli.records.bundle_submission import put_bundle
 from cli.supply.demo import run_supply_demo
 from ledger.ids import owner_of
-from node.operator.errors import Exit, OperatorError
+from node.operator.errors import (
+    Exit,
+    InvalidArgument,
+    NetworkNotReady,
+    NodeNotRunning,
+    TestnetExists,
+)
 from testnet import processes
 from testnet.creation import Settings, make_testnet
 from testnet.network import (
@@ -68,9 +82,7 @@ _DIR = click.option(
 _NAME = click.argument("name")
 
 
-@click.group()
-def testnet() -> None:
-    """Run a test network of real nodes on this machine."""
+testnet = click.Group("testnet")
 
 
 @testnet.command()
@@ -108,8 +120,8 @@ def up(  # noqa: PLR0913 - one a flag, called by click
         network = load_testnet(path)
         _check_same(network, validators, seed, latency_ms, launcher)
         if overrides:
-            raise OperatorError(
-                "E062", f"the network in {path} exists already; --set applies to new networks only"
+            raise TestnetExists(
+                f"the network in {path} exists already; --set applies to new networks only"
             )
     else:
         settings = Settings(
@@ -120,10 +132,10 @@ def up(  # noqa: PLR0913 - one a flag, called by click
             _launcher(launcher),
         )
         network = make_testnet(path, settings)
-        say(f"Made {settings.validators} validators in {path}")
+        print_progress(f"Made {settings.validators} validators in {path}")
     names = [node.name for node in network.nodes]
     if all(processes.process_state(network.directory(name))[0] == "running" for name in names):
-        say(f"The network in {path} is running already.")
+        print_progress(f"The network in {path} is running already.")
         _show(network, asyncio.run(node_statuses(network)))
         return
     for name in names:
@@ -157,8 +169,7 @@ def link(wallet: str, path: Path) -> None:
     """Print a link that opens the pages with the demo wallet WALLET."""
     network = load_testnet(path)
     if network.wallet(wallet) is None:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"there is no demo wallet {wallet!r}",
             fix=f"name one of those in {network.wallets}, without .wallet",
         )
@@ -308,12 +319,14 @@ def _load_samples(network: Testnet) -> int:
     file = SAMPLES / "demo-patient.json"
     options = ConnectionOptions(None, None, network.path, HOSPITAL, None, 30.0)
     put = asyncio.run(put_bundle(resolve(options), file.read_bytes()))
-    say(f"Committed {file.name}: {len(put['records'])} records at height {put['height']}")
+    print_progress(
+        f"Committed {file.name}: {len(put['records'])} records at height {put['height']}"
+    )
     enrol_people(network, owner_of(bytes.fromhex(put["records"][0]["id"])).hex())
     height = load_goods(network)
-    say(f"Committed {len(PACKS)} packs at height {height}, to check on the page Scan:")
+    print_progress(f"Committed {len(PACKS)} packs at height {height}, to check on the page Scan:")
     for state, pack in PACKS.items():
-        say(f"  {state:<9}  {pack.barcode}")
+        print_progress(f"  {state:<9}  {pack.barcode}")
     return height
 
 
@@ -329,15 +342,15 @@ def _stay(
     try:
         signal.signal(signal.SIGTERM, interrupt)
         _show(network, statuses)
-        say("Ctrl-C stops the network.")
+        print_progress("Ctrl-C stops the network.")
         while True:
             time.sleep(FOLLOW_POLL_S)
             for name in started.keys() - gone:
                 if started[name].poll() is not None:
                     gone.add(name)
-                    say(f"{name} ended with exit code {started[name].returncode}")
+                    print_progress(f"{name} ended with exit code {started[name].returncode}")
     except KeyboardInterrupt:
-        say("Stopping the network.")
+        print_progress("Stopping the network.")
     finally:
         stop_all(network)
 
@@ -349,13 +362,13 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
         (name, "with a node" if name in voting else "without a node", network.wallet(name) or "-")
         for name in network.organizations
     ]
-    say("\n" + table(("demo identity", "organization", "wallet"), rows))
-    say(
+    print_progress("\n" + table(("demo identity", "organization", "wallet"), rows))
+    print_progress(
         "\n"
         + table(("pages", "link, signed in as a demo person"), list(demo_links(network).items()))
     )
     directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
-    say(f"\nTry: {_program_name()} record put BUNDLE.json --as hospital-a{directory}")
+    print_progress(f"\nTry: {_program_name()} record put BUNDLE.json --as hospital-a{directory}")
 
 
 def _program_name() -> str:
@@ -387,8 +400,7 @@ def _print_nodes(statuses: list[NodeStatus]) -> None:
 
 def _signalled(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> None:
     if not act(load_testnet(path).directory(name)):
-        raise OperatorError(
-            "E021",
+        raise NodeNotRunning(
             f"{name} is not running",
             fix=f"medlock testnet restart {name}, with the same --dir",
         )
@@ -400,8 +412,7 @@ def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]
 
     def answers() -> bool:
         if process.poll() is not None:
-            raise OperatorError(
-                "E041",
+            raise NetworkNotReady(
                 f"{name} ended with exit code {process.returncode} and printed:\n"
                 + processes.console_tail(network.directory(name)),
             )
@@ -409,7 +420,7 @@ def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]
 
     with Bar(f"Waiting for {name}"):
         if not processes.wait_until(answers, processes.START_S):
-            raise OperatorError("E041", f"{name} does not answer")
+            raise NetworkNotReady(f"{name} does not answer")
 
 
 def _with_bar(label: str, work: Callable[[Callable[[int], None]], R]) -> R:
@@ -448,8 +459,7 @@ def _check_same(
         and launcher in {None, network.launcher}
     )
     if not same:
-        raise OperatorError(
-            "E062",
+        raise TestnetExists(
             f"{network.path} holds {len(network.nodes)} validators, seed {network.seed}, "
             f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}",
         )

@@ -1,4 +1,4 @@
-"""`medlock cosign`: the side of a patient or proxy, on their own machine."""
+"""`medlock wallet cosign`: the side of a patient or proxy, on their own machine."""
 
 import asyncio
 import os
@@ -10,9 +10,9 @@ import aiohttp
 import click
 from msgspec.structs import replace
 
-from cli.keys.wallet import passphrase_option
+from cli.arguments import passphrase_option
 from cli.options import moment
-from cli.output import json_option, print_document, say
+from cli.output import json_option, print_document, print_progress
 from client.api import Client
 from client.transport import Transport
 from client.wallets.cosigning import (
@@ -30,7 +30,7 @@ from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wa
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.schema.consent import ProxyAppoint
 from ledger.schema.recovery import PatientActivate
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, VerificationFailed
 
 
 @click.command()
@@ -45,9 +45,7 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
     have already."""
     base, _, code = link.partition(LINK_PATH)
     if not re.fullmatch("[0-9a-f]{32}", code):
-        raise OperatorError(
-            "E070", "LINK is not a link to co-sign", fix="give all of it, in quotes"
-        )
+        raise InvalidArgument("LINK is not a link to co-sign", fix="give all of it, in quotes")
 
     async def connected() -> dict[str, Any]:
         async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
@@ -58,7 +56,7 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
             return {"file": str(file), "id": wallet.principal.hex(), "effective_ms": effective_ms}
 
     made = asyncio.run(connected())
-    say(f"Print a recovery sheet: medlock recovery sheet --as {file}")
+    print_progress(f"Print a recovery sheet: medlock recovery sheet --as {file}")
     print_document(made, f"the keys in {file} count from {moment(made['effective_ms'])} on")
 
 
@@ -66,16 +64,15 @@ async def take_part(remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, 
     """Offers the wallet's card, checks the draft and signs it. Returns when it takes effect."""
     own = card(wallet)
     await remote.post("card", own)
-    say(f"Tell the other person your fingerprint: {fingerprint(own)}")
+    print_progress(f"Tell the other person your fingerprint: {fingerprint(own)}")
     draft = await remote.wait_for(lambda each: each.draft)
     if not fits(opened, own, draft.action):
-        raise OperatorError(
-            "E050",
+        raise VerificationFailed(
             "you were asked to sign something else than the link was for; nothing was signed",
             why="the node has changed the draft",
             fix="tell the other person, and start again at another node",
         )
-    say(_in_words(opened, draft.action))
+    print_progress(_in_words(opened, draft.action))
     if ask and not click.confirm("Sign this?", err=True):
         await remote.cancel()
         raise click.Abort
@@ -88,7 +85,7 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
     """A new wallet is on disk before anybody learns of its keys."""
     is_proxy = opened.purpose == "proxy.appoint"
     if file.exists() and not is_proxy:
-        raise OperatorError("E070", f"{file} exists", fix="name a new file for the new keys")
+        raise InvalidArgument(f"{file} exists", fix="name a new file for the new keys")
     passphrase = read_passphrase(
         f"Passphrase of {file.name}",
         os.environ,
@@ -98,7 +95,7 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
     if file.exists():
         wallet = load_wallet(file, passphrase)
         if wallet.kind not in PROXY_KINDS:
-            raise OperatorError("E070", f"{file} is a wallet of staff", fix="name a new file")
+            raise InvalidArgument(f"{file} is a wallet of staff", fix="name a new file")
         return wallet
     wallet = new_wallet("proxy", None, os.urandom)
     if not is_proxy:

@@ -12,7 +12,7 @@ import click
 from chain.genesis import GenesisPrincipal
 from chain.transaction import Approval
 from cli.error_mapping import refused
-from cli.output import say
+from cli.output import print_progress
 from cli.session import Session
 from client.builder import NONCE_BYTES
 from client.errors import ApiError
@@ -25,7 +25,7 @@ from client.wallets.cosigning import (
     invite,
 )
 from ledger.codes import REJECTIONS
-from node.operator.errors import OperatorError
+from node.operator.errors import OperatorError, VerificationFailed
 
 fingerprint_option = click.option(
     "--fingerprint",
@@ -48,15 +48,15 @@ async def enact_together(
         if error.code in REJECTIONS:
             raise refused(error.code, error.field) from None
         raise
-    say("The other person opens this link, or gives it to medlock cosign:")
-    say(opened.link)
+    print_progress("The other person opens this link, or gives it to medlock wallet cosign:")
+    print_progress(opened.link)
     remote = CosigningApi(session.api, opened.code)
     try:
         card = await remote.wait_for(lambda each: each.card)
         _compare(card, expected)
         draft = Draft(os.urandom(NONCE_BYTES), action_for(card, (await remote.read()).enrolled))
         await remote.post("draft", draft)
-        say("Waiting for their signature.")
+        print_progress("Waiting for their signature.")
         signature = await remote.wait_for(lambda each: each.signature)
         builder = session.builder()
         builder.add(draft.action)
@@ -72,8 +72,7 @@ async def enact_together(
 def _compare(card: GenesisPrincipal, expected: str | None) -> None:
     given = expected or click.prompt("The fingerprint that their device shows", err=True)
     if re.sub(r"[\s-]", "", given).upper() != fingerprint(card).replace("-", ""):
-        raise OperatorError(
-            "E050",
+        raise VerificationFailed(
             "the device that answered has another fingerprint; nothing was signed",
             why="the fingerprint was mistyped, or somebody else has used the link",
             fix="run the command again, and show the new link to nobody else",

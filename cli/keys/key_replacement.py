@@ -1,4 +1,4 @@
-"""The steps of `principal rotate-key` and `organization rotate-key`.
+"""The steps of `principal rotate-key` and `consortium organization rotate-key`.
 
 `client.wallets.key_replacement` says why they can be interrupted anywhere.
 """
@@ -16,7 +16,7 @@ from chain.document import from_document
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey, SigningKey
 from cli.connection import Endpoint, UnlockedWallet, unlock_wallet
-from cli.output import say
+from cli.output import print_progress
 from cli.session import Invocation, Session
 from client.errors import ApiError
 from client.wallets.key_replacement import (
@@ -28,7 +28,12 @@ from client.wallets.key_replacement import (
 )
 from client.wallets.wallet import Wallet, update_wallet
 from ledger.schema.identity import KeyRotate, OrganizationRekey
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    CommitTimeout,
+    InvalidArgument,
+    MalformedFile,
+    NotAuthorized,
+)
 
 GATEWAY_KEYS: Final = "/v1/gateway/keys"
 OVERLAP_S_MAX: Final = 366 * 86_400
@@ -42,14 +47,15 @@ async def replace_own_keys(
     async with invocation.session(endpoint) as session:
         wallet = session.wallet
         if wallet.organization_keys and await gateway_service(session) == wallet.principal:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 "a running gateway signs with this wallet's key",
                 why="the gateway would not have the new key",
                 fix="run `medlock principal rotate-key --gateway --as ADMINISTRATOR`",
             )
         pending = _update(endpoint.unlocked, lambda it: with_pending_keys(it, os.urandom))
-        say("The new keys are in the wallet. If this command does not finish, run it again.")
+        print_progress(
+            "The new keys are in the wallet. If this command does not finish, run it again."
+        )
         new_key = SigningKey(pending.pending_signing_seeds[-1])
         builder = session.builder()
         builder.rotate_keys(
@@ -64,9 +70,7 @@ async def replace_own_keys(
                 raise
     now = await _with_accepted_keys(_holding(endpoint, pending))
     if now.unlocked.wallet.signing_key.public != new_key.public:
-        raise OperatorError(
-            "E040", "the ledger does not have the new keys", fix="run the command again"
-        )
+        raise CommitTimeout("the ledger does not have the new keys", fix="run the command again")
     return made
 
 
@@ -77,8 +81,7 @@ async def replace_by_card(
     check_another(session, card.id)
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
-        raise OperatorError(
-            "E018",
+        raise MalformedFile(
             f"the card says {card.kind}, and the ledger says {kind} for this id",
             why="the kind of a principal never changes; the id may be somebody else's",
             fix="check the id with `medlock principal list`, and make the wallet again",
@@ -92,8 +95,7 @@ async def replace_by_card(
 def check_another(session: Session, principal: bytes) -> None:
     """Keeps administrators from locking themselves out."""
     if principal == session.wallet.principal:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "this is the administrator's own id",
             fix="run `medlock principal rotate-key --as WALLET` without a card",
         )
@@ -117,10 +119,9 @@ async def replace_organization_key(
     command does, in `service_wallet`."""
     member = session.wallet.organization
     if session.wallet.kind != "administrator":
-        raise OperatorError("E030", "only an administrator replaces the organization's key")
+        raise NotAuthorized("only an administrator replaces the organization's key")
     if (await gateway_service(session) is None) == (service_wallet is None):
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "--service-wallet is for organizations without a gateway, and they need it",
             why="the new key has to be made where the old one is used",
         )
@@ -138,7 +139,7 @@ async def replace_organization_key(
     options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
     service = unlock_wallet(options)
     if service.wallet.organization != member or service.wallet.kind != "service":
-        raise OperatorError("E070", f"--service-wallet is not the wallet of a service of {member}")
+        raise InvalidArgument(f"--service-wallet is not the wallet of a service of {member}")
     (current,) = [each.encryption_key for each in await session.api.members() if each.id == member]
     pending = _update(
         service,
@@ -166,8 +167,7 @@ async def gateway_service(session: Session) -> bytes | None:
                 raise
             return None
     if any(each.id == member and each.node for each in await session.api.members()):
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"this is not the node of {member}",
             why="its gateway may use the keys",
             fix="give its own node with --api or --dir",
@@ -179,7 +179,7 @@ async def required_gateway_service(session: Session) -> bytes:
     """`gateway_service`; E070 if there is no gateway."""
     service = await gateway_service(session)
     if service is None:
-        raise OperatorError("E070", f"{session.wallet.organization} runs no gateway")
+        raise InvalidArgument(f"{session.wallet.organization} runs no gateway")
     return service
 
 

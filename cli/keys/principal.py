@@ -22,26 +22,24 @@ from cli.keys.key_replacement import (
     replace_gateway_keys,
     replace_own_keys,
 )
-from cli.output import print_document, say, table
+from cli.output import print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command, member_command
 from client.errors import ApiError
 from client.files import read_bounded
 from ledger.identity.principals import STAFF_KINDS
 from ledger.schema.identity import KeyRotate
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, MalformedFile, NotAuthorized
 
 CARD_BYTES_MAX: Final = 65_536
 
 
-@click.group()
-def principal() -> None:
-    """Enrol people, devices and services; replace their keys."""
+principal = click.Group("principal")
 
 
 @principal.command()
 @click.argument("card", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @administrator_command
-def enrol(invocation: Invocation, card: Path) -> None:
+def enroll(invocation: Invocation, card: Path) -> None:
     """Enrol the owner of a card, as an administrator of their organization. CARD is a file with the
     output of `medlock wallet show --card --json`; - reads from stdin."""
     person = read_principal(card)
@@ -87,7 +85,7 @@ def list_command(invocation: Invocation) -> None:
 
     async def act(session: Session) -> list[dict[str, Any]]:
         if session.wallet.organization is None:
-            raise OperatorError("E030", "patients and proxies belong to no organization")
+            raise NotAuthorized("patients and proxies belong to no organization")
         try:
             known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
         except ApiError as error:
@@ -138,7 +136,7 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
     """
     overlap_ms = 1_000 * overlap_s
     if card is not None and gateway:
-        raise OperatorError("E070", "--card and --gateway exclude each other")
+        raise InvalidArgument("--card and --gateway exclude each other")
     if card is not None:
         keys = read_principal(card)
         made = invocation.run(lambda session: replace_by_card(session, keys, overlap_ms))
@@ -152,12 +150,14 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
         f"the {made['kind']} {made['principal']} has new keys; the old signing key {old}",
     )
     if made["kind"] in STAFF_KINDS:
-        say(
+        print_progress(
             "If the old wallet was stolen, and has the organization's key or has written records "
-            "or events, run `medlock organization rotate-key` too."
+            "or events, run `medlock consortium organization rotate-key` too."
         )
     else:
-        say("The old recovery sheet no longer works: `medlock recovery sheet` prints a new one.")
+        print_progress(
+            "The old recovery sheet no longer works: `medlock recovery sheet` prints a new one."
+        )
 
 
 @principal.command()
@@ -191,6 +191,6 @@ def read_principal(path: Path) -> GenesisPrincipal:
             document = document["card"]
         return from_document(GenesisPrincipal, document, "card")
     except InvalidMessage as refusal:
-        raise OperatorError("E018", f"{refusal.field}: {refusal.cause or refusal.code}") from None
+        raise MalformedFile(f"{refusal.field}: {refusal.cause or refusal.code}") from None
     except (ValueError, RecursionError):
-        raise OperatorError("E018", "a principal's card must be JSON") from None
+        raise MalformedFile("a principal's card must be JSON") from None

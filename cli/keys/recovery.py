@@ -17,7 +17,7 @@ from cli.error_mapping import refused
 from cli.keys.invitations import enact_together, fingerprint_option
 from cli.keys.wallet import directory_option, passphrase_option
 from cli.options import moment, patient_option
-from cli.output import json_option, print_document, say
+from cli.output import json_option, print_document, print_progress
 from cli.session import Invocation, Session, member_command, personal_command
 from client.responses import part, shaped
 from client.wallets.cosigning import Invitation, fingerprint
@@ -33,14 +33,12 @@ from ledger.schema.recovery import (
     RecoveryOpen,
     RecoveryOverrule,
 )
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 CODE_BYTES_MAX: Final = 8_192
 
 
-@click.group()
-def recovery() -> None:
-    """Get back into a record after a lost device."""
+recovery = click.Group("recovery")
 
 
 @recovery.command()
@@ -54,12 +52,11 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
     options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
     wallet = unlock_wallet(options).wallet
     if wallet.kind not in PROXY_KINDS:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "recovery sheets are for patients and proxies",
             fix="an administrator replaces lost keys of staff",
         )
-    say("Whoever has this code can act as you. Print it, and keep it at home.")
+    print_progress("Whoever has this code can act as you. Print it, and keep it at home.")
     code = sheet_code(wallet)
     print_document({"code": code}, fill(code, 45))
 
@@ -71,13 +68,13 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
 def restore(*, file: Path, passphrase_fd: int | None) -> None:
     """Create the wallet FILE from the code of a recovery sheet, which is read from stdin."""
     if sys.stdin.isatty():
-        say("Type the code, then Enter and Ctrl-D.")
+        print_progress("Type the code, then Enter and Ctrl-D.")
     wallet = wallet_from_sheet(sys.stdin.buffer.read(CODE_BYTES_MAX).decode(errors="replace"))
     passphrase = read_passphrase(
         "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
     )
     save_wallet(file, wallet, passphrase, os.urandom)
-    say(
+    print_progress(
         f"The lost device has the same keys. Replace them: medlock principal rotate-key --as {file}"
     )
     print_document({"file": str(file), "id": wallet.principal.hex()}, str(file))

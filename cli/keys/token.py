@@ -1,4 +1,4 @@
-"""`medlock token`: a bearer token for requests that other programs make, such as curl."""
+"""`medlock wallet token`: a bearer token for requests that other programs make, such as curl."""
 
 import asyncio
 
@@ -21,7 +21,7 @@ from client.transport import Token
 def token(options: ConnectionOptions, scopes: tuple[str, ...]) -> None:
     """Print a bearer token for requests to a node's API, valid for some minutes:
 
-    curl -H "Authorization: Bearer $(medlock token --as WALLET)" URL
+    curl -H "Authorization: Bearer $(medlock wallet token --as WALLET)" URL
     """
 
     async def sign_in() -> Token:

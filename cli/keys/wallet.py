@@ -12,9 +12,11 @@ import msgspec
 from chain.document import to_document
 from chain.keys import Suite
 from chain.types import PrincipalKind
-from cli.arguments import identifier
+from cli.arguments import identifier, passphrase_option
 from cli.connection import ConnectionOptions, unlock_wallet
-from cli.output import json_option, print_document, say
+from cli.keys.cosign import cosign
+from cli.keys.token import token
+from cli.output import json_option, print_document, print_progress
 from cli.supply.formatting import as_item
 from client.files import write_atomically
 from client.wallets.encrypted_file import MODERATE
@@ -31,7 +33,7 @@ from client.wallets.wallet import (
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import device_of
 from node.operator.directory import unusable
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 from node.operator.keys import RANDOM_PASSPHRASE
 from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, load_testnet
 
@@ -46,18 +48,12 @@ def _wallet(command: Callable[..., R]) -> Callable[..., R]:
     @functools.wraps(command)
     def wrapped(*, named: str | None, named_as: str | None, **given: Any) -> R:
         if named is not None and named_as is not None:
-            raise OperatorError("E070", "name one wallet, as an argument or with --as")
+            raise InvalidArgument("name one wallet, as an argument or with --as")
         return command(named=named or named_as, **given)
 
     return wrapped
 
 
-passphrase_option = click.option(
-    "--passphrase-fd",
-    type=int,
-    envvar="MEDLOCK_PASSPHRASE_FD",
-    help="Read the passphrase from this file descriptor.",
-)
 directory_option = click.option(
     "--dir",
     "directory",
@@ -67,9 +63,7 @@ directory_option = click.option(
 )
 
 
-@click.group()
-def wallet() -> None:
-    """Create, show and copy wallets."""
+wallet = click.Group("wallet", [cosign, token])
 
 
 @wallet.command()
@@ -114,25 +108,21 @@ def new(  # noqa: PLR0913 - one a flag, called by click
     passphrase_fd: int | None,
 ) -> None:
     """Create a wallet with new keys, and print its card. An administrator then enrols staff
-    (principal enrol). Patients and proxies get their wallets from medlock cosign."""
+    (principal enroll). Patients and proxies get their wallets from medlock wallet cosign."""
     if (kind in PROXY_KINDS) != (org is None):
-        raise OperatorError(
-            "E070", "--org is required, except for patients and proxies, who have none"
-        )
+        raise InvalidArgument("--org is required, except for patients and proxies, who have none")
     if asset is not None and kind != "device":
-        raise OperatorError(
-            "E070", "--asset is for measuring devices only", fix="give --kind device"
-        )
+        raise InvalidArgument("--asset is for measuring devices only", fix="give --kind device")
     named = None if asset is None else device_of(as_item(asset).name)
     if principal is not None:
         if asset is not None or kind in PROXY_KINDS:
-            raise OperatorError("E070", "--principal is for staff, and excludes --asset")
+            raise InvalidArgument("--principal is for staff, and excludes --asset")
         named = identifier(principal, 16, "--principal")
     network = _testnet(directory) if demo else None
     if network is not None:
         file = network.wallets / f"{file.name}.wallet"
     if file.exists():
-        raise OperatorError("E070", f"{file} exists", fix="choose another name")
+        raise InvalidArgument(f"{file} exists", fix="choose another name")
     if network is not None:
         passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
     else:
@@ -190,7 +180,7 @@ def export_command(
 ) -> None:
     """Copy a wallet under a new passphrase, to hand it over or to keep it elsewhere."""
     if output.exists():
-        raise OperatorError("E070", f"{output} exists", fix="choose another --output")
+        raise InvalidArgument(f"{output} exists", fix="choose another --output")
     unlocked = _hold(named, directory, passphrase_fd)
     passphrase = read_passphrase(
         "Passphrase of the copy", {}, descriptor=new_passphrase_fd, confirm=True
@@ -199,7 +189,7 @@ def export_command(
         write_atomically(output, encrypt_wallet(unlocked, passphrase, MODERATE, os.urandom))
     except OSError as error:
         raise unusable(output, error) from None
-    say("The copy opens with the new passphrase.")
+    print_progress("The copy opens with the new passphrase.")
     print_document({"file": str(output)}, str(output))
 
 
@@ -227,8 +217,8 @@ def forget(
     options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
     unlocked = unlock_wallet(options)
     if unlocked.wallet.principal == forgotten:
-        raise OperatorError(
-            "E070", "this is the patient's own wallet", fix="delete the wallet's file instead"
+        raise InvalidArgument(
+            "this is the patient's own wallet", fix="delete the wallet's file instead"
         )
     update_wallet(
         unlocked.path,

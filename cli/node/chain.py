@@ -17,15 +17,13 @@ from client.transport import Request, Transport
 from node.api.routes.documents import BlockDocument
 from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
 from node.operator.directory import read_genesis
-from node.operator.errors import OperatorError
+from node.operator.errors import UnexpectedResponse
 
 FETCHES_MAX: Final = 8
 """How many blocks are requested at once."""
 
 
-@click.group()
-def chain() -> None:
-    """Export the chain, and verify an export offline."""
+chain = click.Group("chain")
 
 
 @chain.command()
@@ -101,7 +99,7 @@ async def _fetch(transport: Transport, height: int) -> ChainEntry:
     answer = await transport.call(Request("GET", f"/v1/blocks/{height}"))
     found = from_document(BlockDocument, answer.document())
     if found.certificate is None:
-        raise OperatorError("E022", f"the node has no certificate for block {height}")
+        raise UnexpectedResponse(f"the node has no certificate for block {height}")
     return ChainEntry(
         Block(found.header, tuple(SIGNED.encode(each.transaction) for each in found.transactions)),
         found.certificate,

@@ -12,10 +12,7 @@ from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
 
-
-@click.group()
-def config() -> None:
-    """Show or check a node's configuration."""
+config = click.Group("config")
 
 
 @config.command()

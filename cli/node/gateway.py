@@ -23,12 +23,9 @@ from gateway.keys.vault_key import open_vault_key
 from ledger.schema.identity import LeaseDelegate, LeasedKind
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import FileUnusable, InvalidArgument
 
-
-@click.group()
-def gateway() -> None:
-    """Maintain the FHIR and EPCIS gateway of a node."""
+gateway = click.Group("gateway")
 
 
 @gateway.command()
@@ -55,7 +52,7 @@ def allow_sign_in(*, invocation: Invocation, kinds: tuple[LeasedKind, ...], nobo
     """Let the gateway sign in these kinds of staff with OpenID Connect, and no others, as an
     administrator. A KIND is clinician, auditor or administrator."""
     if nobody == bool(kinds):
-        raise OperatorError("E070", "name the kinds of staff, or give --nobody")
+        raise InvalidArgument("name the kinds of staff, or give --nobody")
     ordered = sorted(set(kinds))
 
     async def act(session: Session) -> dict[str, Any]:
@@ -78,7 +75,7 @@ def backup(file: Path, path: Path) -> None:
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
     if file.exists():
-        raise OperatorError("E070", f"{file} exists", fix="name a new file")
+        raise InvalidArgument(f"{file} exists", fix="name a new file")
     with _database(directory, config) as database:
         content, counts = back_up(database)
     write_atomically(file, content)
@@ -108,6 +105,4 @@ def _database(directory: Directory, config: NodeConfig) -> Iterator[Database]:
         with closing(open_database(directory.path / GATEWAY_FOLDER, key, url)) as database:
             yield database
     except DatabaseProblem as problem:
-        raise OperatorError(
-            "E016", problem.description, why=problem.code, fix=problem.fix
-        ) from None
+        raise FileUnusable(problem.description, why=problem.code, fix=problem.fix) from None

@@ -11,16 +11,13 @@ from chain.card import card_fingerprint
 from chain.genesis import Genesis, Member
 from chain.text import fingerprint
 from cli.arguments import EXISTING_FILE, directory_instead, genesis_file
-from cli.output import json_option, lines, print_document, say, table
+from cli.output import json_option, lines, print_document, print_progress, table
 from client.genesis_file import save_genesis
 from node.operator.directory import Directory, read_card, read_genesis
-from node.operator.errors import OperatorError
+from node.operator.errors import AlreadyExists, GenesisMismatch, InvalidArgument
 from node.operator.founding import PARAMETERS, make_genesis
 
-
-@click.group()
-def genesis() -> None:
-    """Create or show the genesis file of a network."""
+genesis = click.Group("genesis")
 
 
 @genesis.command()
@@ -57,8 +54,7 @@ def create(
     """Create a genesis file from the members' cards. Every member copies it into its node's
     directory."""
     if output.exists() and not force:
-        raise OperatorError(
-            "E008",
+        raise AlreadyExists(
             f"{output} exists",
             why="replacing the genesis file of a running network would split it",
             fix="to replace it, give --force",
@@ -73,7 +69,7 @@ def create(
     save_genesis(output, made)
     document = _document(made)
     print_document({**document, "file": str(output)}, _summary(document))
-    say(f"Next: send {output} to every member, and tell them its fingerprint by phone.")
+    print_progress(f"Next: send {output} to every member, and tell them its fingerprint by phone.")
 
 
 @genesis.command()
@@ -83,7 +79,7 @@ def create(
 def show(file: Path | None, directory: Path | None) -> None:
     """Show the fingerprint, the founders and the first parameters of a network. With --dir, check
     that it has a founder's card unchanged. Later votes do not change the file: see `medlock
-    organization list` and `medlock parameters show` for the present."""
+    organization list` and `medlock consortium parameters show` for the present."""
     found = read_genesis(genesis_file(file, directory, "FILE"))
     if file is None and directory is not None:
         _check_own_card(found, Directory(directory))
@@ -108,8 +104,7 @@ def _check_own_card(found: Genesis, directory: Directory) -> None:
     own = directory.card().member
     for member in found.members:
         if member.id == own.id and member != own:
-            raise OperatorError(
-                "E007",
+            raise GenesisMismatch(
                 f"genesis has another card for {own.id}, with the fingerprint "
                 f"{card_fingerprint(member)}",
                 why=f"{directory.card_path} has {card_fingerprint(own)}; whoever made the other "
@@ -147,8 +142,7 @@ def _summary(document: dict[str, Any]) -> str:
 def _parameter(text: str) -> tuple[str, int]:
     name, _, number = text.partition("=")
     if name not in PARAMETERS or not (number.isascii() and number.isdigit()):
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"--parameter {text} is refused",
             fix=f"KEY=NUMBER, KEY is one of {', '.join(PARAMETERS)}",
         )

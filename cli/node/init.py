@@ -20,12 +20,12 @@ from cli.arguments import (
     check_peer_address,
     node_directory,
 )
-from cli.output import json_option, print_document, say
+from cli.output import json_option, print_document, print_progress
 from client.files import write_atomically
 from client.genesis_file import save_card, save_genesis
 from client.wallets.passphrase import forbid_core_dumps
 from node.operator.directory import Directory, read_genesis
-from node.operator.errors import OperatorError
+from node.operator.errors import GenesisMismatch, InvalidArgument, InvalidGenesis
 from node.operator.keys import (
     PASSPHRASE,
     add_node,
@@ -101,7 +101,7 @@ def init(  # noqa: PLR0913 - one option each
     expected: str | None,
     admitted: bool,
 ) -> None:
-    """Create a node's directory with its configuration, keys, empty vote record and member card.
+    """Also writes the configuration and an empty vote record.
 
     \b
     To found a consortium:       --org ORG --role ROLE
@@ -124,15 +124,15 @@ def init(  # noqa: PLR0913 - one option each
     forbid_core_dumps()
     if role is not None:
         if admitted:
-            raise OperatorError("E070", "--role is for a new organization, and excludes --admitted")
+            raise InvalidArgument("--role is for a new organization, and excludes --admitted")
         advice = setup.create_member(name or org, role, passphrase_file, with_node=not no_node)
     elif setup.genesis is None or name or no_node:
-        raise OperatorError("E070", "Missing option '--role'.")
+        raise InvalidArgument("Missing option '--role'.")
     else:
         advice = setup.create_node(passphrase_file, admitted=admitted)
     print_document(setup.document())
     _warn_of_stored_passphrase(setup.directory)
-    say(advice)
+    print_progress(advice)
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,8 +151,7 @@ class _Setup:
         """Creates wallets and card of a new organization, and its node; returns the next steps."""
         directory = self.directory
         if self._is_founder():
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 f"the genesis file has a member {self.org} already",
                 why="--role creates a new organization, with new keys",
                 fix="to add a node for that member, leave out --role; else choose another --org",
@@ -170,7 +169,7 @@ class _Setup:
             )
         waiting = f" Meanwhile, start the node: medlock run --dir {directory.path}"
         return (
-            f"Next: send {directory.card_path} to a member, who runs medlock organization admit. "
+            f"Next: send {directory.card_path} to a member, who runs medlock consortium organization admit. "
             f"Compare both fingerprints with them by phone.{waiting if with_node else ''}"
         )
 
@@ -188,8 +187,7 @@ class _Setup:
             directory.create()
             signer = " --as WALLET"
         else:
-            raise OperatorError(
-                "E007",
+            raise GenesisMismatch(
                 f"the genesis file has no member {self.org}",
                 why="it names only the founders",
                 fix="give --role ROLE for an organization that wants to join, or --admitted for "
@@ -237,12 +235,11 @@ class _Setup:
 def _trusted_genesis(path: Path | None, expected: str | None) -> Genesis | None:
     if path is None:
         if expected is not None:
-            raise OperatorError("E070", "--fingerprint is that of genesis, and needs --genesis")
+            raise InvalidArgument("--fingerprint is that of genesis, and needs --genesis")
         return None
     genesis = read_genesis(path)
     if expected not in {None, found := fingerprint(genesis.hash)}:
-        raise OperatorError(
-            "E006",
+        raise InvalidGenesis(
             f"{path} has the fingerprint {found}",
             why="it is not the genesis file whose fingerprint you were told",
             fix="ask a member for the file and its fingerprint again",
@@ -255,17 +252,17 @@ def _check_names(org: str, name: str | None) -> None:
         convert(org, MemberId)
         check_text(name or org, "--name")
     except ValidationError:
-        raise OperatorError(
-            "E070", "--org must be 1 to 32 characters of a-z, 0-9 and -, starting with a letter"
+        raise InvalidArgument(
+            "--org must be 1 to 32 characters of a-z, 0-9 and -, starting with a letter"
         ) from None
     except InvalidMessage as refusal:
-        raise OperatorError("E070", f"--name is refused: {refusal.cause}") from None
+        raise InvalidArgument(f"--name is refused: {refusal.cause}") from None
 
 
 def _warn_of_stored_passphrase(directory: Directory) -> None:
     path = directory.keys_path / PASSPHRASE
     if path.exists():
-        say(
+        print_progress(
             f"Warning: the passphrase is stored beside the keys, in {path}, so whoever gets this "
             "disk can open them. Move the file to other storage, such as a mounted secret, and "
             "name it as keys.passphrase_file in node.toml."

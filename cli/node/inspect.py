@@ -7,7 +7,7 @@ import click
 from cli.arguments import node_directory
 from cli.output import Bar, json_option, lines, print_document
 from node.operator.directory import Directory
-from node.operator.errors import Exit, OperatorError
+from node.operator.errors import DirectoryInUse, Exit, NotANodeDirectory
 from node.operator.inspection import inspect_directory
 
 PARTS: int = 3
@@ -17,12 +17,12 @@ PARTS: int = 3
 @node_directory
 @json_option
 def inspect(path: Path) -> int:
-    """Check the store of a stopped node without changing it; exit with code 7 if it is damaged."""
+    """Exits with code 7 if anything is damaged."""
     directory = Directory(path)
     if (running := directory.running()) is not None:
-        raise OperatorError("E014", f"data directory is in use by process {running.pid}")
+        raise DirectoryInUse(f"data directory is in use by process {running.pid}")
     if not directory.config_path.is_file():
-        raise OperatorError("E001", f"{path} is not a node's directory: node.toml is missing")
+        raise NotANodeDirectory(f"{path} is not a node's directory: node.toml is missing")
     with Bar("Inspecting", PARTS) as bar:
         parts = inspect_directory(directory, bar.to)
     document = {

@@ -24,6 +24,8 @@ from cli.connection import (
     resolve,
     unlock_wallet,
 )
+from cli.node.process import reload
+from cli.node.status import evidence
 from cli.output import json_option, print_document
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Session
@@ -37,14 +39,16 @@ from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    ConsensusKeyNotLoaded,
+    InvalidArgument,
+    InvalidGenesis,
+    OperatorError,
+)
 from node.operator.keys import NodeKeys, add_consensus_key, node_entry
 from storage.integrity import open_store
 
-
-@click.group()
-def node() -> None:
-    """Announce a node to the consortium, find its peers, or rotate its consensus key."""
+node = click.Group("node", [reload, evidence])
 
 
 @node.command("find-peers")
@@ -58,7 +62,7 @@ def find_peers(options: ConnectionOptions) -> None:
     """
     if options.directory is None or options.api is None:
         fix = "give --dir DIR, and --api URL of another member's node"
-        raise OperatorError("E070", "--dir and --api are both needed", fix=fix)
+        raise InvalidArgument("--dir and --api are both needed", fix=fix)
     directory, endpoint = Directory(options.directory), resolve(options)
     genesis = directory.genesis()
 
@@ -66,7 +70,7 @@ def find_peers(options: ConnectionOptions) -> None:
         async with endpoint.connect() as (api, _):
             status = await api.get_json("/v1/status")
             if status["genesis_hash"] != genesis.hash.hex():
-                raise OperatorError("E006", f"the node at {options.api} has another genesis")
+                raise InvalidGenesis(f"the node at {options.api} has another genesis")
             return MemberList(status["height"], (await GovernanceApi(api).consortium()).members)
 
     found = asyncio.run(ask())
@@ -227,8 +231,7 @@ class _Announcer:
         else:
             addresses = known.addresses if known is not None else ()
         if not addresses:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 "no address at which peers reach the node is known",
                 fix="give --address HOST:PORT",
             )
@@ -250,12 +253,11 @@ class _Announcer:
         for each in shown:
             if each.readiness.consensus_key == key.public:
                 return each
-        raise OperatorError("E026", f"the running node does not hold {key.public.hex()}")
+        raise ConsensusKeyNotLoaded(f"the running node does not hold {key.public.hex()}")
 
 
 def _not_connected() -> OperatorError:
-    return OperatorError(
-        "E070",
+    return InvalidArgument(
         "this node is not part of the network yet, so it cannot submit this",
         fix="give --api URL, the API of another member's node",
     )

@@ -15,10 +15,7 @@ from client.verifier import statement
 from client.verifier import verify as verify_receipt
 from node.operator.directory import read_genesis
 
-
-@click.group()
-def receipt() -> None:
-    """Fetch receipts, and verify them offline."""
+receipt = click.Group("receipt")
 
 
 @receipt.command()

@@ -9,17 +9,14 @@ import click
 
 from cli.arguments import node_directory
 from cli.connection import base_url
-from cli.output import json_option, print_document, say, wants_json
+from cli.output import json_option, print_document, print_progress, wants_json
 from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, VoteRecordIntact
 from storage.integrity import open_store
 from storage.votes import VoteStore
 
-
-@click.group()
-def votes() -> None:
-    """Recover from the loss of a node's vote record."""
+votes = click.Group("votes")
 
 
 @votes.command("accept-loss")
@@ -43,20 +40,18 @@ def accept_loss_command(
     """Let a node vote again at once, although its vote record is lost."""
     for option, words in (("--operator", operator), ("--reason", reason)):
         if not words.strip() or len(words) > NOTE_CHARACTERS_MAX:
-            raise OperatorError(
-                "E070", f"{option} must be 1 to {NOTE_CHARACTERS_MAX} characters long"
-            )
+            raise InvalidArgument(f"{option} must be 1 to {NOTE_CHARACTERS_MAX} characters long")
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
     if not directory.has_node():
-        raise OperatorError("E070", "this member has no node, and so no vote record")
+        raise InvalidArgument("this member has no node, and so no vote record")
     with (
         directory.lock(base_url(config)),
         contextlib.closing(VoteStore(directory.votes_path)) as store,
     ):
         condition = store.load().condition
         if condition == "ok":
-            raise OperatorError("E054")
+            raise VoteRecordIntact
         override = VoteOverride(
             time.time_ns() // 1_000_000, operator, reason, condition, _tip_height(directory)
         )
@@ -84,7 +79,7 @@ def _confirm(override: VoteOverride, *, known: bool) -> None:
             f"heights up to {override.risky_to} (above that too, if data/ was restored from a copy)"
         )
     )
-    say(
+    print_progress(
         f"The vote record is {override.condition}. This node may have voted already at {upto}.\n"
         "If it votes there again, and otherwise, two different blocks can be certified at one\n"
         "height, and the ledger splits. Without this override the node keeps silent and votes\n"
@@ -94,5 +89,5 @@ def _confirm(override: VoteOverride, *, known: bool) -> None:
     if known:
         return
     if wants_json():
-        raise OperatorError("E070", "--json cannot ask for confirmation", fix="add --yes")
+        raise InvalidArgument("--json cannot ask for confirmation", fix="add --yes")
     click.confirm("Let this node vote again?", abort=True, err=True)

@@ -45,7 +45,7 @@ from ledger.schema.consent import (
     RequestEntry,
 )
 from ledger.schema.fields import Outcome
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, NotFound
 
 READERS: Final[dict[PrincipalKind, str]] = {
     "administrator": "an administrator of",
@@ -58,9 +58,7 @@ READERS: Final[dict[PrincipalKind, str]] = {
 }
 
 
-@click.group()
-def access() -> None:
-    """Request access, answer requests, review and dispute accesses."""
+access = click.Group("access")
 
 
 @access.command()
@@ -167,7 +165,7 @@ def decide(  # noqa: PLR0913 - one a flag, called by click
     wanted = identifier(request_id, 32, "REQUEST")
     until_ms = end_ms(until, days)
     if effect is None:
-        raise OperatorError("E070", "the answer is missing", fix="give --permit or --deny")
+        raise InvalidArgument("the answer is missing", fix="give --permit or --deny")
 
     async def act(session: Session) -> dict[str, Any]:
         patient = owner_of(wanted)
@@ -258,7 +256,7 @@ def disputes(invocation: Invocation) -> None:
     async def act(session: Session) -> list[dict[str, Any]]:
         organization = session.wallet.organization
         if organization is None:
-            raise OperatorError("E070", "disputes are for auditors of an organization")
+            raise InvalidArgument("disputes are for auditors of an organization")
         return [
             await _access(session, each, names)
             async for each in PrivacyApi(session.api).disputes_open(organization)
@@ -339,7 +337,7 @@ async def _asked(session: Session, request_id: bytes) -> RequestEntry:
     async for each in session.api.requests_of(owner_of(request_id)):
         if each.id == request_id:
             return each.entry
-    raise OperatorError("E034", "no request has this id")
+    raise NotFound("no request has this id")
 
 
 def _request(session: Session, each: Listed[RequestEntry], note: str | None) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from chain.transaction import BODY
 from cli.connection import Endpoint
 from cli.error_mapping import explain, refused
-from cli.output import say
+from cli.output import print_progress
 from cli.records.category import GENERAL, find_category
 from client.api import Client, Submitted
 from client.builder import Network
@@ -29,7 +29,7 @@ from client.wallets.encrypted_file import MODERATE
 from client.wallets.wallet import Wallet, load_wallet, save_wallet, update_wallet
 from client.writing import CategoryTarget, category_target, event_target
 from ledger.codes import REJECTIONS
-from node.operator.errors import Exit, OperatorError
+from node.operator.errors import CommitTimeout, Exit, InvalidArgument, OperatorError
 from node.operator.keys import RANDOM_PASSPHRASE
 
 EPOCH_CODES: Final = "category.epoch_"
@@ -142,8 +142,7 @@ class BundleSubmitter:
                 place, bundle, wallet, self.network, valid_until_ms, os.urandom
             )
         elif destination.category != GENERAL:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 "the patient is not known",
                 fix="submit the Patient resource first, or give --patient PSEUDONYM",
             )
@@ -186,8 +185,7 @@ class BundleSubmitter:
             return await self.api.recognize_patient(canonical(who), claimed)
         except ApiError as error:
             if error.status == HTTPStatus.FORBIDDEN:
-                raise OperatorError(
-                    "E070",
+                raise InvalidArgument(
                     "only your organization's own node recognises its patients",
                     fix="name it with --node, or the patient with --patient PSEUDONYM",
                 ) from None
@@ -218,13 +216,13 @@ class BundleSubmitter:
             intent = file.load()
             if intent is None:
                 continue
-            say("finishing an earlier, unfinished command first")
+            print_progress("finishing an earlier, unfinished command first")
             try:
                 finished = await self.finish(file, intent, sent_before=True)
             except OperatorError as error:
                 if file.exists:
                     raise
-                say(f"the earlier command failed ({error.cause})")
+                print_progress(f"the earlier command failed ({error.cause})")
             else:
                 done = finished if intent.digest == digest else done
         return done
@@ -328,8 +326,7 @@ def _printed(intent: Intent, taken: Submitted) -> dict[str, Any]:
 
 
 def _not_yet(transaction_id: bytes) -> OperatorError:
-    return OperatorError(
-        "E040",
+    return CommitTimeout(
         f"transaction {transaction_id.hex()} is not committed in time; it may still be",
         fix="medlock why-stalled says what is missing; then give the same command again, "
         "which goes on with this transaction",

@@ -40,7 +40,7 @@ from client.writing import category_target
 from ledger.ids import emergency_summary, owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, NotFound, OperatorError, RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
 """How many records are searched for the one that a plan refers to."""
@@ -56,9 +56,7 @@ _CATEGORY = click.option(
 )
 
 
-@click.group()
-def careplan() -> None:
-    """Propose care plans, and answer them."""
+careplan = click.Group("careplan")
 
 
 @careplan.command()
@@ -202,9 +200,7 @@ def respond(
     wanted = identifier(plan_id, 32, "PLAN")
     words = read_note(note_file)
     if answer is None:
-        raise OperatorError(
-            "E070", "the answer is missing", fix="give --accept, --decline or --ask"
-        )
+        raise InvalidArgument("the answer is missing", fix="give --accept, --decline or --ask")
     reply = cast("Answer", answer)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -341,9 +337,7 @@ async def _content(
             claim = Claim(session.wallet.principal, "TREAT", RELEASE_S)
             try:
                 return each.id, await open_record(session, each.id, None, claim)
-            except OperatorError as refusal:
-                if refusal.code != "E032":
-                    raise
+            except RecordDenied:
                 break
     return None, None
 
@@ -372,7 +366,7 @@ async def _find(session: Session, plan_id: bytes) -> Listed[CarePlanEntry]:
     async for each in session.api.care_plans_of(owner_of(plan_id)):
         if each.id == plan_id:
             return each
-    raise OperatorError("E034", "no care plan has this id")
+    raise NotFound("no care plan has this id")
 
 
 def _answer(answer: Answer | None) -> str:

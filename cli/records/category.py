@@ -8,7 +8,7 @@ from cli.arguments import identifier
 from client.api import Client
 from client.wallets.wallet import Wallet
 from ledger.ids import emergency_summary, organization_owner
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 GENERAL: Final = "general"
 """The name of the category that is created when a patient is registered."""
@@ -36,8 +36,7 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, word: str) 
         return found.pop()
     kept = kept_general(wallet, patient)
     if kept is None or kept not in found:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "this wallet cannot tell which of the patient's categories is the general one",
             fix="give the category's id (see medlock record list), or no category for all of them",
         )

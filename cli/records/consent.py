@@ -33,16 +33,14 @@ from ledger.access.decision import Considered
 from ledger.ids import grantee_of, organization_owner, owner_of
 from ledger.schema.consent import ConsentEntry, ConsentRevoke
 from ledger.schema.fields import STANDING_KEYS_MAX, Period, Purpose
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 UNREAD: Final = (
     "No record opens under it from this block on. What was read before stays known to its readers."
 )
 
 
-@click.group()
-def consent() -> None:
-    """Grant, revoke, list and explain consents."""
+consent = click.Group("consent")
 
 
 @consent.command()
@@ -269,7 +267,7 @@ async def add_grant(
     if not standing:
         return builder.grant_consent(patient, grantee, provision)
     if provision.effect == "deny":
-        raise OperatorError("E070", "--standing releases keys, which a denial never does")
+        raise InvalidArgument("--standing releases keys, which a denial never does")
     reader = await _organization(session, grantee)
     keys = await _standing_keys(session, patient, provision, reader.id)
     return builder.grant_consent(patient, grantee, provision, keys, reader)
@@ -279,8 +277,7 @@ async def _organization(session: Session, grantee: bytes) -> Recipient:
     for member in await session.api.members():
         if organization_owner(member.id) == grantee:
             return organization_recipient(member)
-    raise OperatorError(
-        "E070",
+    raise InvalidArgument(
         "--standing is for organizations only, not for a clinician",
         fix="grant the consent to the clinician's organization",
     )
@@ -302,8 +299,7 @@ async def _standing_keys(
         if wanted and each.author != reader and place not in given:
             keys.append(await opener.category_key(CategoryName(patient, *place)))
     if len(keys) > STANDING_KEYS_MAX:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"{len(keys)} keys are too many for one grant; the maximum is {STANDING_KEYS_MAX}",
             fix="limit the grant with --category",
         )
@@ -314,7 +310,7 @@ def _period(start: str | None, end: str | None) -> Period | None:
     if start is None and end is None:
         return None
     if start is None or end is None:
-        raise OperatorError("E070", "--recorded-from and --recorded-until must be given together")
+        raise InvalidArgument("--recorded-from and --recorded-until must be given together")
     return Period(
         time_ms(start, "--recorded-from"), time_ms(end, "--recorded-until", end_of_day=True)
     )

@@ -26,12 +26,9 @@ from client.privacy_api import PrivacyApi
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyEntry, EmergencyReview
 from ledger.schema.fields import Outcome
-from node.operator.errors import OperatorError
+from node.operator.errors import NotFound
 
-
-@click.group()
-def emergency() -> None:
-    """Open, close and review emergency access ("break the glass")."""
+emergency = click.Group("emergency")
 
 
 @emergency.command("open")
@@ -164,7 +161,7 @@ async def _find(session: Session, emergency_id: bytes) -> Listed[EmergencyEntry]
     async for each in session.api.emergencies_of(owner_of(emergency_id)):
         if each.id == emergency_id:
             return each
-    raise OperatorError("E034", "no emergency has this id")
+    raise NotFound("no emergency has this id")
 
 
 async def _document(session: Session, each: Listed[EmergencyEntry], at_ms: int) -> dict[str, Any]:

@@ -14,15 +14,13 @@ from client.api import ListedErasure
 from client.wallets.wallet import Wallet
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, NotFound
 
 UNFINISHED: Final = ("examining", "burying")
 """One approval erases a limited number of records; in these states another one is needed."""
 
 
-@click.group()
-def erasure() -> None:
-    """Request and approve the erasure of records, and follow its progress."""
+erasure = click.Group("erasure")
 
 
 @erasure.command()
@@ -38,7 +36,7 @@ def request(
     """Request the erasure of all records about the patient, or of one record or category."""
     record = None if record_id is None else identifier(record_id, 32, "--record")
     if record is not None and category_name is not None:
-        raise OperatorError("E070", "--record and --category exclude each other")
+        raise InvalidArgument("--record and --category exclude each other")
 
     async def act(session: Session) -> dict[str, Any]:
         owner = session.patient(patient)
@@ -167,7 +165,7 @@ async def _find(session: Session, erasure_id: bytes) -> ListedErasure:
     async for each in session.api.erasures_of(owner_of(erasure_id)):
         if each.id == erasure_id:
             return each
-    raise OperatorError("E034", "no erasure has this id")
+    raise NotFound("no erasure has this id")
 
 
 def _document(session: Session, each: ListedErasure) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""`medlock hold`: legal holds, which prevent erasure."""
+"""`medlock legal-hold`: legal holds, which prevent erasure."""
 
 from pathlib import Path
 from typing import Any
@@ -22,13 +22,10 @@ from client.api import Listed
 from ledger.ids import owner_of
 from ledger.schema.care import HoldEntry, HoldRelease
 
-
-@click.group()
-def hold() -> None:
-    """Place and release legal holds, which prevent erasure."""
+legal_hold = click.Group("legal-hold")
 
 
-@hold.command()
+@legal_hold.command()
 @click.option("--patient", required=True, help="The patient's pseudonym.")
 @click.option(
     "--category", "category_name", help="Hold this category only: general, or a category's id."
@@ -62,10 +59,10 @@ def place(
     print_document(made, f"hold {made['hold']}\nin force from height {made['height']} on")
 
 
-@hold.command()
+@legal_hold.command()
 @click.argument("hold_id", metavar="HOLD")
 @administrator_command
-def release(invocation: Invocation, hold_id: str) -> None:
+def lift(invocation: Invocation, hold_id: str) -> None:
     """Release a hold, as an administrator or auditor of the organization that placed it, or of a
     regulator."""
     wanted = identifier(hold_id, 32, "HOLD")
@@ -73,7 +70,7 @@ def release(invocation: Invocation, hold_id: str) -> None:
     print_document(made, f"released at height {made['height']}")
 
 
-@hold.command("list")
+@legal_hold.command("list")
 @patient_option
 @member_command
 def list_command(invocation: Invocation, patient: str | None) -> None:

@@ -14,9 +14,7 @@ from ledger.schema.recovery import PatientActivate
 _ROUTES = "/v1/gateway/patients"
 
 
-@click.group()
-def patient() -> None:
-    """Give a patient their first keys; merge two records of one person, or separate two people."""
+patient = click.Group("patient")
 
 
 @patient.command()

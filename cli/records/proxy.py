@@ -25,10 +25,7 @@ from client.wallets.wallet import Wallet
 from ledger.schema.consent import AppointmentEntry, ProxyRevoke
 from ledger.schema.fields import Power
 
-
-@click.group()
-def proxy() -> None:
-    """Appoint people who act for a patient."""
+proxy = click.Group("proxy")
 
 
 @proxy.command()

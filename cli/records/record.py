@@ -19,10 +19,7 @@ from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from ledger.schema.fields import Purpose
 
-
-@click.group()
-def record() -> None:
-    """Write and read sealed health records."""
+record = click.Group("record")
 
 
 @record.command()

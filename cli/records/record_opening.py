@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cli.output import say
+from cli.output import print_progress
 from cli.session import Session
 from client.api import ExplainedDecision, ListedRecord
 from client.builder import AccessClaim
@@ -20,7 +20,13 @@ from client.reading import RecordReader, category_name
 from ledger.access.decision import Considered
 from ledger.ids import owner_of
 from ledger.schema.fields import Purpose
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    InvalidArgument,
+    KeyGrantTimeout,
+    OperatorError,
+    RecordDenied,
+    WrongGateway,
+)
 
 POLL_S: Final = 0.05
 POLL_S_MAX: Final = 0.5
@@ -63,8 +69,8 @@ async def _read_by_gateway(
     session: Session, record: bytes, version: int | None, claim: Claim
 ) -> bytes:
     if claim.actor != session.wallet.principal:
-        raise OperatorError(
-            "E070", "a clinician reads for nobody else", fix="leave out --actor, or use its wallet"
+        raise InvalidArgument(
+            "a clinician reads for nobody else", fix="leave out --actor, or use its wallet"
         )
     try:
         content = await session.api.content(record, version, claim.purpose)
@@ -72,11 +78,11 @@ async def _read_by_gateway(
         if error.code.startswith(DENIED):
             raise _denied(record, error.cause) from None
         if error.code == "key.not_released":
-            raise OperatorError("E044", error.cause) from None
+            raise KeyGrantTimeout(error.cause) from None
         if error.code in {"auth.scope", "http.no_such_path"}:
-            raise OperatorError("E036") from None
+            raise WrongGateway from None
         raise
-    say(f"The access is logged, by the gateway of {session.wallet.organization}.")
+    print_progress(f"The access is logged, by the gateway of {session.wallet.organization}.")
     return content
 
 
@@ -93,8 +99,7 @@ def _denied(
 ) -> OperatorError:
     against = [each.consent.hex() for each in considered if each.effect == "deny"]
     named = f" Denied by consent {', '.join(against)}." if against else ""
-    return OperatorError(
-        "E032",
+    return RecordDenied(
         f"key.not_sealed_to_us: {explanation}{named}",
         why="a record opens for its patient and its author; for others where a consent or an "
         "emergency permits it",
@@ -118,7 +123,7 @@ async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDe
         )
     )
     done = await session.commit(builder)
-    say(f"The access is logged at height {done.height}. {found.explanation}")
+    print_progress(f"The access is logged at height {done.height}. {found.explanation}")
 
 
 async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
@@ -133,8 +138,7 @@ async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) 
             await reader.category_key(name)
         except NotARecipient:
             if time.monotonic() + pause_s > deadline_s:
-                raise OperatorError(
-                    "E044",
+                raise KeyGrantTimeout(
                     f"the key was not released within {wait_s:g} s by "
                     f"{listed.entry.organization or 'the patient'}, who wrote the record",
                 ) from None

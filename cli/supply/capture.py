@@ -54,7 +54,7 @@ from client.wallets.wallet import Wallet, load_wallet
 from client.writing import event_target
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.identity import OrganizationEntry
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, MalformedFile, OperatorError, TransactionRejected
 
 EXISTS: Final = "supply.event_exists"
 _ERRORS_SHOWN: Final = 8
@@ -164,10 +164,9 @@ def read_events(raw: bytes) -> tuple[Event, ...]:
         if more > 0:
             result[_ERRORS_SHOWN:] = [f"and {more} more"]
         why = _NOT_JSON if refusal.code.startswith("json.") else _NOT_EPCIS
-        raise OperatorError("E018", _listed(result), why=why, fix=_CORRECT) from None
+        raise MalformedFile(_listed(result), why=why, fix=_CORRECT) from None
     if not 1 <= len(events) <= EVENTS_MAX:
-        raise OperatorError(
-            "E018",
+        raise MalformedFile(
             f"{len(events)} events; a transaction takes 1 to {EVENTS_MAX}",
             why="a file is captured in one transaction",
             fix="split the document" if events else "add an event to epcisBody.eventList",
@@ -195,8 +194,7 @@ def _each_once(events: Sequence[Event]) -> tuple[Event, ...]:
         document = standalone(event)[1]
         _, known = found.setdefault(event_names(event, ()), (event, document))
         if not is_same(known, document):
-            raise OperatorError(
-                "E018",
+            raise MalformedFile(
                 f"/epcisBody/eventList/{index}/eventID: epcis.repeated_event_id: another event of "
                 "the document has the same id",
                 why="an event id must be unique",
@@ -257,8 +255,7 @@ async def _find_captured(
             keys.reader, submitter.api, submitter.network.chain_id, again, entry
         )
         if differs:
-            raise OperatorError(
-                "E033",
+            raise TransactionRejected(
                 f"rejected: {EXISTS} at events[{index}].eventID: {differs}",
                 why="an event id is permanent, and the content of its event never changes",
                 fix="leave the event out; if it is a different event, give it another eventID, or "
@@ -295,7 +292,7 @@ async def _write(
         except InvalidMessage as refusal:
             field = f"events[{index}].{refusal.field}"
             cause = f"{field}: {refusal.code}: {refusal.cause}"
-            raise OperatorError("E018", cause, why=_UNSAID, fix=_MEND_EVENT) from None
+            raise MalformedFile(cause, why=_UNSAID, fix=_MEND_EVENT) from None
     built = builder.sign(await validity_end_ms(submitter.api))
     submission = CaptureSubmission(built, tuple(captured), keys.wallet)
     file = IntentFile.for_transaction(
@@ -322,7 +319,7 @@ def _with_positions(error: OperatorError, positions: Mapping[int, int]) -> Opera
         index = positions.get(int(found[1]))
         return found[0] if index is None else f"events[{index}]"
 
-    return OperatorError(error.code, _ACTION.sub(place, error.cause), why=error.why, fix=error.fix)
+    return type(error)(_ACTION.sub(place, error.cause), why=error.why, fix=error.fix)
 
 
 def add_capture(
@@ -339,7 +336,7 @@ def add_capture(
     if capture_options.patient is not None:
         tags = tags_of(builder.sender, capture_options.patient, event_id)
         if not tags:
-            raise OperatorError("E070", "--patient needs the wallet of an organization's service")
+            raise InvalidArgument("--patient needs the wallet of an organization's service")
         tag = tags[0]
 
     def facts(named: bytes, content: EventContent) -> SupplyCapture:

@@ -231,7 +231,7 @@ class _SupplyDemo:
         file = self.runner.file(f"{name}.json", json.dumps(card))
         self.runner.expect_success(
             "The wholesaler's administrator enrols the logger.",
-            *("principal", "enrol", file, "--as", WHOLESALER + ADMINISTRATOR),
+            *("principal", "enroll", file, "--as", WHOLESALER + ADMINISTRATOR),
             outcome=lambda made: f"on the chain at height {made['height']}",
         )
         since_ms = _now_ms() - 2 * HOUR_MS
@@ -329,12 +329,12 @@ class _SupplyDemo:
         )
         requested = self.runner.expect_success(
             "Hospital B asks the manufacturer whether it is genuine.",
-            *("supply", "verification", "ask", false, "--as", OTHER),
+            *("supply", "verification", "request", false, "--as", OTHER),
             outcome=lambda made: f"requested at height {made['height']}",
         )
         self.runner.expect_success(
             "The manufacturer answers.",
-            *("supply", "verification", "answer", requested["verification"], "counterfeit"),
+            *("supply", "verification", "respond", requested["verification"], "counterfeit"),
             *("--as", MAKER),
             outcome=lambda made: f"{made['verdict']}, at height {made['height']}",
         )

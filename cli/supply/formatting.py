@@ -19,7 +19,7 @@ from client.wallets.wallet import recipient
 from ledger.ids import organization_owner
 from ledger.schema.supply_fields import Totals
 from ledger.supply.amounts import millionths, rounded, totals_of
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 _AMOUNT: Final = re.compile(
     r"(?P<whole>[0-9]{1,12})(\.(?P<part>[0-9]{1,6}))?( (?P<unit>[A-Z0-9]{1,3}))?"
@@ -55,8 +55,7 @@ def scanned(text: str, name: str) -> Scanned:
         return scan(text, dt.datetime.now(dt.UTC).year, "")
     except InvalidMessage as refusal:
         field = f" {refusal.field}" if refusal.field else ""
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"{name} is invalid{field}: {refusal.code}: {refusal.cause}",
             why="it is not an identifier that the ledger uses",
             fix="give the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
@@ -73,8 +72,7 @@ def as_item(text: str) -> Scanned:
     """A single item."""
     found = scanned(text, "ITEM")
     if found.identifier.is_class:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "ITEM is invalid: it identifies a lot or a product",
             why="this command takes a single item",
             fix="add the serial number: scan the full barcode, or give 01/GTIN/21/SERIAL",
@@ -107,8 +105,7 @@ def as_class(text: str) -> str:
     """A lot or a product."""
     found = scanned(text, "LOT_OR_PRODUCT")
     if not found.identifier.is_class:
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             "LOT_OR_PRODUCT is invalid: it identifies a single item",
             fix="leave out the serial number",
         )
@@ -143,8 +140,7 @@ def as_totals(text: str, name: str) -> Totals:
     for each in text.split(","):
         found = _AMOUNT.fullmatch(each.strip())
         if found is None or (found["unit"] or "") in counts:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 f"{name} is invalid: {each.strip()!r}",
                 why="it is a number of pieces, or a sum for each unit",
                 fix=f"give {name} 98, or {name} '98, 12.5 KGM'",
@@ -160,7 +156,7 @@ def expiry_ms(text: str) -> int:
     try:
         return day_after_ms(dt.date.fromisoformat(text))
     except (ValueError, OverflowError):
-        raise OperatorError("E070", "an expiry date must have the form 2027-06-30") from None
+        raise InvalidArgument("an expiry date must have the form 2027-06-30") from None
 
 
 async def sealed_words(

@@ -33,7 +33,7 @@ from client.files import read_bounded
 from client.reading import RecordReader
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument, MalformedFile
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
 _NONE_OF_THEM: Final = "patients.none_fits"
@@ -60,8 +60,7 @@ def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
         member = session.wallet.organization
         keys = tag_keys(session.wallet)
         if member is None or not keys:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 "patients can only be found with the wallet of an organization's service",
                 fix="give --as the service wallet that captured the dispensing events",
             )
@@ -86,8 +85,7 @@ def read_patients(file: Path) -> tuple[str, ...]:
     """The distinct names in a file; E018 if it has none or is not text."""
     raw = read_bounded(file, PATIENTS_BYTES_MAX)
     if len(raw) > PATIENTS_BYTES_MAX:
-        raise OperatorError(
-            "E018",
+        raise MalformedFile(
             f"--patients: more than {PATIENTS_BYTES_MAX >> 20} MiB",
             fix="split the file, and run the command for each part",
         )
@@ -96,14 +94,13 @@ def read_patients(file: Path) -> tuple[str, ...]:
         try:
             name = line.removesuffix(b"\r").decode("utf-8")
         except UnicodeDecodeError:
-            raise OperatorError(
-                "E018", f"--patients, line {number}: not UTF-8", fix="save the file as UTF-8"
+            raise MalformedFile(
+                f"--patients, line {number}: not UTF-8", fix="save the file as UTF-8"
             ) from None
         if name.strip():
             names[name] = None
     if not names:
-        raise OperatorError(
-            "E018",
+        raise MalformedFile(
             "--patients: the file has no names",
             why="the names in the file, one per line, are compared with the tags on the chain",
             fix="give a file with one name per line, spelled as in --patient when the packs were "

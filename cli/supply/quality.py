@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from cli.arguments import identifier
 from cli.options import moment, note_option, one_line, read_note
-from cli.output import print_document, say, table, wants_json
+from cli.output import print_document, print_progress, table, wants_json
 from cli.session import Invocation, Session, administrator_command, member_command
 from cli.supply.formatting import (
     as_class,
@@ -45,7 +45,7 @@ from ledger.schema.supply_fields import (
     SuspectReason,
     Verdict,
 )
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 ID_BYTES: Final = 16
 _COUNT: Final = click.IntRange(0, 10**12)
@@ -132,13 +132,14 @@ def _ask_for_outcomes(found: list[dict[str, Any]], cut: bool) -> bool:  # noqa: 
     if not found:
         return True
     if wants_json():
-        raise OperatorError(
-            "E070",
+        raise InvalidArgument(
             f"{len(found)} lots were made from these goods, and --json cannot ask about them",
             fix="add --outcomes to recall them as well, or --no-outcomes",
         )
     rows = [(each["id"], each["manufacturer"] or "-", each["source"]) for each in found]
-    say(table(("lot", "manufacturer", "made from"), rows) + ("\nand more" if cut else ""))
+    print_progress(
+        table(("lot", "manufacturer", "made from"), rows) + ("\nand more" if cut else "")
+    )
     return click.confirm("Recall these lots as well?", default=True, err=True)
 
 
@@ -391,14 +392,14 @@ def verification() -> None:
 @click.option("--lot", help="The lot on the label, if the barcode does not contain it.")
 @click.option("--expiry", help="The expiry date on the label, if the barcode does not contain it.")
 @member_command
-def ask(invocation: Invocation, item: str, lot: str | None, expiry: str | None) -> None:
+def request(invocation: Invocation, item: str, lot: str | None, expiry: str | None) -> None:
     """Ask the manufacturer whether a pack is genuine. A full barcode contains lot and expiry
     date. Name goods without serial numbers by their lot."""
     pack = as_pack(item)
     named = lot or pack.lot
     expires_ms = pack.expires_ms if expiry is None else expiry_ms(expiry)
     if named is None and expires_ms is not None:
-        raise OperatorError("E070", "an expiry date requires a lot", fix="give --lot as well")
+        raise InvalidArgument("an expiry date requires a lot", fix="give --lot as well")
     facts = None if named is None else LotFacts(named, expires_ms)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -419,7 +420,7 @@ def ask(invocation: Invocation, item: str, lot: str | None, expiry: str | None) 
 @click.argument("verdict", type=click.Choice(get_args(Verdict)))
 @note_option
 @administrator_command
-def answer(
+def respond(
     invocation: Invocation, verification_id: str, verdict: Verdict, note_file: Path | None
 ) -> None:
     """Answer a request, as the manufacturer. `suspect` and `counterfeit` block the pack, `genuine`

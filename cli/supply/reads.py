@@ -12,7 +12,7 @@ from cli.supply.documents import opened_steps
 from cli.supply.formatting import amount_words, ledger_name, revealed, scanned
 from client.errors import ApiError
 from client.supply_text import HOLDS, format_expiry
-from node.operator.errors import OperatorError
+from node.operator.errors import NotFound
 
 ALERTS: Final = {
     "recall.held": "you hold recalled goods",
@@ -110,8 +110,7 @@ async def known(query: Awaitable[dict[str, Any]], name: str) -> dict[str, Any]:
     except ApiError as error:
         if error.code not in NOT_THERE:
             raise
-        raise OperatorError(
-            "E034",
+        raise NotFound(
             f"{error.code}: the ledger knows no {name}",
             why="its manufacturer has not commissioned it, or this node has not caught up",
             fix="check the number, and the node's height with medlock status",

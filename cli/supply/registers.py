@@ -13,7 +13,7 @@ from client.scanned import scan
 from client.submission import organization_recipient
 from client.wallets.wallet import recipient
 from ledger.schema.goods import PartyRegister, ProductRegister
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
@@ -126,13 +126,12 @@ def share(invocation: Invocation, gtin: str, member: str) -> None:
         registered = await session.supply.product(wanted)
         maker = registered["product"]["manufacturer"]
         if maker != session.wallet.organization:
-            raise OperatorError(
-                "E070", f"{wanted} is a product of {maker}; only its manufacturer can share its key"
+            raise InvalidArgument(
+                f"{wanted} is a product of {maker}; only its manufacturer can share its key"
             )
         secret = await session.products().key(wanted)
         if secret is None:
-            raise OperatorError(
-                "E070",
+            raise InvalidArgument(
                 f"the serial numbers of {wanted} are not hidden: there is no key to share",
                 fix="to hide serial numbers, register another GTIN with --hidden",
             )
@@ -204,7 +203,7 @@ def _gtin(text: str) -> str:
     bare = text.isascii() and text.isdigit() and len(text) <= 14
     found = scanned(f"01/{text}" if bare else text, "GTIN").identifier.gtin
     if not found:
-        raise OperatorError("E070", "GTIN is invalid: it does not identify a product")
+        raise InvalidArgument("GTIN is invalid: it does not identify a product")
     return found
 
 
@@ -214,16 +213,16 @@ def _gln(text: str) -> str:
     try:
         found = scan(f"417/{text}" if bare else text, 2000).identifier.gln
     except InvalidMessage as refusal:
-        raise OperatorError("E070", f"GLN is invalid: {refusal.code}: {refusal.cause}") from None
+        raise InvalidArgument(f"GLN is invalid: {refusal.code}: {refusal.cause}") from None
     if not found:
-        raise OperatorError("E070", "GLN is invalid: it does not identify a party or a location")
+        raise InvalidArgument("GLN is invalid: it does not identify a party or a location")
     return found
 
 
 def _range(temperature: tuple[float, float]) -> tuple[int, int]:
     low, high = (round(each * MILLI) for each in temperature)
     if not -273_150 <= low < high <= 1_000_000:
-        raise OperatorError(
-            "E070", "--temperature must be two temperatures in degrees Celsius, the lower one first"
+        raise InvalidArgument(
+            "--temperature must be two temperatures in degrees Celsius, the lower one first"
         )
     return low, high

@@ -26,7 +26,7 @@ from client.errors import ApiError
 from client.supply_api import SupplyApi
 from client.wallets.wallet import Wallet, update_wallet
 from ledger.schema.goods import PartyRegister, ProductRegister
-from node.operator.errors import OperatorError
+from node.operator.errors import CommitTimeout
 from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
 from testnet.goods.volumes import Capture, Round, Route, Volumes, rounds
@@ -213,7 +213,7 @@ async def _commit(api: Client, builder: TransactionBuilder) -> None:
     built = builder.sign(await validity_end_ms(api))
     submitted = await api.submit(built.raw, built.attachments)
     if submitted.result is None:
-        raise OperatorError("E040", f"transaction {built.id.hex()} is not committed in time")
+        raise CommitTimeout(f"transaction {built.id.hex()} is not committed in time")
     if not submitted.result.ok:
         raise refused(submitted.result.code, submitted.result.field)
 

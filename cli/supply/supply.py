@@ -10,30 +10,12 @@ from cli.supply.registers import party, product
 from cli.supply.simulate import simulate
 from cli.supply.verify import verify
 
-
-@click.group()
-def supply() -> None:
-    """Capture, locate, trace, verify and recall goods.
-
-    Identify an item by its barcode's element string ("(01)…(21)…"), an EPC URN, a GS1 Digital Link,
-    or the path of a Digital Link.
-    """
-
-
-for _command in (
-    capture,
-    locate,
-    trace,
-    verify,
-    alerts,
-    recall,
-    product,
-    party,
-    quarantine,
-    excursion,
-    suspect,
-    verification,
-    simulate,
-):
-    supply.add_command(_command)
+supply = click.Group(
+    "supply",
+    [capture, locate, trace, verify, alerts, recall, product, party, simulate],
+    help="Identify an item by its GS1 element string, such as (01)…(21)…, by an EPC URN, or by a "
+    "GS1 Digital Link or its path.",
+)
+for _group in (quarantine, excursion, suspect, verification):
+    supply.add_command(_group)
 recall.add_command(patients)

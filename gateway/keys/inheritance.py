@@ -110,7 +110,7 @@ class Inheritance:
             return member
         _LOG.error(
             "the handover of %s is not accepted: it does not open, or lacks the key that the "
-            "ledger names; ask that member to run medlock organization hand-over again",
+            "ledger names; ask that member to run medlock consortium organization hand-over again",
             member,
         )
         return None

@@ -21,7 +21,7 @@ from gateway.fhir.model.demographics import Demographics
 from gateway.keys.vault_key import open_vault_key
 from ledger.ids import EVENT_CATEGORY, emergency_summary, owner_of
 from ledger.schema.fields import Version
-from node.operator.errors import OperatorError
+from node.operator.errors import ObsoleteStoreFormat
 
 GATEWAY_FOLDER: Final = "gateway"
 SCHEMA: Final = Schema(
@@ -279,8 +279,7 @@ def open_vault(
     folder = directory / GATEWAY_FOLDER
     if any(folder.glob("*.vault")):
         # No erasure would reach them any more.
-        raise OperatorError(
-            "E029",
+        raise ObsoleteStoreFormat(
             f"{folder} holds the files of a version without a database",
             fix=f"delete {folder}: the gateway is rebuilt from the chain",
         )

@@ -11,7 +11,7 @@ from client.crypto.sealing import Random
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.wallets.encrypted_file import limits_of, lock, unlock
-from node.operator.errors import OperatorError
+from node.operator.errors import InsecurePermissions, KeysUnavailable
 from node.operator.keys import SERVICE_WALLET
 
 VAULT_KEY: Final = "gateway.key"
@@ -28,23 +28,22 @@ def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, may_ma
     path = keys_path / VAULT_KEY
     if not path.exists():
         if not may_make:
-            raise OperatorError(
-                "E009",
+            raise KeysUnavailable(
                 f"{path} is missing, without which the gateway's vault cannot be opened",
                 fix="restore it from a copy; or move DIR/gateway away: keys are then found again "
                 "from the chain, and the index is built anew",
             )
         return _make(path, passphrase, random)
     if path.stat().st_mode & 0o077:
-        raise OperatorError("E010", f"{path} can be read by others", fix=f"chmod 600 {path}")
+        raise InsecurePermissions(f"{path} can be read by others", fix=f"chmod 600 {path}")
     try:
         key = unlock("medlock-gateway", read_bounded(path, _FILE_BYTES_MAX), passphrase)
     except OSError as error:
-        raise OperatorError("E009", f"{path}: {error.strerror}") from None
+        raise KeysUnavailable(f"{path}: {error.strerror}") from None
     except WalletError as error:
-        raise OperatorError("E009", f"{path}: {error.cause}") from None
+        raise KeysUnavailable(f"{path}: {error.cause}") from None
     if len(key) != KEY_BYTES:
-        raise OperatorError("E009", f"{path} is not the key of a vault")
+        raise KeysUnavailable(f"{path} is not the key of a vault")
     return key
 
 
@@ -55,7 +54,7 @@ def _make(path: Path, passphrase: bytes, random: Random) -> bytes:
         key = random(KEY_BYTES)
         write_atomically(path, lock("medlock-gateway", key, passphrase, limits, random))
     except OSError as error:
-        raise OperatorError("E009", f"{path}: {error.strerror}") from None
+        raise KeysUnavailable(f"{path}: {error.strerror}") from None
     except WalletError as error:
-        raise OperatorError("E009", f"{wallet}: {error.cause}") from None
+        raise KeysUnavailable(f"{wallet}: {error.cause}") from None
     return key

@@ -11,7 +11,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "handover.missing": Explanation(
             "The leaving member has not sealed its present keys to the successor, or has replaced "
             "this offer.",
-            "Have its operator run medlock organization hand-over, then vote again. "
+            "Have its operator run medlock consortium organization hand-over, then vote again. "
             "If it cannot, open a proposal with --loss.",
         ),
         "handover.not_accepted": Explanation(
@@ -48,7 +48,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "organization.former": Explanation(
             "The organization is a former member: a vote has released it from the consortium, for "
             "good.",
-            "Turn to its successor; medlock organization list names it. To come back, it needs a "
+            "Turn to its successor; medlock consortium organization list names it. To come back, it needs a "
             "new id and a new admission.",
         ),
         "organization.has_goods": Explanation(
@@ -57,7 +57,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "organization.has_seat": Explanation(
             "The organization is a validator.",
-            "Remove its seat first, with medlock validator remove.",
+            "Remove its seat first, with medlock consortium validator remove.",
         ),
         "organization.has_shipments": Explanation(
             "Shipments from or to the organization are under way.",
@@ -83,13 +83,13 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "parameters.not_changeable": Explanation(
             "No parameter that a vote can change has this name.",
-            "medlock parameters show lists them. The rules change by medlock rules activate; "
+            "medlock consortium parameters show lists them. The rules change by medlock consortium rules activate; "
             "state_buckets never changes.",
         ),
         "parameters.out_of_range": Explanation(
             "With this value the chain could stop: it is outside its limits, or does not fit "
             "another parameter.",
-            "medlock parameters show has the limits. timeout_ms_max is at least timeout_base_ms, "
+            "medlock consortium parameters show has the limits. timeout_ms_max is at least timeout_base_ms, "
             "and block_weight_max at least transaction_weight_max.",
         ),
         "proposal.concerned": Explanation(
@@ -148,12 +148,12 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "rules.not_next": Explanation(
             "Versions of the rules are activated one after the other.",
             "Activate the version after the active one, and wait for its first block; medlock "
-            "rules show has both.",
+            "consortium rules show has both.",
         ),
         "rules.not_ready": Explanation(
             "The deciding vote does not show that all validators have this version of the rules, "
             "or a quorum of them if the activation is forced.",
-            "medlock rules show says who has to upgrade. Then vote again, with --ask URL for each "
+            "medlock consortium rules show says who has to upgrade. Then vote again, with --ask URL for each "
             "validator. If some cannot upgrade, propose the activation with --forced.",
         ),
         "successor.not_agreed": Explanation(
@@ -162,7 +162,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "successor.other": Explanation(
             "Only the successor of a former member gives out its keys.",
-            "Sign for the successor; medlock organization list names it.",
+            "Sign for the successor; medlock consortium organization list names it.",
         ),
         "successor.suspended": Explanation(
             "A suspended organization cannot be a successor.",

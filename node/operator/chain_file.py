@@ -30,7 +30,7 @@ from ledger.request import BlockContext
 from ledger.state import decoded
 from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor, InvalidBlock
-from node.operator.errors import OperatorError
+from node.operator.errors import OperatorError, VerificationFailed
 from node.software import check_software, installed_software
 from storage.integrity import create_store
 from storage.store import LedgerStore
@@ -200,9 +200,9 @@ def _check_head(raw: bytes, genesis: Genesis) -> None:
     try:
         head = _HEAD.decode(raw)
     except InvalidMessage:
-        raise OperatorError("E050", "this is not an exported chain") from None
+        raise VerificationFailed("this is not an exported chain") from None
     if (head.chain_id, head.genesis_hash) != (genesis.chain_id, genesis.hash):
-        raise OperatorError("E050", "the file and the genesis file belong to different networks")
+        raise VerificationFailed("the file and the genesis file belong to different networks")
 
 
 def _frames(file: BinaryIO, progress: Callable[[int], None]) -> Iterator[bytes]:
@@ -216,17 +216,17 @@ def _frames(file: BinaryIO, progress: Callable[[int], None]) -> Iterator[bytes]:
             unpacker.feed(piece)
             for frame in unpacker:
                 if not isinstance(frame, bytes):
-                    raise OperatorError("E050", "the file contains something that is not a block")
+                    raise VerificationFailed("the file contains something that is not a block")
                 # Later, `tell` also counts the header of a frame whose content is missing.
                 whole = unpacker.tell()
                 yield frame
         except (ValueError, msgpack.exceptions.UnpackException):
-            raise OperatorError("E050", "the file is not a stream of blocks") from None
+            raise VerificationFailed("the file is not a stream of blocks") from None
         done += len(piece)
         progress(done)
     if whole != done:
-        raise OperatorError("E050", f"the file is cut off after byte {whole}")
+        raise VerificationFailed(f"the file is cut off after byte {whole}")
 
 
 def _broken(height: int, what: str) -> OperatorError:
-    return OperatorError("E050", f"block {height}: {what}")
+    return VerificationFailed(f"block {height}: {what}")

@@ -17,7 +17,15 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from chain.errors import InvalidMessage
 from chain.transport import check_address
 from node.operator.database_url import DatabaseUrl, database_url
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    DevelopmentOnlySetting,
+    InvalidSetting,
+    NotANodeDirectory,
+    OperatorError,
+    TlsRequired,
+    UnknownSetting,
+    UnreadableConfig,
+)
 
 CONFIG_BYTES_MAX: Final = 1 << 20
 ENVIRONMENT_PREFIX: Final = "MEDLOCK_"
@@ -483,7 +491,7 @@ def load(directory: Path, flags: Mapping[str, object], environ: Mapping[str, str
     """
     path = directory / "node.toml"
     if not path.is_file():
-        raise OperatorError("E001", f"{directory} is no node directory: node.toml is missing")
+        raise NotANodeDirectory(f"{directory} is no node directory: node.toml is missing")
     return load_file(path, flags, environ)
 
 
@@ -516,15 +524,15 @@ def _parse(path: Path) -> dict[str, Any]:
     try:
         raw = path.read_bytes()
     except OSError as error:
-        raise OperatorError("E002", f"{path} cannot be read: {error.strerror}") from None
+        raise UnreadableConfig(f"{path} cannot be read: {error.strerror}") from None
     if len(raw) > CONFIG_BYTES_MAX:
-        raise OperatorError("E002", f"{path} is larger than {CONFIG_BYTES_MAX} bytes")
+        raise UnreadableConfig(f"{path} is larger than {CONFIG_BYTES_MAX} bytes")
     try:
         return tomllib.loads(raw.decode())
     except tomllib.TOMLDecodeError as error:
-        raise OperatorError("E002", f"{path} is not TOML: {error}") from None
+        raise UnreadableConfig(f"{path} is not TOML: {error}") from None
     except UnicodeDecodeError:
-        raise OperatorError("E002", f"{path} is not UTF-8") from None
+        raise UnreadableConfig(f"{path} is not UTF-8") from None
 
 
 def _flatten(document: Mapping[str, Any]) -> dict[str, Any]:
@@ -553,29 +561,29 @@ def _variables(environ: Mapping[str, str]) -> dict[str, str]:
 def _unknown(given: str, known: list[str], where: str) -> OperatorError:
     close = difflib.get_close_matches(given, known, n=1, cutoff=0.5)
     fix = f"did you mean {close[0]}?" if close else None
-    return OperatorError("E003", f"unknown configuration key {given!r} {where}", fix=fix)
+    return UnknownSetting(f"unknown configuration key {given!r} {where}", fix=fix)
 
 
 def _checked(name: str, value: object, where: str) -> Any:
     try:
         return SETTINGS[name].check(value)
     except ValueError as expected:
-        raise OperatorError("E004", f"{where} is refused: {expected} expected") from None
+        raise InvalidSetting(f"{where} is refused: {expected} expected") from None
 
 
 def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
     if not config.development:
         for name, setting in SETTINGS.items():
             if setting.development and getattr(config, name):
-                raise OperatorError(
-                    "E005", f"{setting.toml} is set ({origins[name]}) and development is false"
+                raise DevelopmentOnlySetting(
+                    f"{setting.toml} is set ({origins[name]}) and development is false"
                 )
     if (config.oidc_issuer is None) != (config.oidc_client_id is None):
-        raise OperatorError("E004", "oidc.issuer and oidc.client_id are set together or not")
+        raise InvalidSetting("oidc.issuer and oidc.client_id are set together or not")
     if (config.api_tls_certificate is None) != (config.api_tls_key is None):
-        raise OperatorError("E004", "api.tls_certificate and api.tls_key are set together or not")
+        raise InvalidSetting("api.tls_certificate and api.tls_key are set together or not")
     if config.api_tls_certificate is None and not _is_loopback(split_address(config.api_listen)[0]):
-        raise OperatorError("E012", f"api.listen is {config.api_listen}, without TLS")
+        raise TlsRequired(f"api.listen is {config.api_listen}, without TLS")
 
 
 def _is_loopback(host: str) -> bool:

@@ -8,7 +8,7 @@ import resource
 from dataclasses import dataclass
 from typing import Final
 
-from node.operator.errors import OperatorError
+from node.operator.errors import FileLimitTooLow
 
 SOFT_LIMIT_MAX: Final = 65_536
 OWN_MAX: Final = 40
@@ -50,7 +50,7 @@ def share_out(limit: int, peers: int) -> Shares:
     runs; raises E024 if they are too few."""
     least = OWN_MAX + peers * PEER_MAX + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_A_CONNECTION
     if limit < least:
-        raise OperatorError("E024", f"{limit} open files are allowed, {least} are needed")
+        raise FileLimitTooLow(f"{limit} open files are allowed, {least} are needed")
     growth = min(NEW_PEERS_MAX * PEER_MAX, (limit - least) // 2)
     left = limit - OWN_MAX - peers * PEER_MAX - growth
     handshakes = max(HANDSHAKES_MIN, min(HANDSHAKES_MAX, left // 4))

@@ -21,7 +21,15 @@ from client.files import write_atomically
 from client.genesis_file import MemberList, load_card, load_genesis, load_members
 from client.wallets.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    AlreadyExists,
+    DirectoryInUse,
+    FileUnusable,
+    InvalidGenesis,
+    InvalidMemberCard,
+    MalformedFile,
+    OperatorError,
+)
 from node.operator.keys import (
     NODE_KEYS,
     PASSPHRASE,
@@ -70,7 +78,7 @@ class Directory:
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             if any(self.path.iterdir()):
-                raise OperatorError("E008", f"{self.path} already holds something")
+                raise AlreadyExists(f"{self.path} already holds something")
             for below in (self.keys_path, self.attachments_path, self.log_path):
                 below.mkdir(mode=0o700)
         except OSError as error:
@@ -122,7 +130,7 @@ class Directory:
             return load_members(self.members_path)
         except InvalidMessage as refusal:
             cause = f"{self.members_path}: {sentence(refusal)}"
-            raise OperatorError("E018", cause, fix="run medlock node find-peers again") from None
+            raise MalformedFile(cause, fix="run medlock node find-peers again") from None
 
     def address(self) -> str | None:
         """The address for peers that `init` was given; it counts until the node is announced."""
@@ -185,8 +193,7 @@ class Directory:
                 return
         holder = _holder(descriptor)
         who = f"process {holder.pid}" if holder else "another process"
-        raise OperatorError(
-            "E014",
+        raise DirectoryInUse(
             f"data directory is in use by {who}",
             fix=f"medlock stop --dir {self.path}, or choose another --dir",
         )
@@ -207,9 +214,9 @@ def read_genesis(path: Path) -> Genesis:
         genesis = load_genesis(path)
         _ = genesis.validators
     except InvalidMessage as refusal:
-        raise OperatorError("E006", f"{path}: {sentence(refusal)}") from None
+        raise InvalidGenesis(f"{path}: {sentence(refusal)}") from None
     except OSError as error:
-        raise OperatorError("E006", f"{path}: {error.strerror}") from None
+        raise InvalidGenesis(f"{path}: {error.strerror}") from None
     return genesis
 
 
@@ -219,15 +226,15 @@ def read_card(path: Path) -> Card:
         card = load_card(path)
         check_card(card, "card")
     except InvalidMessage as refusal:
-        raise OperatorError("E013", f"{path}: {sentence(refusal)}") from None
+        raise InvalidMemberCard(f"{path}: {sentence(refusal)}") from None
     except OSError as error:
-        raise OperatorError("E013", f"{path}: {error.strerror}") from None
+        raise InvalidMemberCard(f"{path}: {error.strerror}") from None
     return card
 
 
 def unusable(path: Path, error: OSError) -> OperatorError:
     """E016 with the operating system's message."""
-    return OperatorError("E016", f"{path}: {error.strerror or type(error).__name__}")
+    return FileUnusable(f"{path}: {error.strerror or type(error).__name__}")
 
 
 def sentence(refusal: InvalidMessage) -> str:

@@ -1,10 +1,10 @@
-"""Errors reported to an operator when a command cannot continue: one table of codes, causes and
-fixes.
+"""Errors that stop a command, each with a code, an exit code, a cause, a reason and a fix.
 
-A code is stable, because scripts and runbooks refer to it. Must not know which command is running.
+Codes are stable because scripts and runbooks refer to them. `ERRORS` lists them all.
 """
 
-from dataclasses import dataclass
+# ruff: noqa: N818 - named after the condition, like `Rejected` and `Busy`
+
 from enum import IntEnum
 from pathlib import Path
 from shlex import quote
@@ -30,384 +30,452 @@ class Exit(IntEnum):
     INTERRUPTED = 130
 
 
-@dataclass(frozen=True, slots=True)
-class Explained:
-    """`cause` is the first line; a raised error may replace it with a more specific one."""
+class OperatorError(Exception):
+    """Base class for errors that the person running the command can act on.
 
+    Subclasses define the default messages, which the arguments override. Messages must never
+    contain clinical content, keys or passphrases.
+    """
+
+    code: str
     exit_code: Exit
     cause: str
     why: str
     fix: str
 
-
-def _config(cause: str, why: str, fix: str) -> Explained:
-    return Explained(Exit.CONFIG, cause, why, fix)
-
-
-ERRORS: Final[dict[str, Explained]] = {
-    "E001": _config(
-        "this is not a node directory",
-        "a node lives in a directory that `medlock init` made, with node.toml and keys/",
-        "medlock init --org NAME --role ROLE --dir DIR, or give the right --dir",
-    ),
-    "E002": _config(
-        "the configuration file cannot be read",
-        "node.toml is TOML 1.0",
-        "correct the line that is named; configs/node.toml is an example that loads",
-    ),
-    "E003": _config(
-        "unknown configuration key",
-        "an unknown key is usually misspelt",
-        "medlock config show --dir DIR lists every key",
-    ),
-    "E004": _config(
-        "a configuration value is refused",
-        "every value has a type and a range",
-        "medlock config show --origin says where the value comes from",
-    ),
-    "E005": _config(
-        "a development switch is set, and this is not a development node",
-        "clock offsets, latency and cut links are for tests and endanger a real network",
-        "remove the switch; only a throw-away node sets development = true",
-    ),
-    "E006": _config(
-        "the genesis file is missing or cannot be used",
-        "every node of a network starts from the same genesis file",
-        "copy the consortium's genesis.json into the directory; medlock genesis create makes one. "
-        "A network of an earlier development version has to be created anew",
-    ),
-    "E007": _config(
-        "genesis and the keys of this directory do not belong together",
-        "a node runs for a member of the consortium",
-        "use the genesis.json of the consortium that this organization is a member of",
-    ),
-    "E008": _config(
-        "the directory is not empty",
-        "init never overwrites keys",
-        "choose another --dir",
-    ),
-    "E009": _config(
-        "the keys cannot be opened",
-        "they are encrypted with a passphrase",
-        "name its file: keys.passphrase_file in node.toml, or MEDLOCK_KEYS_PASSPHRASE_FILE",
-    ),
-    "E010": _config(
-        "a private file can be read by others",
-        "only the owner may have access to keys",
-        "chmod 600 the file that is named",
-    ),
-    "E011": _config(
-        "cannot listen on the address",
-        "another process uses it, or it is not an address of this machine",
-        "choose another port in node.toml (api.listen, p2p.listen)",
-    ),
-    "E012": _config(
-        "the API would be open to the network without TLS",
-        "tokens and transactions would be sent unencrypted",
-        "listen on 127.0.0.1, or set api.tls_certificate and api.tls_key",
-    ),
-    "E013": _config(
-        "a member card is refused",
-        "a card counts only as `medlock init` wrote it into card.json",
-        "ask the member for the card again",
-    ),
-    "E014": _config(
-        "the data directory is in use",
-        "LevelDB allows one process per directory",
-        "medlock stop --dir DIR, or choose another --dir",
-    ),
-    "E015": _config(
-        "Python runs with assertions disabled",
-        "assertions protect the ledger and detect faults in Medlock itself",
-        "start without -O and without PYTHONOPTIMIZE",
-    ),
-    "E016": _config(
-        "a file or directory cannot be used",
-        "the operating system refused",
-        "check that it exists, who owns it, and that the disk has free space",
-    ),
-    "E017": _config(
-        "the store belongs to another network",
-        "data/ was made from another genesis file",
-        "use the genesis file with which this node joined",
-    ),
-    "E018": Explained(
-        Exit.CHECK_FAILED,
-        "a file has an unexpected form",
-        "this command cannot read it",
-        "give a file that Medlock, or the software named, wrote",
-    ),
-    "E019": _config(
-        "this node does not accept development commands",
-        "links are cut only on a throw-away node: node.toml sets development = true there",
-        "set development = true in its node.toml, never on a real network, and restart it",
-    ),
-    "E020": Explained(
-        Exit.UNREACHABLE,
-        "the node does not answer",
-        "nothing listens there, or the network does not let the connection through",
-        "medlock testnet ps, medlock run --dir DIR, or give the right --api",
-    ),
-    "E021": Explained(
-        Exit.UNREACHABLE,
-        "no node runs in this directory",
-        "no process holds its lock",
-        "medlock run --dir DIR",
-    ),
-    "E022": Explained(
-        Exit.UNREACHABLE,
-        "what answers there is not a Medlock node",
-        "the reply is not what the API describes",
-        "give the node's own --api address",
-    ),
-    "E023": Explained(
-        Exit.UNREACHABLE,
-        "the node cannot accept this now",
-        "a queue is full, or the node is catching up",
-        "try again; the same transaction commits once however often it is sent",
-    ),
-    "E024": _config(
-        "the limit for open files is too low",
-        "votes, the store and peers need open files, however many clients connect",
-        "raise the limit: ulimit -n, or LimitNOFILE= of the service",
-    ),
-    "E025": _config(
-        "a file of registered keys is refused",
-        "DIR/clients/<principal>.jwks.json holds a JWK Set of public P-384 and RSA keys",
-        "correct the named field, or remove the file; docs/fhir.md says what it may contain",
-    ),
-    "E026": _config(
-        "the running node does not have the key that it is to vote with",
-        "a node reads its keys when it starts",
-        "medlock stop --dir DIR, medlock run --dir DIR, then announce again",
-    ),
-    "E027": _config(
-        "a later release of Medlock wrote this store",
-        "what it has written since cannot be read by this one",
-        "install that release, or a later one",
-    ),
-    "E028": _config(
-        "the disk is full",
-        "a node that cannot write what it says must not vote",
-        "make room on the disk; where that needs the node, delete DIR/reserve first",
-    ),
-    "E029": _config(
-        "a development version of Medlock wrote this store",
-        "formats have changed since, and stores from before the first release are not converted",
-        "start a new network; for a test network: medlock testnet down --purge",
-    ),
-    "E030": Explained(
-        Exit.DENIED,
-        "the node refuses this caller",
-        "the wallet's principal is unknown, suspended, or not allowed to do this",
-        "use --as with a wallet that may, or ask the organization's administrator",
-    ),
-    "E031": Explained(
-        Exit.DENIED,
-        "the wallet cannot be opened",
-        "wrong passphrase, or the file was changed",
-        "give the right passphrase: MEDLOCK_PASSPHRASE_FILE, --passphrase-fd or the prompt",
-    ),
-    "E032": Explained(
-        Exit.DENIED,
-        "this wallet has no key for the record",
-        "only the patient and the author organization can decrypt a record",
-        "use --as with the patient's or the author's wallet",
-    ),
-    "E033": Explained(
-        Exit.CHECK_FAILED,
-        "the ledger rejected the transaction",
-        "it breaks a rule; the attempt may be kept on the chain as evidence",
-        "correct what the code and the field name",
-    ),
-    "E034": Explained(
-        Exit.CHECK_FAILED,
-        "not found",
-        "not found on the chain at this node's height",
-        "check the id; a node that is catching up may find it later (medlock status)",
-    ),
-    "E035": Explained(
-        Exit.CHECK_FAILED,
-        "the node refused the request",
-        "the API does not accept such a request",
-        "correct what the code and the field name",
-    ),
-    "E036": Explained(
-        Exit.DENIED,
-        "this node does not open records for the wallet's owner",
-        "staff read through the gateway of their own organization, which has the keys and logs who "
-        "reads; nothing was logged now",
-        "use a node of your organization that runs a gateway: --api URL, or --node NAME",
-    ),
-    "E037": _config(
-        "this chain needs a later release of Medlock",
-        "the members have activated a version of the rules that this release does not have; "
-        "nothing is damaged",
-        "install that release and start the node again: it continues with the same store",
-    ),
-    "E040": Explained(
-        Exit.NO_QUORUM,
-        "not committed in time",
-        "a quorum of validators has to be connected and to agree",
-        "medlock why-stalled tells which votes are missing; sending again is harmless",
-    ),
-    "E041": Explained(
-        Exit.NO_QUORUM,
-        "the network is not ready in time",
-        "a node did not start, or no quorum is connected",
-        "medlock testnet ps and medlock testnet logs NODE show which and why",
-    ),
-    "E042": Explained(
-        Exit.NO_QUORUM,
-        "the process did not stop in time",
-        "it was asked to stop but is still running",
-        "medlock testnet kill NODE, or kill -9 the pid that is named",
-    ),
-    "E043": Explained(
-        Exit.NO_QUORUM,
-        "the node did not answer in time",
-        "it is busy or paused, or the network is slow",
-        "try again with a longer --timeout; medlock testnet ps shows what runs",
-    ),
-    "E044": Explained(
-        Exit.NO_QUORUM,
-        "the key was not released in time",
-        "the access is logged, and the author's node answers it by sealing its key to the reader; "
-        "it may be down, or its quorum may be",
-        "try again; medlock status of the author's node shows whether it runs",
-    ),
-    "E050": Explained(
-        Exit.INTEGRITY,
-        "the proof does not hold",
-        "a hash or a signature is wrong",
-        "do not rely on it; fetch it again from another member's node",
-    ),
-    "E051": Explained(
-        Exit.INTEGRITY,
-        "the store is damaged",
-        "the data on disk is not what was written",
-        "medlock inspect --dir DIR names what is damaged, and the command that repairs it",
-    ),
-    "E052": Explained(
-        Exit.INTEGRITY,
-        "the vote record is damaged or missing",
-        "a node that forgot its votes could vote twice",
-        "medlock inspect --dir DIR; the node abstains until that is safe; where too few others "
-        "vote, medlock votes accept-loss --dir DIR",
-    ),
-    "E053": Explained(
-        Exit.INTEGRITY,
-        "this node computes a different state than the quorum signed",
-        "its store or its software differs from the others'",
-        "stop it, keep its directory, compare versions, and report it",
-    ),
-    "E054": Explained(
-        Exit.CHECK_FAILED,
-        "the vote record is not lost",
-        "an override is for a node that abstains; this one would vote twice",
-        "leave it as it is: medlock run --dir DIR",
-    ),
-    "E060": Explained(
-        Exit.USAGE,
-        "there is no test network",
-        "`medlock testnet up` writes its state into the directory",
-        "medlock testnet up, or give the right --dir",
-    ),
-    "E061": Explained(
-        Exit.USAGE,
-        "there is no node with that name",
-        "nodes are named as in `medlock testnet ps`",
-        "medlock testnet ps",
-    ),
-    "E062": Explained(
-        Exit.USAGE,
-        "the test network exists with other settings",
-        "number of validators, seed and latency are fixed when it is made",
-        "medlock testnet down --purge, or choose another --dir",
-    ),
-    "E070": Explained(
-        Exit.USAGE,
-        "an argument is missing or refused",
-        "the command needs it to know what to do",
-        "medlock COMMAND --help",
-    ),
-    "E080": Explained(
-        Exit.UNREACHABLE,  # `medlock simulate` counts in its own way: 4 is "nothing was tested"
-        "the simulation cannot be run with these arguments",
-        "an argument that is not understood, or has no effect, would test nothing",
-        "docs/simulator.md explains the command and its files",
-    ),
-    "E099": Explained(
-        Exit.CHECK_FAILED,
-        "an unexpected error occurred",
-        "this is a fault in Medlock",
-        f"run again with {DEBUG_VARIABLE}=1 for the trace, and report it",
-    ),
-}
-
-
-_LEARNT_AGAIN: Final = "the node then learns it again from its peers"
-_REPAIRS: Final = {
-    "store": f"rm -r {{dir}}/data ({_LEARNT_AGAIN})",
-    "mark": f"rm -r {{dir}}/data ({_LEARNT_AGAIN})",
-    "attachments.missing": f"rm -r {{dir}}/data ({_LEARNT_AGAIN}, with all attachments)",
-    # Attachments of committed blocks are asked for while the blocks are learnt, and never later.
-    "attachments": f"rm -r {{dir}}/attachments {{dir}}/data ({_LEARNT_AGAIN})",
-}
-"""How each kind of damage is mended, by the beginning of its code. Never by an old copy of the
-whole directory: it would bring back an old vote record, and the node could vote twice."""
-_STORE_CODES: Final = {
-    "store.other_genesis": "E017",
-    "store.too_new": "E027",
-    "store.too_old": "E029",
-}
-
-
-class OperatorError(Exception):
-    """An error with a code, a cause, a reason and a fix.
-
-    `cause`, `why` and `fix` replace the table's sentences where the raiser has more specific ones.
-    None of them contains clinical content, keys or passphrases.
-    """
-
     def __init__(
-        self,
-        code: str,
-        cause: str | None = None,
-        *,
-        why: str | None = None,
-        fix: str | None = None,
+        self, cause: str | None = None, *, why: str | None = None, fix: str | None = None
     ) -> None:
-        entry = ERRORS[code]
-        self.code = code
-        self.cause = cause or entry.cause
-        self.why = why or entry.why
-        self.fix = fix or entry.fix
-        self.exit_code = entry.exit_code
-        super().__init__(f"[{code}] {self.cause}")
+        self.cause = cause or self.cause
+        self.why = why or self.why
+        self.fix = fix or self.fix
+        super().__init__(f"[{self.code}] {self.cause}")
 
     def document(self) -> dict[str, object]:
-        """What `--json` prints."""
-        return {
-            "error": {
-                "code": self.code,
-                "cause": self.cause,
-                "why": self.why,
-                "fix": self.fix,
-                "exit_code": int(self.exit_code),
-            }
-        }
+        """Returns the error as `--json` prints it."""
+        text = {"code": self.code, "cause": self.cause, "why": self.why, "fix": self.fix}
+        return {"error": text | {"exit_code": int(self.exit_code)}}
 
 
-def of_store(problem: StoreProblem, directory: str | Path = "DIR") -> OperatorError:
-    """What an operator is told of `problem` in the node's `directory`, with the exact command."""
+class NotANodeDirectory(OperatorError):
+    code, exit_code = "E001", Exit.CONFIG
+    cause = "not a node directory"
+    why = "a node needs the node.toml and keys/ that `medlock init` creates"
+    fix = "check --dir, or run medlock init --org NAME --role ROLE --dir DIR"
+
+
+class UnreadableConfig(OperatorError):
+    code, exit_code = "E002", Exit.CONFIG
+    cause = "cannot read the configuration file"
+    why = "node.toml must be a valid TOML 1.0 file"
+    fix = "correct the reported line; see configs/node.toml for an example"
+
+
+class UnknownSetting(OperatorError):
+    code, exit_code = "E003", Exit.CONFIG
+    cause = "unknown configuration key"
+    why = "unknown keys are rejected because they are usually typos"
+    fix = "medlock config show --dir DIR lists every key"
+
+
+class InvalidSetting(OperatorError):
+    code, exit_code = "E004", Exit.CONFIG
+    cause = "invalid configuration value"
+    why = "the value does not have the type or range that the setting requires"
+    fix = "correct the value; medlock config show --origin shows where it is set"
+
+
+class DevelopmentOnlySetting(OperatorError):
+    code, exit_code = "E005", Exit.CONFIG
+    cause = "a development setting is used on a production node"
+    why = "clock offsets, added latency and cut links are for tests and endanger a real network"
+    fix = "remove the setting; use development = true only on a disposable node"
+
+
+class InvalidGenesis(OperatorError):
+    code, exit_code = "E006", Exit.CONFIG
+    cause = "the genesis file is missing or invalid"
+    why = "every node in a network must start from the same genesis file"
+    fix = (
+        "copy the consortium's genesis.json into the directory, or run medlock genesis create. A "
+        "network from an earlier development version must be recreated"
+    )
+
+
+class GenesisMismatch(OperatorError):
+    code, exit_code = "E007", Exit.CONFIG
+    cause = "the genesis file does not match the keys in this directory"
+    why = "a node must belong to a member of the consortium"
+    fix = "use the genesis.json of this organization's consortium"
+
+
+class AlreadyExists(OperatorError):
+    code, exit_code = "E008", Exit.CONFIG
+    cause = "the directory is not empty"
+    why = "medlock init never overwrites keys"
+    fix = "choose another --dir"
+
+
+class KeysUnavailable(OperatorError):
+    code, exit_code = "E009", Exit.CONFIG
+    cause = "cannot unlock the keys"
+    why = "the keys are encrypted with a passphrase"
+    fix = "set keys.passphrase_file in node.toml, or MEDLOCK_KEYS_PASSPHRASE_FILE"
+
+
+class InsecurePermissions(OperatorError):
+    code, exit_code = "E010", Exit.CONFIG
+    cause = "a private file is accessible to other users"
+    why = "keys must be accessible only to their owner"
+    fix = "run chmod 600 on the file"
+
+
+class CannotListen(OperatorError):
+    code, exit_code = "E011", Exit.CONFIG
+    cause = "cannot listen on the address"
+    why = "another process is using the port, or the address does not belong to this machine"
+    fix = "stop that process, or choose another port in node.toml (api.listen, p2p.listen)"
+
+
+class TlsRequired(OperatorError):
+    code, exit_code = "E012", Exit.CONFIG
+    cause = "the API would be exposed to the network without TLS"
+    why = "tokens and transactions would be sent unencrypted"
+    fix = "listen on 127.0.0.1, or set api.tls_certificate and api.tls_key"
+
+
+class InvalidMemberCard(OperatorError):
+    code, exit_code = "E013", Exit.CONFIG
+    cause = "invalid member card"
+    why = "a card is valid only exactly as `medlock init` wrote it to card.json"
+    fix = "ask the member to send the card again"
+
+
+class DirectoryInUse(OperatorError):
+    code, exit_code = "E014", Exit.CONFIG
+    cause = "the data directory is in use"
+    why = "LevelDB allows one process per directory"
+    fix = "run medlock stop --dir DIR, or choose another --dir"
+
+
+class AssertionsDisabled(OperatorError):
+    code, exit_code = "E015", Exit.CONFIG
+    cause = "Python is running with assertions disabled"
+    why = "Medlock relies on assertions to detect its own bugs before they corrupt the ledger"
+    fix = "start without -O and without PYTHONOPTIMIZE"
+
+
+class FileUnusable(OperatorError):
+    code, exit_code = "E016", Exit.CONFIG
+    cause = "cannot access a file or directory"
+    why = "the operating system reported an error"
+    fix = "check that it exists, that you have permission, and that the disk has free space"
+
+
+class StoreOfOtherNetwork(OperatorError):
+    code, exit_code = "E017", Exit.CONFIG
+    cause = "the store belongs to another network"
+    why = "data/ was created from a different genesis file"
+    fix = "use the genesis file that this node joined with"
+
+
+class MalformedFile(OperatorError):
+    code, exit_code = "E018", Exit.CHECK_FAILED
+    cause = "a file has an unexpected format"
+    why = "the command cannot parse the file"
+    fix = "check that you passed the right file and that it has not been edited"
+
+
+class NotADevelopmentNode(OperatorError):
+    code, exit_code = "E019", Exit.CONFIG
+    cause = "this node does not accept development commands"
+    why = "links can be cut only on nodes that set development = true"
+    fix = "set development = true in its node.toml and restart it; never do this in production"
+
+
+class NodeUnreachable(OperatorError):
+    code, exit_code = "E020", Exit.UNREACHABLE
+    cause = "cannot connect to the node"
+    why = "nothing is listening at that address, or the network blocks the connection"
+    fix = "check --api, start the node with medlock run --dir DIR, or see medlock testnet ps"
+
+
+class NodeNotRunning(OperatorError):
+    code, exit_code = "E021", Exit.UNREACHABLE
+    cause = "no node is running in this directory"
+    why = "no process has locked the directory"
+    fix = "medlock run --dir DIR"
+
+
+class UnexpectedResponse(OperatorError):
+    code, exit_code = "E022", Exit.UNREACHABLE
+    cause = "the server is not a Medlock node"
+    why = "the response does not match the Medlock API"
+    fix = "pass the node's own address to --api"
+
+
+class NodeBusy(OperatorError):
+    code, exit_code = "E023", Exit.UNREACHABLE
+    cause = "the node cannot accept the request right now"
+    why = "a queue is full, or the node is catching up"
+    fix = "try again; a transaction is committed only once, however often it is sent"
+
+
+class FileLimitTooLow(OperatorError):
+    code, exit_code = "E024", Exit.CONFIG
+    cause = "the open file limit is too low"
+    why = "the node reserves file descriptors for its vote record, store and peers"
+    fix = "raise the limit with ulimit -n, or with LimitNOFILE= in the systemd unit"
+
+
+class InvalidRegisteredKeys(OperatorError):
+    code, exit_code = "E025", Exit.CONFIG
+    cause = "invalid client key file"
+    why = "DIR/clients/<principal>.jwks.json must contain a JWK Set of public P-384 or RSA keys"
+    fix = "correct the reported field or remove the file; see docs/fhir.md for the format"
+
+
+class ConsensusKeyNotLoaded(OperatorError):
+    code, exit_code = "E026", Exit.CONFIG
+    cause = "the running node has not loaded its new consensus key"
+    why = "a node reads its keys only at startup"
+    fix = "restart the node (medlock stop --dir DIR, medlock run --dir DIR), then announce it again"
+
+
+class NewerStoreFormat(OperatorError):
+    code, exit_code = "E027", Exit.CONFIG
+    cause = "this store was written by a newer version of Medlock"
+    why = "this version cannot read the newer storage format"
+    fix = "install that version or a later one"
+
+
+class DiskFull(OperatorError):
+    code, exit_code = "E028", Exit.CONFIG
+    cause = "the disk is full"
+    why = "a node that cannot record its votes must not vote"
+    fix = "free disk space; if the node must be running for that, delete DIR/reserve first"
+
+
+class ObsoleteStoreFormat(OperatorError):
+    code, exit_code = "E029", Exit.CONFIG
+    cause = "this store was written by a development version of Medlock"
+    why = "the storage format has changed, and pre-release stores cannot be migrated"
+    fix = "create a new network; for a test network, run medlock testnet down --purge"
+
+
+class NotAuthorized(OperatorError):
+    code, exit_code = "E030", Exit.DENIED
+    cause = "the node denied the request"
+    why = "the wallet's principal is unknown, suspended, or not allowed to do this"
+    fix = "pass an authorized wallet to --as, or ask your organization's administrator"
+
+
+class WalletLocked(OperatorError):
+    code, exit_code = "E031", Exit.DENIED
+    cause = "cannot unlock the wallet"
+    why = "the passphrase is wrong, or the file was modified"
+    fix = "supply the passphrase with MEDLOCK_PASSPHRASE_FILE, --passphrase-fd or at the prompt"
+
+
+class RecordDenied(OperatorError):
+    code, exit_code = "E032", Exit.DENIED
+    cause = "this wallet has no key for the record"
+    why = "only the patient and the authoring organization can decrypt a record without a key grant"
+    fix = "pass the patient's or the author's wallet to --as"
+
+
+class TransactionRejected(OperatorError):
+    code, exit_code = "E033", Exit.CHECK_FAILED
+    cause = "the ledger rejected the transaction"
+    why = "the transaction breaks a ledger rule; the attempt may be recorded as evidence"
+    fix = "correct the reported field and try again"
+
+
+class NotFound(OperatorError):
+    code, exit_code = "E034", Exit.CHECK_FAILED
+    cause = "not found"
+    why = "it is not on the chain at this node's current height"
+    fix = "check the ID, or try again if medlock status shows that the node is catching up"
+
+
+class RequestRejected(OperatorError):
+    code, exit_code = "E035", Exit.CHECK_FAILED
+    cause = "the node rejected the request"
+    why = "the request is not valid for this API"
+    fix = "correct the reported field and try again"
+
+
+class WrongGateway(OperatorError):
+    code, exit_code = "E036", Exit.DENIED
+    cause = "this node cannot decrypt records for the wallet's owner"
+    why = (
+        "staff must read through their own organization's gateway, which has the keys and logs "
+        "each read; no access was logged"
+    )
+    fix = "use one of your organization's gateway nodes with --api URL or --node NAME"
+
+
+class UpgradeRequired(OperatorError):
+    code, exit_code = "E037", Exit.CONFIG
+    cause = "this chain requires a newer version of Medlock"
+    why = (
+        "the members activated a rules version that this software does not support; nothing is "
+        "damaged"
+    )
+    fix = "upgrade Medlock and restart the node; it will continue with the same store"
+
+
+class CommitTimeout(OperatorError):
+    code, exit_code = "E040", Exit.NO_QUORUM
+    cause = "timed out waiting for the commit"
+    why = "a quorum of validators must be connected and agree"
+    fix = "run medlock why-stalled to see which votes are missing; it is safe to send again"
+
+
+class NetworkNotReady(OperatorError):
+    code, exit_code = "E041", Exit.NO_QUORUM
+    cause = "timed out waiting for the network"
+    why = "a node did not start, or too few validators are connected"
+    fix = "check medlock testnet ps and medlock testnet logs NODE"
+
+
+class StopTimeout(OperatorError):
+    code, exit_code = "E042", Exit.NO_QUORUM
+    cause = "the process did not stop in time"
+    why = "it was asked to stop but is still running"
+    fix = "run medlock testnet kill NODE, or kill -9 the process"
+
+
+class ResponseTimeout(OperatorError):
+    code, exit_code = "E043", Exit.NO_QUORUM
+    cause = "the node did not respond in time"
+    why = "the node is busy or paused, or the network is slow"
+    fix = "try again with a longer --timeout; medlock testnet ps shows which nodes are running"
+
+
+class KeyGrantTimeout(OperatorError):
+    code, exit_code = "E044", Exit.NO_QUORUM
+    cause = "timed out waiting for the record's key"
+    why = (
+        "the access was logged, but the author's node has not granted the key yet; it may be "
+        "down, or there may be no quorum"
+    )
+    fix = "check the author's node with medlock status, then try again"
+
+
+class VerificationFailed(OperatorError):
+    code, exit_code = "E050", Exit.INTEGRITY
+    cause = "verification failed"
+    why = "a hash or a signature does not match"
+    fix = "do not trust this data; download it again from another member's node"
+
+
+class StoreCorrupt(OperatorError):
+    code, exit_code = "E051", Exit.INTEGRITY
+    cause = "the store is damaged"
+    why = "the data on disk differs from what was written"
+    fix = "medlock inspect --dir DIR reports the damage and the command that repairs it"
+
+
+class VoteRecordLost(OperatorError):
+    code, exit_code = "E052", Exit.INTEGRITY
+    cause = "the vote record is damaged or missing"
+    why = "a node that has lost its vote record could vote twice"
+    fix = (
+        "check with medlock inspect --dir DIR. The node abstains until voting is safe; if too few"
+        " others are voting, run medlock votes accept-loss --dir DIR"
+    )
+
+
+class StateDiverged(OperatorError):
+    code, exit_code = "E053", Exit.INTEGRITY
+    cause = "this node computed a different state than the quorum signed"
+    why = "its store or its software differs from that of the other nodes"
+    fix = "stop the node, keep its directory, compare software versions, and report the problem"
+
+
+class VoteRecordIntact(OperatorError):
+    code, exit_code = "E054", Exit.CHECK_FAILED
+    cause = "the vote record is not lost"
+    why = "an override is only for a node that is abstaining; this node could vote twice"
+    fix = "start the node normally with medlock run --dir DIR"
+
+
+class NoTestnet(OperatorError):
+    code, exit_code = "E060", Exit.USAGE
+    cause = "no test network found"
+    why = "the directory was not created by `medlock testnet up`"
+    fix = "run medlock testnet up, or check --dir"
+
+
+class UnknownNode(OperatorError):
+    code, exit_code = "E061", Exit.USAGE
+    cause = "no node has that name"
+    why = "the name must be one of those in `medlock testnet ps`"
+    fix = "medlock testnet ps"
+
+
+class TestnetExists(OperatorError):
+    code, exit_code = "E062", Exit.USAGE
+    cause = "the test network already exists with different settings"
+    why = "the number of validators, the seed and the latency are fixed at creation"
+    fix = "run medlock testnet down --purge, or choose another --dir"
+
+
+class InvalidArgument(OperatorError):
+    code, exit_code = "E070", Exit.USAGE
+    cause = "an argument is missing or invalid"
+    why = "the command cannot run with these arguments"
+    fix = "medlock COMMAND --help"
+
+
+class InvalidSimulation(OperatorError):
+    code, exit_code = (
+        "E080",
+        Exit.UNREACHABLE,
+    )  # for `medlock simulate`, 4 means "nothing was tested"
+    cause = "cannot run the simulation with these arguments"
+    why = "an argument that is unknown or has no effect would test nothing"
+    fix = "see docs/simulator.md for the options and the scenario format"
+
+
+class InternalError(OperatorError):
+    code, exit_code = "E099", Exit.CHECK_FAILED
+    cause = "an unexpected error occurred"
+    why = "this is a bug in Medlock"
+    fix = f"run again with {DEBUG_VARIABLE}=1 to get a traceback, and report it"
+
+
+ERRORS: Final = {error.code: error for error in OperatorError.__subclasses__()}
+"""Every error class by its code."""
+assert len(ERRORS) == len(OperatorError.__subclasses__()), "two errors have the same code"
+
+_RESYNC: Final = "the node then resyncs from its peers"
+_REPAIRS: Final = {
+    "store": f"rm -r {{dir}}/data ({_RESYNC})",
+    "mark": f"rm -r {{dir}}/data ({_RESYNC})",
+    "attachments.missing": f"rm -r {{dir}}/data ({_RESYNC}, including all attachments)",
+    # Attachments are fetched only while their blocks are being synced, so data/ must go too.
+    "attachments": f"rm -r {{dir}}/attachments {{dir}}/data ({_RESYNC})",
+}
+"""The repair command for each kind of damage, by code or code prefix. Restoring a backup of the
+whole directory is never advised: with an old vote record, the node could vote twice."""
+_STORE_ERRORS: Final[dict[str, type[OperatorError]]] = {
+    "store.other_genesis": StoreOfOtherNetwork,
+    "store.too_new": NewerStoreFormat,
+    "store.too_old": ObsoleteStoreFormat,
+}
+
+
+def store_error(problem: StoreProblem, directory: str | Path = "DIR") -> OperatorError:
+    """Converts a storage problem to an error with the exact command that repairs `directory`."""
     cause = f"{problem.description} ({problem.code})"
     match problem:
         case StoreBusy():
-            return OperatorError("E014", cause)
+            return DirectoryInUse(cause)
         case StoreExists():
-            return OperatorError("E008", cause)
-    if problem.code in _STORE_CODES:
-        return OperatorError(_STORE_CODES[problem.code], cause)
+            return AlreadyExists(cause)
+    if problem.code in _STORE_ERRORS:
+        return _STORE_ERRORS[problem.code](cause)
     repair = _REPAIRS.get(problem.code) or _REPAIRS[problem.code.partition(".")[0]]
-    return OperatorError("E051", cause, fix=repair.format(dir=quote(str(directory))))
+    return StoreCorrupt(cause, fix=repair.format(dir=quote(str(directory))))

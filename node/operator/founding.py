@@ -10,7 +10,7 @@ from chain.card import Card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Parameters, check_genesis
 from node.operator.directory import sentence
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidMemberCard
 
 PARAMETERS: Final = Parameters.__struct_fields__
 """What the consortium agrees on, by name."""
@@ -40,10 +40,10 @@ def make_genesis(
     for one, next_one in pairwise(members):
         if one.id == next_one.id:
             fix = "name each member's card once; two members need two ids"
-            raise OperatorError("E013", f"two cards are of {one.id!r}", fix=fix)
+            raise InvalidMemberCard(f"two cards are of {one.id!r}", fix=fix)
     voting = [member.id for member in members if member.node is not None]
     if not voting:
-        raise OperatorError("E013", "no card names a node, so there would be no validator")
+        raise InvalidMemberCard("no card names a node, so there would be no validator")
     try:
         agreed = msgspec.structs.replace(NEW_NETWORK, **parameters)
         made = Genesis(chain_id, time_ms, agreed, members, first_proposer or voting[0])
@@ -52,7 +52,7 @@ def make_genesis(
         check_genesis(made)
         _ = made.validators
     except InvalidMessage as refusal:
-        raise OperatorError("E013", sentence(refusal)) from None
+        raise InvalidMemberCard(sentence(refusal)) from None
     except msgspec.ValidationError as refusal:
-        raise OperatorError("E013", f"genesis is refused: {refusal}") from None
+        raise InvalidMemberCard(f"genesis is refused: {refusal}") from None
     return made

@@ -17,7 +17,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from consensus.votes import VOTE_RECORD
 from node.operator.directory import Directory
-from node.operator.errors import of_store
+from node.operator.errors import store_error
 from storage.attachments import AttachmentStore
 from storage.errors import StoreProblem
 from storage.integrity import mark_path, open_store
@@ -104,7 +104,7 @@ def _votes(directory: Directory, _: Genesis, scratch: Path) -> Part:
 
 
 def _damaged(name: str, found: dict[str, Any], problem: StoreProblem, directory: Directory) -> Part:
-    explained = of_store(problem, directory.path)
+    explained = store_error(problem, directory.path)
     return Part(name, found, explained.cause, explained.fix)
 
 

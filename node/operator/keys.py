@@ -29,7 +29,11 @@ from client.redacted import Redacted
 from client.wallets.encrypted_file import MODERATE, KdfLimits
 from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from node.operator.errors import OperatorError
+from node.operator.errors import (
+    InsecurePermissions,
+    KeysUnavailable,
+    NotANodeDirectory,
+)
 from p2p.tls import Identity
 
 NODE_KEYS: Final = "node.keys"
@@ -173,10 +177,10 @@ def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:
     """
     path = configured or keys_path / PASSPHRASE
     if not path.exists():
-        raise OperatorError("E009", f"the passphrase of {keys_path} is not at {path}")
+        raise KeysUnavailable(f"the passphrase of {keys_path} is not at {path}")
     passphrase = read_secret(path)
     if not 0 < len(passphrase) <= PASSPHRASE_BYTES_MAX:
-        raise OperatorError("E009", f"{path} holds no passphrase")
+        raise KeysUnavailable(f"{path} holds no passphrase")
     return passphrase
 
 
@@ -189,8 +193,7 @@ def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
     """The node's own keys. Raises `OperatorError` (E001, E009, E010)."""
     path = keys_path / NODE_KEYS
     if not path.exists():
-        raise OperatorError(
-            "E001",
+        raise NotANodeDirectory(
             f"{path} is missing: no node runs from here",
             why="the organization was created without a node, or this is not a node directory",
         )
@@ -224,14 +227,13 @@ def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
     try:
         return load_wallet(path, passphrase)
     except WalletError as error:
-        raise OperatorError("E009", f"{path}: {error.cause}") from None
+        raise KeysUnavailable(f"{path}: {error.cause}") from None
 
 
 def check_wallet_file(path: Path) -> None:
     """Raises `OperatorError` (E009, E010) unless the wallet is there, for its owner only."""
     if not path.exists():
-        raise OperatorError(
-            "E009",
+        raise KeysUnavailable(
             f"{path} is not there",
             why="the wallet is kept elsewhere, or the directory was created for a node only",
             fix="name the wallet to use: --as FILE",
@@ -242,10 +244,10 @@ def check_wallet_file(path: Path) -> None:
 def _read_private(path: Path) -> bytes:
     try:
         if path.stat().st_mode & 0o077:
-            raise OperatorError("E010", f"{path} can be read by others", fix=f"chmod 600 {path}")
+            raise InsecurePermissions(f"{path} can be read by others", fix=f"chmod 600 {path}")
         return read_bounded(path, 2 * _KEYS_BYTES_MAX)
     except OSError as error:
-        raise OperatorError("E009", f"{path}: {error.strerror}") from None
+        raise KeysUnavailable(f"{path}: {error.strerror}") from None
 
 
 def _encrypt(secrets: _Secrets, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
@@ -262,10 +264,9 @@ def _decrypt(path: Path, raw: bytes, passphrase: bytes) -> _Secrets:
         box = secret.Aead(_derive(passphrase, file.salt, limits))
         return _SECRETS.decode(box.decrypt(file.ciphertext, _AEAD_DOMAIN))
     except InvalidMessage as refusal:
-        raise OperatorError("E009", f"{path} is no file of node keys: {refusal.code}") from None
+        raise KeysUnavailable(f"{path} is no file of node keys: {refusal.code}") from None
     except (CryptoError, ValueError):
-        raise OperatorError(
-            "E009",
+        raise KeysUnavailable(
             f"{path} does not open",
             why="the passphrase is wrong, or the file was changed",
             fix="name the right file in keys.passphrase_file, or restore the keys from a copy",
@@ -278,8 +279,7 @@ def _derive(passphrase: bytes, salt: bytes, limits: KdfLimits) -> bytes:
             secret.Aead.KEY_SIZE, passphrase, salt, limits.operations, limits.memory_bytes
         )
     except (SodiumRuntimeError, MemoryError):
-        raise OperatorError(
-            "E009",
+        raise KeysUnavailable(
             f"opening the keys takes {limits.memory_bytes >> 20} MiB of memory",
             fix="free some memory",
         ) from None

@@ -15,7 +15,7 @@ from client.wallets.wallet import Wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
-from node.operator.errors import OperatorError
+from node.operator.errors import RequestRejected
 from testnet.network import operating
 from testnet.state import Testnet
 
@@ -87,4 +87,4 @@ async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
         answer = await transport.call(call)
         for line in answer.body.splitlines():
             if b'"accepted"' not in line:
-                raise OperatorError("E035", f"the batch was refused: {line[:200].decode()}")
+                raise RequestRejected(f"the batch was refused: {line[:200].decode()}")

@@ -10,7 +10,7 @@ from typing import Any, Final
 from client.api import Client
 from client.builder import BuiltTransaction
 from client.transport import Request
-from node.operator.errors import OperatorError
+from node.operator.errors import NodeNotRunning
 from testnet import processes
 from testnet.bench.load import Author, bodies, post_batches
 from testnet.bench.machine import VerificationMeter, processor_s, resident_mb
@@ -294,7 +294,7 @@ def _pids(testnet: Testnet) -> list[int]:
     for node in testnet.nodes:
         running = testnet.directory(node.name).running()
         if running is None:
-            raise OperatorError("E021", f"{node.name} does not run any more")
+            raise NodeNotRunning(f"{node.name} does not run any more")
         pids.append(running.pid)
     return pids
 

@@ -20,7 +20,7 @@ from client.wallets.wallet import Wallet, load_wallet
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey
-from node.operator.errors import OperatorError
+from node.operator.errors import RequestRejected
 from testnet.bench.load import VALID_MS, Author, open_author
 from testnet.bench.machine import VerificationMeter
 from testnet.bench.measures import WAIT_S, Cost, load
@@ -110,7 +110,7 @@ class Goods:
             submitted = await Client(transport).submit(built.raw, built.attachments)
         if submitted.result is None or not submitted.result.ok:
             code = "no result in time" if submitted.result is None else submitted.result.code
-            raise OperatorError("E035", f"an event of the measurement was refused: {code}")
+            raise RequestRejected(f"an event of the measurement was refused: {code}")
 
     def builder(self, member: str) -> TransactionBuilder:
         """An empty transaction of `member`."""
@@ -158,7 +158,7 @@ async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
         supply = SupplyApi(Client(transport))
         steps = len((await supply.trace(pack))["trace"]["legs"][0]["steps"])
         if steps != 1 + LEVELS + 2 * len(ROUTE):
-            raise OperatorError("E035", f"the trace of the measurement has {steps} steps")
+            raise RequestRejected(f"the trace of the measurement has {steps} steps")
         for _ in range(count):
             started = time.perf_counter()
             await supply.trace(pack)
@@ -191,7 +191,7 @@ async def recall_s(goods: Goods) -> float:
         found = await SupplyApi(Client(transport)).lot(lot)
     elapsed_s = time.perf_counter() - started
     if not found["holders"]:
-        raise OperatorError("E035", "the recall of the measurement names nobody")
+        raise RequestRejected("the recall of the measurement names nobody")
     return elapsed_s
 
 

@@ -1,25 +1,11 @@
-"""All commands of `medlock`, for tests that must cover future ones too."""
-
-from collections.abc import Iterator
+"""All `medlock` commands, for tests that must also cover commands added later."""
 
 import click
 
-from cli.main import cli
+from cli.main import cli, walk
 
-
-def _below(group: click.Group, path: tuple[str, ...]) -> Iterator[tuple[str, click.Command]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        assert command is not None
-        if isinstance(command, click.Group):
-            yield from _below(command, (*path, name))
-        else:
-            yield " ".join((*path, name)), command
-
-
-COMMANDS = dict(sorted(_below(cli, ())))
-"""By their words, such as "genesis create"."""
+COMMANDS = {" ".join(path): it for path, it in sorted(walk(cli)) if not isinstance(it, click.Group)}
+"""The commands by full name, such as "genesis create"."""
 
 
 def options_of(name: str) -> set[str]:

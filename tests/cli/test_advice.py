@@ -17,7 +17,7 @@ ROUTE = re.compile(r"/v1/|\b(GET|POST|PUT) /")
 
 def problems_that_name_a_route() -> Iterator[tuple[str, str]]:
     """Code and fix of each, from the source of the node's API."""
-    for path in (ROOT / "node" / "api").glob("*.py"):
+    for path in (ROOT / "node" / "api").rglob("*.py"):
         source = path.read_text("utf-8")
         if "fix" not in source or not ROUTE.search(source):
             continue

@@ -68,11 +68,12 @@ def test_the_names_that_tools_call_are_there() -> None:
 
 
 def test_the_summaries_match_the_commands() -> None:
-    for name, entry in ALL_COMMANDS.items():
+    for name, (_, summary) in ALL_COMMANDS.items():
         command = cli.get_command(click.Context(cli), name)
         assert command is not None
         assert command.name == name
-        assert entry.summary.endswith(".")
+        assert summary.endswith(".")
+        assert (command.help or "").split("\n")[0] == summary
 
 
 def test_help_imports_no_other_package(tmp_path: Path) -> None:
@@ -90,10 +91,28 @@ def test_help_imports_no_other_package(tmp_path: Path) -> None:
     assert shown.stdout.endswith("heavy: []\n")
 
 
-def test_an_unknown_command_is_a_usage_error(medlock: Terminal) -> None:
-    outcome = medlock.run("statsu")
+@pytest.mark.parametrize(
+    ("typed", "unknown", "fix"),
+    [
+        ("statsu", "statsu", "did you mean `medlock status`?"),
+        ("hold", "hold", "did you mean `medlock legal-hold`?"),
+        ("hold list --as x", "hold", "did you mean `medlock legal-hold list`?"),
+        ("proposal list", "proposal", "did you mean `medlock consortium proposal list`?"),
+        ("propsal list", "propsal", "did you mean `medlock consortium proposal list`?"),
+        ("token --as x", "token", "did you mean `medlock wallet token`?"),
+        ("reload", "reload", "did you mean `medlock node reload`?"),
+        ("consent grnat", "consent grnat", "did you mean `medlock consent grant`?"),
+        ("verify", "verify", "did you mean `medlock receipt verify` or `medlock chain verify` or"),
+        ("proxy zzz", "proxy zzz", "run `medlock proxy --help` for a list"),
+    ],
+)
+def test_an_unknown_command_suggests_the_right_one(
+    medlock: Terminal, typed: str, unknown: str, fix: str
+) -> None:
+    outcome = medlock.run(*typed.split())
     assert outcome.code == 2
-    assert outcome.err.startswith("error[E070] No such command 'statsu'. Did you mean 'status'?")
+    assert outcome.err.startswith(f"error[E070] unknown command: medlock {unknown}\n")
+    assert f"  fix: {fix}" in outcome.err
 
 
 def test_no_arguments_show_the_help(medlock: Terminal) -> None:

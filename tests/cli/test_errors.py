@@ -12,13 +12,13 @@ from cli.error_mapping import explain
 from cli.output import print_error
 from client.errors import ApiError, ClientError, NotARecipient, Tampered, WalletError
 from client.verifier import NotVerified
-from node.operator.errors import ERRORS, Exit, OperatorError
+from node.operator.errors import ERRORS, DirectoryInUse, Exit, GenesisMismatch
 from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
 
 
 def test_every_code_says_what_why_and_how_to_go_on() -> None:
     for code, entry in ERRORS.items():
-        error = OperatorError(code)
+        error = entry()
         assert code[0] == "E"
         assert code[1:].isdigit()
         assert error.cause
@@ -37,7 +37,7 @@ def test_every_code_says_what_why_and_how_to_go_on() -> None:
 
 
 def test_an_error_prints_as_code_why_and_fix(capsys: pytest.CaptureFixture[str]) -> None:
-    error = OperatorError("E014", "data directory is in use by process 4121", fix="stop it")
+    error = DirectoryInUse("data directory is in use by process 4121", fix="stop it")
     assert print_error(error, as_json=False) == 3
     assert capsys.readouterr().err == (
         "error[E014] data directory is in use by process 4121\n"
@@ -81,7 +81,7 @@ def test_a_passphrase_that_was_not_read_is_not_called_wrong() -> None:
         (Rejected("record.version", "actions[0].version"), "E033", 1),
         (FileNotFoundError(errno.ENOENT, "No such file", "somewhere"), "E016", 3),
         (ExceptionGroup("tasks", [StoreBusy("store.busy", "x")]), "E014", 3),
-        (OperatorError("E007"), "E007", 3),
+        (GenesisMismatch(), "E007", 3),
         (RuntimeError("content of somebody"), "E099", 1),
     ],
 )

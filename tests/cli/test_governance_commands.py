@@ -58,16 +58,36 @@ class GovernanceCommands(MemberCommands):
         return str(document["proposal"])
 
     def vote(self, proposal: str, by: str, *options: object, side: str = "for") -> Any:
-        return self.ok("proposal", "vote", proposal, side, *options, "--as", f"{by}-administrator")
+        return self.ok(
+            "consortium",
+            "proposal",
+            "vote",
+            proposal,
+            side,
+            *options,
+            "--as",
+            f"{by}-administrator",
+        )
 
     def refused_vote(self, proposal: str, by: str, *options: object) -> str:
         said = self.refused(
-            *("proposal", "vote", proposal, "for", *options, "--as", f"{by}-administrator")
+            *(
+                "consortium",
+                "proposal",
+                "vote",
+                proposal,
+                "for",
+                *options,
+                "--as",
+                f"{by}-administrator",
+            )
         )
         return str(said["cause"])
 
     def organizations(self) -> dict[str, Any]:
-        listed = self.ok("organization", "list", "--as", "hospital-b")["organizations"]
+        listed = self.ok("consortium", "organization", "list", "--as", "hospital-b")[
+            "organizations"
+        ]
         return {each["id"]: each for each in listed}
 
     def announce(self) -> None:
@@ -154,31 +174,35 @@ def cli(
 
 
 def test_members_suspend_one_of_theirs_and_let_it_back_in(cli: GovernanceCommands) -> None:
-    assert cli.output("proposal", "list", "--as", "hospital-b") == "no proposals\n"
-    out = cli.proposed("organization", "suspend", "hospital-b")
+    assert cli.output("consortium", "proposal", "list", "--as", "hospital-b") == "no proposals\n"
+    out = cli.proposed("consortium", "organization", "suspend", "hospital-b")
     assert cli.vote(out, "regulator")["status"] == "open"
-    (listed,) = cli.ok("proposal", "list", "--as", "hospital-b")["proposals"]
+    (listed,) = cli.ok("consortium", "proposal", "list", "--as", "hospital-b")["proposals"]
     assert (listed["id"], listed["status"], listed["organization"]) == (out, "open", "regulator")
     assert listed["subject"] == {"type": "organization.suspend", "organization": "hospital-b"}
     assert cli.vote(out, "hospital-a")["status"] == "enacted"
-    shown = cli.ok("proposal", "show", out, "--as", "hospital-a")
+    shown = cli.ok("consortium", "proposal", "show", out, "--as", "hospital-a")
     assert (shown["voters"], shown["needed"], len(shown["votes"])) == (2, 2, 2)
-    said = cli.output("proposal", "show", out, "--as", "hospital-a").split("\n\n")[1].splitlines()
+    said = (
+        cli.output("consortium", "proposal", "show", out, "--as", "hospital-a")
+        .split("\n\n")[1]
+        .splitlines()
+    )
     assert {tuple(line.split()[:2]) for line in said[1:]} == {
         ("hospital-a", "for"),
         ("regulator", "for"),
     }
-    listing = cli.output("organization", "list", "--as", "hospital-b")
+    listing = cli.output("consortium", "organization", "list", "--as", "hospital-b")
     (line,) = [line for line in listing.splitlines() if line.startswith("hospital-b")]
     assert line.endswith("suspended")
-    back = cli.proposed("organization", "reinstate", "hospital-b", by="hospital-a")
+    back = cli.proposed("consortium", "organization", "reinstate", "hospital-b", by="hospital-a")
     cli.vote(back, "regulator")
     assert cli.vote(back, "hospital-a", side="for")["ready"] == []
     assert not cli.organizations()["hospital-b"]["suspended"]
 
 
 def test_a_vote_against_ends_what_needs_all(cli: GovernanceCommands) -> None:
-    out = cli.proposed("organization", "suspend", "hospital-b")
+    out = cli.proposed("consortium", "organization", "suspend", "hospital-b")
     assert cli.vote(out, "hospital-a", side="against")["status"] == "declined"
     assert cli.refused_vote(out, "regulator") == "rejected: proposal.ended at actions[0].proposal"
 
@@ -188,7 +212,7 @@ def test_a_validator_is_admitted_with_readiness_from_a_file(cli: GovernanceComma
     before = cli.organizations()["hospital-b"]
     assert before["node"] == {"consensus_key": B_KEY.public.hex(), "addresses": ["127.0.0.1:2"]}
     assert not before["validator"]
-    opened = cli.proposed("validator", "admit", "hospital-b")
+    opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     assert cli.vote(opened, "regulator", "--ask", NO_NODE)["ready"] == []
     unready = cli.refused_vote(opened, "hospital-a", "--ask", NO_NODE)
     assert unready == "rejected: validator.not_ready at actions[0].readiness"
@@ -197,17 +221,17 @@ def test_a_validator_is_admitted_with_readiness_from_a_file(cli: GovernanceComma
     done = cli.vote(opened, "hospital-a", "--readiness", files)
     assert (done["ready"], done["status"]) == (["hospital-b"], "enacted")
     assert cli.organizations()["hospital-b"]["validator"]
-    listing = cli.output("organization", "list", "--as", "hospital-b")
+    listing = cli.output("consortium", "organization", "list", "--as", "hospital-b")
     assert [line.split()[3] for line in listing.splitlines()[1:]] == ["votes", "votes", "-"]
 
 
 def test_nodes_are_asked_and_those_that_do_not_answer_are_named(cli: GovernanceCommands) -> None:
     cli.announce()
-    opened = cli.proposed("validator", "admit", "hospital-b")
+    opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     cli.vote(opened, "regulator", "--ask", NO_NODE)
     with saying(answer(cli.readiness())) as node:
         voted = cli.run(
-            *("proposal", "vote", opened, "for", "--ask", NO_NODE, "--ask", node),
+            *("consortium", "proposal", "vote", opened, "for", "--ask", NO_NODE, "--ask", node),
             *("--as", "hospital-a-administrator"),
         )
     assert voted.code == 0, voted.err
@@ -219,11 +243,11 @@ def test_nodes_are_asked_and_those_that_do_not_answer_are_named(cli: GovernanceC
 
 def test_a_forged_word_and_a_nonsensical_answer_are_left_out(cli: GovernanceCommands) -> None:
     cli.announce()
-    opened = cli.proposed("validator", "admit", "hospital-b")
+    opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     true = cli.readiness()
     forged = SignedReadiness(replace_height(true.readiness), true.signature)
     voted = cli.run(
-        *("proposal", "vote", opened, "for", "--readiness", cli.shown(forged)),
+        *("consortium", "proposal", "vote", opened, "for", "--readiness", cli.shown(forged)),
         *("--as", "regulator-administrator"),
     )
     assert voted.code == 0, voted.err
@@ -239,15 +263,17 @@ def replace_height(readiness: Readiness) -> Readiness:
 
 def test_a_validator_is_removed(cli: GovernanceCommands) -> None:
     cli.announce()
-    admitted = cli.proposed("validator", "admit", "hospital-b")
+    admitted = cli.proposed("consortium", "validator", "admit", "hospital-b")
     for voter in ("regulator", "hospital-a"):
         cli.vote(admitted, voter, "--readiness", cli.shown(cli.readiness()))
-    gone = cli.proposed("validator", "remove", "hospital-a", by="hospital-b")
+    gone = cli.proposed("consortium", "validator", "remove", "hospital-a", by="hospital-b")
     cli.vote(gone, "regulator", "--ask", NO_NODE)
     unready = cli.refused_vote(gone, "hospital-b", "--ask", NO_NODE)
     assert unready == "rejected: validator.not_ready at actions[0].readiness"
-    forced = cli.proposed("validator", "remove", "hospital-b", "--forced", by="hospital-a")
-    assert cli.ok("proposal", "show", forced, "--as", "regulator")["subject"] == {
+    forced = cli.proposed(
+        "consortium", "validator", "remove", "hospital-b", "--forced", by="hospital-a"
+    )
+    assert cli.ok("consortium", "proposal", "show", forced, "--as", "regulator")["subject"] == {
         "type": "validator.remove",
         "organization": "hospital-b",
         "forced": True,
@@ -260,9 +286,17 @@ def test_a_validator_is_removed(cli: GovernanceCommands) -> None:
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"readiness": [{}]}', "[" * 99_999])
 def test_a_file_that_shows_no_readiness_is_refused(cli: GovernanceCommands, text: str) -> None:
     cli.announce()
-    opened = cli.proposed("validator", "admit", "hospital-b")
+    opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     said = cli.refused(
-        *("proposal", "vote", opened, "for", "--readiness", cli.file("wrong.json", text)),
+        *(
+            "consortium",
+            "proposal",
+            "vote",
+            opened,
+            "for",
+            "--readiness",
+            cli.file("wrong.json", text),
+        ),
         *("--as", "regulator-administrator"),
     )
     assert said["code"] == "E018"
@@ -270,39 +304,61 @@ def test_a_file_that_shows_no_readiness_is_refused(cli: GovernanceCommands, text
 
 def test_what_is_mistyped_is_a_usage_error(cli: GovernanceCommands) -> None:
     for arguments in (
-        ("validator", "admit", "hospital-c"),
-        ("organization", "suspend", "nobody"),
-        ("proposal", "vote", "12", "for"),
-        ("proposal", "vote", "0" * 32, "perhaps"),
-        ("proposal", "show", "xyz"),
+        ("consortium", "validator", "admit", "hospital-c"),
+        ("consortium", "organization", "suspend", "nobody"),
+        ("consortium", "proposal", "vote", "12", "for"),
+        ("consortium", "proposal", "vote", "0" * 32, "perhaps"),
+        ("consortium", "proposal", "show", "xyz"),
     ):
         said = cli.refused(*arguments, "--as", "regulator-administrator")
         assert (said["code"], said["exit_code"]) == ("E070", 2)
-    unknown = cli.refused("proposal", "vote", "0" * 32, "for", "--as", "regulator-administrator")
+    unknown = cli.refused(
+        "consortium", "proposal", "vote", "0" * 32, "for", "--as", "regulator-administrator"
+    )
     assert unknown["code"] == "E034"
-    by_doctor = cli.refused("validator", "admit", "hospital-b", "--as", "hospital-b-doctor")
+    by_doctor = cli.refused(
+        "consortium", "validator", "admit", "hospital-b", "--as", "hospital-b-doctor"
+    )
     assert by_doctor["cause"].startswith("rejected: proposal.not_administrator")
 
 
 def test_members_admit_the_organization_of_a_card(cli: GovernanceCommands) -> None:
     card, path = card_of("clinic"), cli.file("card.json", "")
     save_card(path, card)
-    admitting = ("organization", "admit", path, "--as", "regulator-administrator", "--fingerprint")
+    admitting = (
+        "consortium",
+        "organization",
+        "admit",
+        path,
+        "--as",
+        "regulator-administrator",
+        "--fingerprint",
+    )
     other = cli.refused(*admitting, card_fingerprint(card_of("other")))
     assert other["cause"] == f"{path} has the fingerprint {card_fingerprint(card)}"
     proposal = cli.ok(*admitting, card_fingerprint(card))["proposal"]
-    assert card_fingerprint(card) in cli.output("proposal", "show", proposal, "--as", "hospital-a")
-    assert "organization.admit  clinic" in cli.output("proposal", "list", "--as", "hospital-a")
+    assert card_fingerprint(card) in cli.output(
+        "consortium", "proposal", "show", proposal, "--as", "hospital-a"
+    )
+    assert "organization.admit  clinic" in cli.output(
+        "consortium", "proposal", "list", "--as", "hospital-a"
+    )
     assert [cli.vote(proposal, by)["status"] for by in MEMBERS] == ["open", "open", "enacted"]
     assert cli.organizations()["clinic"]["validator"] is False
 
 
 def test_members_change_parameters(cli: GovernanceCommands) -> None:
-    proposal = cli.proposed("parameters", "propose", "term_blocks=7", "actions_max=64")
-    assert "actions_max=64 term_blocks=7" in cli.output("proposal", "list", "--as", "hospital-a")
+    proposal = cli.proposed(
+        "consortium", "parameters", "propose", "term_blocks=7", "actions_max=64"
+    )
+    assert "actions_max=64 term_blocks=7" in cli.output(
+        "consortium", "proposal", "list", "--as", "hospital-a"
+    )
     for by in MEMBERS:
         cli.vote(proposal, by)
-    shown = cli.output("parameters", "show", "--as", "hospital-b-administrator").splitlines()
+    shown = cli.output(
+        "consortium", "parameters", "show", "--as", "hospital-b-administrator"
+    ).splitlines()
     assert ["actions_max", "64", "64", "4096"] in [line.split()[:4] for line in shown]
 
 
@@ -319,12 +375,12 @@ def test_members_change_parameters(cli: GovernanceCommands) -> None:
 def test_a_parameter_outside_its_limits_is_refused_with_them(
     cli: GovernanceCommands, setting: str, cause: str
 ) -> None:
-    proposing = ("parameters", "propose", setting, "--as", "regulator-administrator")
+    proposing = ("consortium", "parameters", "propose", setting, "--as", "regulator-administrator")
     assert cli.refused(*proposing)["cause"] == cause
 
 
 def test_rules_are_proposed_by_a_release_that_has_them(cli: GovernanceCommands) -> None:
-    activating = ("rules", "activate", 2, "--as", "regulator-administrator")
+    activating = ("consortium", "rules", "activate", 2, "--as", "regulator-administrator")
     assert "up to version 1, not 2" in cli.refused(*activating)["cause"]
     with next_release.installed():
         made = cli.ok(*activating)

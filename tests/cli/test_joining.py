@@ -51,14 +51,14 @@ class TestFingerprints:
         made = medlock.run("init", "--org", "c", "--role", "clinic", "--dir", "c")
         assert of_card("c") in made.out
         for where in (("c/card.json",), ("--dir", "c")):
-            shown = medlock.run("organization", "card", *where, "--json").document
+            shown = medlock.run("consortium", "organization", "card", *where, "--json").document
             assert (shown["org"], shown["role"]) == ("c", "clinic")
             assert shown["fingerprint"] == of_card("c") != of_card("a")
 
     def test_an_altered_card_has_none(self, medlock: Terminal) -> None:
         card = Path("a/card.json")
         card.write_text(json.dumps(json.loads(card.read_bytes()) | {"role": "regulator"}), "utf-8")
-        refused = medlock.run("organization", "card", card)
+        refused = medlock.run("consortium", "organization", "card", card)
         assert (refused.code, refused.out) == (3, "")
         assert "changed after it was signed" in refused.err
 
@@ -90,7 +90,7 @@ class TestFingerprints:
         assert refused["code"] == "E007"
         assert of_card("impostor") in refused["cause"]
 
-    @pytest.mark.parametrize("command", ["genesis show", "organization card"])
+    @pytest.mark.parametrize("command", ["genesis show", "consortium organization card"])
     def test_a_file_or_a_directory_is_needed(self, medlock: Terminal, command: str) -> None:
         assert "--dir DIR" in medlock.run(*command.split(), "--json").error["fix"]
 
@@ -102,7 +102,7 @@ class TestNewcomer:
         )
         assert of_genesis() in made.out
         assert of_card("lab") in made.out
-        assert "medlock organization admit" in made.err
+        assert "medlock consortium organization admit" in made.err
         assert files("lab/keys") >= {"node.keys", "service.wallet", "administrator.wallet"}
         assert read_card(Path("lab/card.json")).node is not None
         assert medlock.run("inspect", "--dir", "lab").code == 0

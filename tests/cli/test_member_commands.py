@@ -380,19 +380,19 @@ def test_what_is_no_care_plan_is_not_proposed(cli: PatientCommands) -> None:
 
 def test_an_erasure_waits_for_a_hold_and_is_then_granted(cli: PatientCommands) -> None:
     held = cli.ok(
-        *("hold", "place", "--patient", cli.pseudonym, "--category", "general"),
+        *("legal-hold", "place", "--patient", cli.pseudonym, "--category", "general"),
         *("--note-file", cli.file("why", CANARY), "--as", "hospital-a-administrator"),
     )
     refused = cli.refused("erasure", "request", "--as", cli.patient)
     assert "erasure.on_hold" in refused["cause"]
     assert refused["why"] == REJECTIONS["erasure.on_hold"].rule
-    (listed,) = cli.ok("hold", "list", "--as", cli.patient)["holds"]
+    (listed,) = cli.ok("legal-hold", "list", "--as", cli.patient)["holds"]
     assert (listed["id"], listed["note"], listed["category"]) == (
         held["hold"],
         CANARY,
         cli.category,
     )
-    cli.ok("hold", "release", held["hold"], "--as", "regulator-auditor")
+    cli.ok("legal-hold", "lift", held["hold"], "--as", "regulator-auditor")
     asked = cli.ok("erasure", "request", "--record", cli.record, "--as", cli.patient)
     approve = ("erasure", "approve", asked["erasure"], "--as")
     assert "erasure.not_approver" in cli.refused(*approve, "hospital-b-administrator")["cause"]
@@ -570,16 +570,16 @@ def test_staff_is_enrolled_by_its_administrator_from_a_card(cli: PatientCommands
     )["card"]
     assert cli.ok("wallet", "show", "nurse", "--card") == card
     file = cli.file("card.json", json.dumps(card))
-    foreign = cli.refused("principal", "enrol", file, "--as", "hospital-b-doctor")
+    foreign = cli.refused("principal", "enroll", file, "--as", "hospital-b-doctor")
     assert "principal.not_administrator" in foreign["cause"]
-    made = cli.ok("principal", "enrol", file, "--as", "hospital-b-administrator")
+    made = cli.ok("principal", "enroll", file, "--as", "hospital-b-administrator")
     assert (made["organization"], made["kind"]) == ("hospital-b", "clinician")
     shown = cli.ok("principal", "show", card["id"], "--as", "hospital-a")
     assert shown["principal"]["organization"] == "hospital-b"
     cli.ok("access", "request", "--patient", cli.pseudonym, "--as", "nurse")
     for text in ("", "[]", '{"card": {"id": "00"}}', "{" * 100_000):
         refused = cli.refused(
-            *("principal", "enrol", cli.file("bad.json", text)),
+            *("principal", "enroll", cli.file("bad.json", text)),
             *("--as", "hospital-b-administrator"),
         )
         assert refused["code"] == "E018"
@@ -639,7 +639,7 @@ def test_a_patient_off_the_test_network_needs_no_genesis_file(
     save_genesis(tmp_path / "genesis.json", cli.command_node.genesis)
     cli.ok(*grant, "--genesis", tmp_path / "genesis.json")
     staff = cli.path / "wallets" / "hospital-a-administrator.wallet"
-    cli.ok("hold", "place", "--patient", cli.pseudonym, "--as", staff)
+    cli.ok("legal-hold", "place", "--patient", cli.pseudonym, "--as", staff)
 
 
 BAD: tuple[tuple[str, ...], ...] = (
@@ -666,11 +666,11 @@ BAD: tuple[tuple[str, ...], ...] = (
     ("careplan", "propose", "/nowhere"),
     ("erasure", "request", "--record", "00"),
     ("erasure", "status", "00"),
-    ("hold", "release", "00"),
+    ("legal-hold", "lift", "00"),
     ("proxy", "appoint", "nobody", "--power", "read"),
     ("proxy", "appoint", "--power", "fly"),
     ("proxy", "revoke", "00"),
-    ("principal", "enrol", "/nowhere/card.json"),
+    ("principal", "enroll", "/nowhere/card.json"),
     ("principal", "show", "00"),
     ("record", "get", "00"),
     ("record", "get", "00" * 32, "--purpose", "CURIOSITY"),
@@ -706,7 +706,7 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
     (("emergency", "close", "00" * 32), "emergency.unknown"),
     (("access", "dispute", "00" * 40), "access.unknown"),
     (("erasure", "approve", "00" * 32), "erasure.unknown"),
-    (("hold", "release", "00" * 32), "hold.unknown"),
+    (("legal-hold", "lift", "00" * 32), "hold.unknown"),
     (("proxy", "revoke", "00" * 16), "proxy.not_appointed"),
 )
 

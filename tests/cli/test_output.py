@@ -23,7 +23,7 @@ from cli.output import (
     say,
     table,
 )
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidArgument
 
 ODD = "a\x1b[2Jb\x9b2Jc\rd\u202ee\x00f\x7f"
 
@@ -38,7 +38,7 @@ def test_control_characters_reach_no_terminal(arguments: list[str]) -> None:
         say(ODD)
         print_line(ODD)
         for as_json in (False, True):
-            print_error(OperatorError("E070", ODD), as_json=as_json)
+            print_error(InvalidArgument(ODD), as_json=as_json)
 
     result = CliRunner().invoke(show, arguments, catch_exceptions=False)
     shown = result.stdout + result.stderr

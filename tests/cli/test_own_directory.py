@@ -27,18 +27,29 @@ from tests.cli.terminal import Outcome, Terminal, forget_settings
 
 ROOT = Path(__file__).parents[2]
 BY_ADMINISTRATORS = {
-    *("erasure approve", "hold place", "hold release", "gateway allow-sign-in", "node announce"),
-    *("principal block", "principal enrol", "principal list", "principal rotate-key"),
-    *("organization rotate-key", "proposal vote"),
-    *("supply excursion dispose", "supply quarantine release", "supply party register"),
-    *("supply recall close", "supply recall open", "supply verification answer"),
     *(
-        "organization admit",
-        "organization reinstate",
-        "organization release",
-        "organization suspend",
+        "erasure approve",
+        "legal-hold place",
+        "legal-hold lift",
+        "gateway allow-sign-in",
+        "node announce",
     ),
-    *("parameters propose", "rules activate", "validator admit", "validator remove"),
+    *("principal block", "principal enroll", "principal list", "principal rotate-key"),
+    *("consortium organization rotate-key", "consortium proposal vote"),
+    *("supply excursion dispose", "supply quarantine release", "supply party register"),
+    *("supply recall close", "supply recall open", "supply verification respond"),
+    *(
+        "consortium organization admit",
+        "consortium organization reinstate",
+        "consortium organization remove",
+        "consortium organization suspend",
+    ),
+    *(
+        "consortium parameters propose",
+        "consortium rules activate",
+        "consortium validator admit",
+        "consortium validator remove",
+    ),
 }
 BY_PERSONS = {
     *("access decide", "access dispute", "access disputes", "access resolve"),
@@ -47,7 +58,7 @@ BY_PERSONS = {
     *("proxy appoint", "proxy revoke", "recovery overrule", "recovery sheet"),
 }
 """Patients, proxies, clinicians and auditors: a node's directory has no wallet of theirs."""
-WITHOUT_DIRECTORY = {"bench", "cosign", "genesis create", "recovery restore", "simulate"}
+WITHOUT_DIRECTORY = {"bench", "wallet cosign", "genesis create", "recovery restore", "simulate"}
 OFFLINE = {"wallet export", "wallet forget", "wallet show"}
 WITH_WALLET = {name for name in COMMANDS if "--as" in options_of(name)}
 
@@ -78,10 +89,10 @@ VALUES = {
 """What a required argument is given, by its name, where it is no choice."""
 ARGUMENTS = {
     "gateway allow-sign-in": ["clinician"],
-    "organization admit": ["node/card.json"],
-    "organization release": ["hospital-b", "--loss", "nothing"],
-    "parameters propose": ["term_blocks=5"],
-    "rules activate": ["1"],
+    "consortium organization admit": ["node/card.json"],
+    "consortium organization remove": ["hospital-b", "--loss", "nothing"],
+    "consortium parameters propose": ["term_blocks=5"],
+    "consortium rules activate": ["1"],
     "supply capture": ["event.json"],
 }
 """All arguments of the commands for which `VALUES` are not enough."""
@@ -236,12 +247,14 @@ def test_the_wallet_commands_need_no_passphrase_for_the_directory(operator: Oper
 def test_as_names_a_wallet_of_the_directory_by_kind_or_file(operator: Operator, kind: str) -> None:
     for named in (kind, operator.path / "keys" / f"{kind}.wallet", f"node/keys/{kind}.wallet"):
         options = ("--dir", operator.path, "--as", named)
-        assert operator.caller("organization list", *options) == operator.id_of(kind)
+        assert operator.caller("consortium organization list", *options) == operator.id_of(kind)
 
 
 def test_the_file_of_a_wallet_leads_to_the_passphrase_of_its_directory(operator: Operator) -> None:
     options = ("--api", operator.doorman.url, "--as", "node/keys/administrator.wallet")
-    assert operator.caller("organization list", *options) == operator.id_of("administrator")
+    assert operator.caller("consortium organization list", *options) == operator.id_of(
+        "administrator"
+    )
 
 
 def test_the_directory_signs_at_another_members_node(operator: Operator) -> None:
@@ -249,7 +262,7 @@ def test_the_directory_signs_at_another_members_node(operator: Operator) -> None
     listen = operator.doorman.url.removeprefix("http://")
     config.write_text(config.read_text("utf-8").replace(listen, "127.0.0.1:1"), "utf-8")
     options = ("--dir", operator.path, "--api", operator.doorman.url)
-    assert operator.caller("proposal vote", *options) == operator.id_of("administrator")
+    assert operator.caller("consortium proposal vote", *options) == operator.id_of("administrator")
 
 
 def test_an_administrators_own_passphrase_is_asked_for(operator: Operator) -> None:
@@ -257,25 +270,29 @@ def test_an_administrators_own_passphrase_is_asked_for(operator: Operator) -> No
     path = operator.path / "keys" / "administrator.wallet"
     path.unlink()
     save_wallet(path, administrator, b"mine", os.urandom, RANDOM_PASSPHRASE)
-    unasked = operator.run("proposal vote", "--dir", operator.path)
+    unasked = operator.run("consortium proposal vote", "--dir", operator.path)
     assert unasked.error["cause"].startswith("passphrase.none")
     options = ("--dir", operator.path, "--passphrase-fd", descriptor(b"mine"))
-    assert operator.caller("proposal vote", *options) == administrator.principal.hex()
+    assert operator.caller("consortium proposal vote", *options) == administrator.principal.hex()
 
 
 def test_without_the_administrators_wallet_it_still_reads(operator: Operator) -> None:
     (operator.path / "keys" / "administrator.wallet").unlink()
-    assert operator.caller("proposal list", "--dir", operator.path) == operator.id_of("service")
-    refused = operator.run("proposal vote", "--dir", operator.path).error
+    assert operator.caller("consortium proposal list", "--dir", operator.path) == operator.id_of(
+        "service"
+    )
+    refused = operator.run("consortium proposal vote", "--dir", operator.path).error
     assert "administrator.wallet" in refused["cause"]
     assert "--as" in refused["fix"]
 
 
 def test_a_member_without_a_node_is_told_to_name_one(operator: Operator) -> None:
     operator.terminal.run("init", "--org", "b", "--role", "clinic", "--no-node", "--dir", "b")
-    refused = operator.run("organization list", "--dir", "b", "--timeout", "0.1").error
+    refused = operator.run("consortium organization list", "--dir", "b", "--timeout", "0.1").error
     assert "--api URL" in refused["fix"]
-    assert operator.caller("organization list", "--dir", "b", "--api", operator.doorman.url)
+    assert operator.caller(
+        "consortium organization list", "--dir", "b", "--api", operator.doorman.url
+    )
 
 
 @pytest.mark.parametrize("group", ["receipt", "chain"])

@@ -57,7 +57,7 @@ def test_two_people_at_two_terminals_give_a_patient_their_first_keys(
     patient = put["records"][0]["patient"]
     with started("patient", "activate", patient, *DESK) as desk:
         try:
-            with started("cosign", last_word(desk, "http"), home / "own.wallet") as own:
+            with started("wallet", "cosign", last_word(desk, "http"), home / "own.wallet") as own:
                 assert desk.stdin is not None
                 print(last_word(own, "fingerprint").lower(), file=desk.stdin, flush=True)
                 assert "count from" in own.communicate("y\n", timeout=60)[0]

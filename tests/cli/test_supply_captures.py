@@ -305,7 +305,7 @@ def test_a_wallet_writes_on_when_a_member_has_replaced_its_key(cli: SupplyComman
     cli.capture("manufacturer", sent, more=parties)
     own = cli.file("own.json", '{"resourceType": "Organization", "name": "Works"}')
     cli.ok("record", "put", own, "--as", "manufacturer")
-    rotate = ("organization", "rotate-key", "--service-wallet", "wholesaler")
+    rotate = ("consortium", "organization", "rotate-key", "--service-wallet", "wholesaler")
     cli.ok(*rotate, "--as", "wholesaler-administrator")
     cli.ok("record", "put", own, "--as", "manufacturer")
     cli.commission()

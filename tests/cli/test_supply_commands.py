@@ -499,14 +499,14 @@ def test_a_suspicion_is_reported_asked_about_and_ended(cli: SupplyCommands) -> N
         *("--as", "hospital-a"),
     )
     assert cli.locate(pack)["holds"] == ["suspect"]
-    asked = cli.ok("supply", "verification", "ask", barcode(pack), "--as", "hospital-a")
+    asked = cli.ok("supply", "verification", "request", barcode(pack), "--as", "hospital-a")
     assert asked["lot"] == LOT
     listed = cli.ok("supply", "verification", "list", "--as", "manufacturer")["verifications"]
     (waiting,) = (each for each in listed if each["id"] == asked["verification"])
     assert waiting["verification"]["verdict"] is None
     assert waiting["verification"]["lot"] == {"lot": LOT, "expires_ms": EXPIRES_MS}
     cli.ok(
-        *("supply", "verification", "answer", asked["verification"], "genuine"),
+        *("supply", "verification", "respond", asked["verification"], "genuine"),
         *("--as", "manufacturer-administrator"),
     )
     assert cli.locate(pack)["holds"] == []
@@ -526,7 +526,7 @@ def test_goods_without_serial_numbers_are_doubted_and_released_by_lot(cli: Suppl
 
     cli.ok("supply", "suspect", "report", label, "--reason", "tampered", "--as", "hospital-a")
     assert held() == [{"mantissa": 9, "exponent": 0, "unit": ""}]
-    asked = cli.ok("supply", "verification", "ask", label, "--as", "hospital-a")
+    asked = cli.ok("supply", "verification", "request", label, "--as", "hospital-a")
     assert asked["lot"] == "DOUBTED"
     cli.ok("supply", "quarantine", "release", label, "--as", "hospital-a-doctor")
     assert held() == [None]
@@ -577,9 +577,9 @@ def test_alerts_name_who_tried_what_and_what_an_organization_should_see_to(
         (("product", "register", PRODUCT, "--temperature", "8", "2"), "--temperature"),
         (("party", "register", "00/395211410001100011"), "GLN is invalid"),
         (("party", "show", "9521141000015"), "GLN is invalid"),
-        (("verification", "ask", f"01/{PRODUCT}/21/1", "--expiry", "2027-06-30"), "lot"),
+        (("verification", "request", f"01/{PRODUCT}/21/1", "--expiry", "2027-06-30"), "lot"),
         (
-            ("verification", "ask", f"01/{PRODUCT}/21/1", "--lot", "L", "--expiry", "x"),
+            ("verification", "request", f"01/{PRODUCT}/21/1", "--lot", "L", "--expiry", "x"),
             "2027-06-30",
         ),
         (("quarantine", "release", f"01/{PRODUCT}/21/1", "--of", "nobody"), "no organization"),

@@ -180,7 +180,7 @@ def test_what_is_wrong_with_a_hidden_pack_is_said_of_its_tag(cli: SupplyCommands
     assert [each["subject"] for each in found["reasons"]] == [pack]
     cli.ok("supply", "quarantine", "release", pack, "--as", ADMINISTRATOR)
     cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "wholesaler")
-    cli.ok("supply", "verification", "ask", pack, "--as", "wholesaler")
+    cli.ok("supply", "verification", "request", pack, "--as", "wholesaler")
     asked = cli.ok("supply", "verification", "list", "--as", "regulator")
     assert pack.rpartition("/")[2] not in json.dumps(asked)
     assert pack.rpartition("/")[2].encode() not in everything_on_the_chain(cli)

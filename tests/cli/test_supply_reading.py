@@ -118,7 +118,7 @@ def test_what_a_device_asks_is_denied(cli: tuple[SupplyCommands, str]) -> None:
     )
     card = supply_node.ok("wallet", "show", "logger", "--card")
     file = supply_node.file("card.json", json.dumps(card))
-    supply_node.ok("principal", "enrol", file, "--as", "hospital-a-administrator")
+    supply_node.ok("principal", "enroll", file, "--as", "hospital-a-administrator")
 
     async def look(api: Client) -> None:
         with pytest.raises(ApiError) as refusal:

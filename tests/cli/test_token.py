@@ -1,4 +1,4 @@
-"""`medlock token`: what it prints opens the node's API, and no more than was asked for."""
+"""`medlock wallet token`: what it prints opens the node's API, and no more than was asked for."""
 
 import asyncio
 import time
@@ -23,7 +23,7 @@ async def _status(address: str, path: str, token: str) -> int:
 def test_only_the_token_is_printed_and_it_opens_the_api(
     cli: SupplyCommands, supply_node: tuple[object, object, str]
 ) -> None:
-    printed = cli.run("token", "--as", "wholesaler")
+    printed = cli.run("wallet", "token", "--as", "wholesaler")
     assert (printed.code, printed.err) == (0, "")
     assert printed.out.count("\n") == 1
     token = printed.out.removesuffix("\n")
@@ -32,11 +32,11 @@ def test_only_the_token_is_printed_and_it_opens_the_api(
 
 def test_json_says_what_the_token_is_good_for_and_until_when(cli: SupplyCommands) -> None:
     before_ms = int(time.time() * 1_000)
-    made = cli.ok("token", "--as", "wholesaler")
+    made = cli.ok("wallet", "token", "--as", "wholesaler")
     assert made["scopes"] == sorted(made["scopes"])
     assert len(made["scopes"]) > 1
     assert 0 < made["expires_ms"] - before_ms - FIVE_MINUTES_MS < 60_000
-    narrowed = cli.ok("token", "--as", "wholesaler", "--scope", made["scopes"][0])
+    narrowed = cli.ok("wallet", "token", "--as", "wholesaler", "--scope", made["scopes"][0])
     assert narrowed["scopes"] == made["scopes"][:1]
-    refused = cli.refused("token", "--as", "wholesaler", "--scope", "everything")
+    refused = cli.refused("wallet", "token", "--as", "wholesaler", "--scope", "everything")
     assert "none of these scopes" in str(refused)

@@ -7,14 +7,14 @@ from tests.cli.supply_commands import SupplyCommands
 
 def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
     node = cli.command_node
-    assert "no member is known" in cli.output("evidence", "--as", "hospital-a")
+    assert "no member is known" in cli.output("node", "evidence", "--as", "hospital-a")
     votes = [
         SignedVote("hospital-b", Prepare(7, 1, each), bytes(64)) for each in (b"x" * 32, b"y" * 32)
     ]
     node.evidence = (VerifiedEvidence(Evidence(*votes), bytes(32)),)
     try:
-        said = cli.output("evidence", "--as", "hospital-a")
-        (found,) = cli.ok("evidence", "--as", "hospital-a")["evidence"]
+        said = cli.output("node", "evidence", "--as", "hospital-a")
+        (found,) = cli.ok("node", "evidence", "--as", "hospital-a")["evidence"]
     finally:
         node.evidence = ()
     assert said.splitlines()[1].split() == ["hospital-b", "prepare", "7", "1", "78" * 8, "79" * 8]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.operator.errors import of_store
+from node.operator.errors import store_error
 from storage.errors import StoreDamaged
 
 ROOT = Path(__file__).parents[2]
@@ -31,7 +31,7 @@ def codes() -> list[str]:
 
 @pytest.mark.parametrize("code", codes())
 def test_each_kind_of_damage_has_a_command_that_spares_votes_and_keys(code: str) -> None:
-    error = of_store(StoreDamaged(code, "what is wrong"), "/srv/my node")
+    error = store_error(StoreDamaged(code, "what is wrong"), "/srv/my node")
     assert f"({code})" in error.cause
     if error.code != "E051":
         return

@@ -53,8 +53,8 @@ def serve(path: str) -> None:
     """Answers until terminated."""
     from cli.main import ALL_COMMANDS  # noqa: PLC0415 - the program alone needs no such path
 
-    for each in ALL_COMMANDS.values():
-        importlib.import_module(f"cli.{each.module}")
+    for module, _ in ALL_COMMANDS.values():
+        importlib.import_module(f"cli.{module}")
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(path)

@@ -77,7 +77,7 @@ class Consortium(Testnet):
         """Enrols somebody; the name of their wallet."""
         name = f"{kind}-{os.urandom(4).hex()}"
         card = self.do(None, "wallet", "new", name, "--demo", "--kind", kind, "--org", member)
-        self.do(f"{member}-administrator", "principal", "enrol", "-", stdin=json.dumps(card))
+        self.do(f"{member}-administrator", "principal", "enroll", "-", stdin=json.dumps(card))
         return name
 
     def new_patient(self) -> str:

@@ -111,9 +111,9 @@ def vote(page: Page | Locator, side: str = "In favour") -> None:
 
 
 def others_agree(consortium: Consortium, *members: str) -> None:
-    newest = consortium.do(ADMINISTRATOR, "proposal", "list")["proposals"][-1]["id"]
+    newest = consortium.do(ADMINISTRATOR, "consortium", "proposal", "list")["proposals"][-1]["id"]
     for member in members:
-        consortium.do(f"{member}-administrator", "proposal", "vote", newest, "for")
+        consortium.do(f"{member}-administrator", "consortium", "proposal", "vote", newest, "for")
 
 
 def test_a_proposal_is_declined(devices: Devices) -> None:
@@ -169,8 +169,8 @@ def test_proposals_about_members_and_limits_say_what_they_would_do(
 ) -> None:
     card = card_of("clinic")
     save_card(tmp_path / "card.json", card)
-    consortium.do(ADMINISTRATOR, "organization", "admit", str(tmp_path / "card.json"))
-    consortium.do(ADMINISTRATOR, "parameters", "propose", "term_blocks=500")
+    consortium.do(ADMINISTRATOR, "consortium", "organization", "admit", str(tmp_path / "card.json"))
+    consortium.do(ADMINISTRATOR, "consortium", "parameters", "propose", "term_blocks=500")
     page = devices.open(ADMINISTRATOR, "network/votes")
     expect(page.get_by_role("heading", name="Change limits: term_blocks = 500")).to_be_visible()
     joining = page.get_by_role("article").filter(has_text="Admit Clinic to the consortium")
@@ -184,7 +184,13 @@ def test_a_proposal_to_release_a_member_shows_what_is_lost(
     devices: Devices, consortium: Consortium
 ) -> None:
     consortium.do(
-        ADMINISTRATOR, "organization", "release", "pharmacy", "--loss", "Its <b>notes</b>"
+        ADMINISTRATOR,
+        "consortium",
+        "organization",
+        "remove",
+        "pharmacy",
+        "--loss",
+        "Its <b>notes</b>",
     )
     page = devices.open(ADMINISTRATOR, "network/votes")
     card = page.get_by_role("article").filter(has_text="Release Pharmacy from the consortium")

@@ -180,10 +180,10 @@ def test_after_a_hold_one_entry_is_erased_and_then_everything(
         (waiting,) = [each["id"] for each in listed if each["status"] == "requested"]
         consortium.do(steward, "erasure", "approve", waiting)
 
-    hold = patient.concern(steward, "hold", "place")["hold"]
+    hold = patient.concern(steward, "legal-hold", "place")["hold"]
     page = patient.open("erase")
     shows(page, "Not at the moment", "Hospital A has placed a legal hold")
-    consortium.do(steward, "hold", "release", hold)
+    consortium.do(steward, "legal-hold", "lift", hold)
     page.get_by_label("One entry").check()
     page.get_by_label("Which entry?").select_option("Blood clotting test (INR), 2 September 2025")
     have_erased()

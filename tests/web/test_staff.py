@@ -70,7 +70,7 @@ def log_in(page: Page, user: str) -> None:
 
 def is_accepted(consortium: Consortium, who: str) -> bool:
     try:
-        consortium.do(who, "organization", "list")
+        consortium.do(who, "consortium", "organization", "list")
     except AssertionError as refusal:
         if "auth.not_verified" not in str(refusal):
             raise

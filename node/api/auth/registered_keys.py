@@ -40,7 +40,7 @@ from node.api.server.limits import (
     RSA_EXPONENT_MIN,
 )
 from node.operator.directory import sentence
-from node.operator.errors import OperatorError
+from node.operator.errors import InvalidRegisteredKeys
 
 ES384: Final = "ES384"
 RS384: Final = "RS384"
@@ -100,7 +100,7 @@ class RegisteredKeys:
         for path in self._files():
             seen = _look(path, _NOTHING)
             if seen.problem:
-                raise OperatorError("E025", f"{path}: {seen.problem}")
+                raise InvalidRegisteredKeys(f"{path}: {seen.problem}")
 
     def of(self, principal: bytes) -> tuple[RegisteredKey, ...]:
         """The keys registered for `principal` now. An invalid file registers nothing; the reason is
@@ -131,16 +131,15 @@ class RegisteredKeys:
             if not self._folder.exists():
                 return []
             if self._folder.stat().st_mode & _WRITABLE_BY_OTHERS:
-                raise OperatorError("E025", f"{self._folder} can be written by others")
+                raise InvalidRegisteredKeys(f"{self._folder} can be written by others")
             paths = sorted(each for each in self._folder.iterdir() if each.name[0] != ".")
         except OSError as error:
-            raise OperatorError("E025", f"{self._folder}: {error.strerror}") from None
+            raise InvalidRegisteredKeys(f"{self._folder}: {error.strerror}") from None
         if len(paths) > KEY_SETS_MAX:
-            raise OperatorError("E025", f"{self._folder} holds more than {KEY_SETS_MAX} files")
+            raise InvalidRegisteredKeys(f"{self._folder} holds more than {KEY_SETS_MAX} files")
         for path in paths:
             if _NAME.match(path.name) is None:
-                raise OperatorError(
-                    "E025",
+                raise InvalidRegisteredKeys(
                     f"{path} is named for no principal",
                     fix="name it <principal>.jwks.json (32 lower-case hex digits), or move it away",
                 )

@@ -28,7 +28,7 @@ from node.api.server.limits import (
     SHUTDOWN_S_MAX,
 )
 from node.api.server.problems import Problem
-from node.operator.errors import OperatorError
+from node.operator.errors import CannotListen, InvalidSetting, TlsRequired
 
 _LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "[::1]")
 _LOG: Final = logging.getLogger("medlock.api")
@@ -95,7 +95,7 @@ async def serve(
     """
     host, port = _split(listen)
     if tls is None and not _is_loopback(host):
-        raise OperatorError("E012", f"api.listen is {listen}, without TLS")
+        raise TlsRequired(f"api.listen is {listen}, without TLS")
     certificate = None if tls is None else load_certificate(tls)
     web_runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S_MAX)
     await web_runner.setup()
@@ -126,7 +126,7 @@ def _listen(host: str, port: int) -> sockets.socket:
         address = sockets.getaddrinfo(host, port, type=sockets.SOCK_STREAM)[0]
         socket = sockets.create_server(address[4][:2], family=address[0], backlog=_BACKLOG)
     except OSError as error:
-        raise OperatorError("E011", f"cannot listen on {host}:{port}: {error.strerror}") from None
+        raise CannotListen(f"cannot listen on {host}:{port}: {error.strerror}") from None
     socket.setblocking(False)
     return socket
 
@@ -195,7 +195,7 @@ def _split(listen: str) -> tuple[str, int]:
     host, separator, port = listen.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not (separator and host and port.isascii() and port.isdigit() and int(port) < 1 << 16):
-        raise OperatorError("E004", f"api.listen is {listen!r}: host:port expected")
+        raise InvalidSetting(f"api.listen is {listen!r}: host:port expected")
     return host, int(port)
 
 
@@ -216,8 +216,7 @@ def load_certificate(tls: TlsFiles) -> Certificate:
         context.load_cert_chain(tls.certificate, tls.key)
         leaf = x509.load_pem_x509_certificate(tls.certificate.read_bytes())
     except (OSError, ValueError):  # a fault of TLS is the former, one of the encoding the latter
-        raise OperatorError(
-            "E004",
+        raise InvalidSetting(
             f"{tls.certificate} and {tls.key} are not a certificate and its key",
             fix="give PEM files; the key must belong to the certificate",
         ) from None

@@ -14,7 +14,7 @@ from typing import Any
 import click
 import pytest
 
-from cli.main import MEMBER, cli
+from cli.main import SECTIONS, cli
 from client.wallets.wallet import save_wallet
 from ledger.access.care_relationships import may_know_of
 from ledger.access.decision import READER_KINDS
@@ -39,7 +39,7 @@ TELLING = {
     "careplan list": ("--patient", "{patient}"),
     "erasure list": ("--patient", "{patient}"),
     "erasure status": ("{erasure}",),
-    "hold list": ("--patient", "{patient}"),
+    "legal-hold list": ("--patient", "{patient}"),
     "recovery show": ("--patient", "{patient}"),
     "proxy list": ("--patient", "{patient}"),
 }
@@ -49,17 +49,14 @@ WRITING = {
     *("access decide", "access dispute", "access request", "access resolve"),
     *("emergency close", "emergency open", "emergency review"),
     *("careplan propose", "careplan respond", "careplan revise"),
-    *("erasure approve", "erasure request", "hold place", "hold release"),
+    *("erasure approve", "erasure request", "legal-hold place", "legal-hold lift"),
     *("proxy appoint", "proxy revoke"),
-    *("patient activate", "cosign", "recovery sheet", "recovery restore"),
+    *("patient activate", "recovery sheet", "recovery restore"),
     *("recovery open", "recovery cancel", "recovery complete", "recovery overrule"),
 }
 ELSEWHERE = {"patient duplicates", "access disputes"}
 """Who is who: `test_repairs`. What privacy officers have to judge: `test_duty_reading`."""
-ABOUT_NO_PATIENT = {
-    *("wallet", "token", "principal", "organization", "validator", "proposal", "supply"),
-    *("receipt", "chain", "parameters", "rules"),
-}
+ABOUT_NO_PATIENT = {"wallet", "principal"}
 """Groups. Whom goods were given to is on no chain: `test_supply_patients`."""
 
 
@@ -78,7 +75,7 @@ def test_every_command_about_patients_has_a_row() -> None:
     context = click.Context(cli)
     found = {
         command
-        for group in MEMBER.keys() - ABOUT_NO_PATIENT
+        for group in (SECTIONS["Records"] | SECTIONS["Keys"]).keys() - ABOUT_NO_PATIENT
         for command in commands(group, cli.get_command(context, group))
     }
     assert found == OPENING.keys() | TELLING.keys() | WRITING | ELSEWHERE

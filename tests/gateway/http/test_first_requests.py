@@ -25,7 +25,7 @@ async def test_a_page_begins_with_a_request_that_works(
     hospitals: Hospitals, tmp_path: Path, page: str, member: str
 ) -> None:
     first = blocks_of((ROOT / "docs" / page).read_text("utf-8"))[0]
-    assert "medlock token" in first[0].command
+    assert "medlock wallet token" in first[0].command
     save_wallet(tmp_path / member, hospitals.staff[member]["service"], b"secret", os.urandom, FAST)
     (tmp_path / "passphrase").write_bytes(b"secret")
     solo = Solo(hospitals, tmp_path, WallClock())  # type: ignore[arg-type]

@@ -21,7 +21,7 @@ from ledger.ids import owner_of
 from ledger.schema.identity import KeyRotate
 from ledger.schema.record import RELEASE, release_key
 from ledger.state import decoded
-from node.operator.errors import OperatorError
+from node.operator.errors import CommitTimeout
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.http.harness import SECRET, Harness, observation
@@ -114,7 +114,7 @@ async def test_an_interrupted_replacement_loses_no_key(
     async def interrupted(session: Session, builder: TransactionBuilder) -> None:
         if committed:
             await commit(session, builder)
-        raise OperatorError("E040", "the power fails")
+        raise CommitTimeout("the power fails")
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Session, "commit", interrupted)
@@ -199,12 +199,15 @@ async def test_the_old_key_of_an_organization_opens_nothing_that_anybody_writes_
         return records
 
     earlier = await write()
-    await desk.ok("organization rotate-key --as administrator")
+    await desk.ok("consortium organization rotate-key --as administrator")
     later = await write()
     assert [opens(harness, stolen, each) for each in earlier + later] == [True] * 4 + [False] * 4
     assert all(opens(harness, harness.b.gateway.submitter.wallet, each) for each in earlier + later)
     await read(earlier)
-    assert "rekey_too_soon" in (await desk.run("organization rotate-key --as administrator")).err
+    assert (
+        "rekey_too_soon"
+        in (await desk.run("consortium organization rotate-key --as administrator")).err
+    )
     assert harness.b.gateway.submitter.wallet.organization_keys[1:] == stolen.organization_keys
     assert harness.b.gateway.document()["keys"]["overlap"]
     harness.clock.now_s += 3_601
@@ -216,7 +219,7 @@ async def test_an_organization_without_a_gateway_names_its_service_wallet(
 ) -> None:
     for kind, wallet in harness.hospitals.staff["wholesaler"].items():
         desk.keep(f"other-{kind}", wallet)
-    command = "organization rotate-key --as other-administrator"
+    command = "consortium organization rotate-key --as other-administrator"
     for wrong in ("", "--service-wallet service", "--service-wallet other-auditor"):
         assert "E070" in (await desk.run(f"{command} {wrong}")).err
     await desk.ok(f"{command} --service-wallet other-service")

@@ -88,16 +88,29 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
         altered = path.parent / "altered.json"
         altered.write_text((path / "card.json").read_text().replace(p2p_at, "127.0.0.1:9"))
         refused = await consortium.medlock(
-            "organization", "admit", altered, "--dir", consortium.paths[A], exit_code=3
+            "consortium",
+            "organization",
+            "admit",
+            altered,
+            "--dir",
+            consortium.paths[A],
+            exit_code=3,
         )
         assert "the card was changed after it was signed" in refused.err
-        opened = await consortium.by(A, "organization", "admit", path / "card.json")
+        opened = await consortium.by(A, "consortium", "organization", "admit", path / "card.json")
         await consortium.vote(opened, A, B, MAKER)
         await consortium.ready(NEW)
 
-        opened = await consortium.by(A, "validator", "admit", NEW)
+        opened = await consortium.by(A, "consortium", "validator", "admit", NEW)
         await consortium.vote(opened, A, B)
-        deciding = ("proposal", "vote", opened["proposal"], "for", *consortium.asking(NEW))
+        deciding = (
+            "consortium",
+            "proposal",
+            "vote",
+            opened["proposal"],
+            "for",
+            *consortium.asking(NEW),
+        )
         assert (await consortium.by(MAKER, *deciding))["status"] == "enacted"
 
         reading = ("record", "get", record["id"], "--dir", path)
@@ -118,7 +131,7 @@ async def test_a_limit_changes_while_one_node_is_off_and_another_is_killed(
     async with consortium.load():
         await consortium.ended(SELLER, signal.SIGTERM)
         settings = ("actions_max=64", "term_blocks=20", "timeout_base_ms=800")
-        opened = await consortium.by(A, "parameters", "propose", *settings)
+        opened = await consortium.by(A, "consortium", "parameters", "propose", *settings)
         await consortium.vote(opened, A, B, MAKER)
         deciding = consortium.signed(NEW, ProposalVote(bytes.fromhex(opened["proposal"]), "for"))
         async with consortium.api(B, NEW) as api:
@@ -128,7 +141,9 @@ async def test_a_limit_changes_while_one_node_is_off_and_another_is_killed(
             consortium.start(name)
         await consortium.ready(*NODES, NEW)
     await consortium.agree(*NODES, NEW)
-    assert (await consortium.by(NEW, "parameters", "show"))["parameters"]["actions_max"] == 64
+    assert (await consortium.by(NEW, "consortium", "parameters", "show"))["parameters"][
+        "actions_max"
+    ] == 64
     for name in (*NODES, NEW):
         with pytest.raises(ApiError, match="too_many_actions"):
             await consortium.submit(name, B, *many)
@@ -148,16 +163,17 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
             return len((await consortium.status(MAKER))["peers"]) == len(NODES)
 
         await until(is_connected)
-        shown = await consortium.by(MAKER, "rules", "show")
+        shown = await consortium.by(MAKER, "consortium", "rules", "show")
         highest = {each["member"]: each["rules_version"] for each in shown["nodes"]}
         assert highest == {A: 2, B: 2, MAKER: 1, SELLER: 1, NEW: 1}
 
         opened = await consortium.by(
-            B, "rules", "activate", 2, "--after", AFTER_BLOCKS, release=NEXT_RELEASE
+            B, "consortium", "rules", "activate", 2, "--after", AFTER_BLOCKS, release=NEXT_RELEASE
         )
         consortium.activation = opened["proposal"]
         await consortium.vote(opened, A, B, MAKER)
         deciding = (
+            "consortium",
             "proposal",
             "vote",
             consortium.activation,
@@ -167,7 +183,7 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
         await consortium.reached((await consortium.status(B))["height"], NEW)
         refused = await consortium.medlock(*deciding, "--dir", consortium.paths[NEW], exit_code=1)
         assert "rules.not_ready" in refused.err
-        assert "medlock rules show says who has to upgrade" in refused.err
+        assert "medlock consortium rules show says who has to upgrade" in refused.err
 
         refusals = []
         for name in (A, MAKER):
@@ -184,7 +200,14 @@ async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
         for name in (MAKER, SELLER, NEW):
             await consortium.restart(name, NEXT_RELEASE)
     # Without load, so that the chain cannot reach the activation before the node has gone back.
-    deciding = ("proposal", "vote", consortium.activation, "for", *consortium.asking(*NODES, NEW))
+    deciding = (
+        "consortium",
+        "proposal",
+        "vote",
+        consortium.activation,
+        "for",
+        *consortium.asking(*NODES, NEW),
+    )
     first = (await consortium.by(NEW, *deciding, release=NEXT_RELEASE))["height"] + AFTER_BLOCKS
     await consortium.restart(SELLER, OLD_RELEASE)
     needs = f"this chain needs Medlock 0.2.0 or later from height {first}"
@@ -208,12 +231,21 @@ async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
 async def test_the_first_member_is_released(consortium: Consortium) -> None:
     others = (B, MAKER, SELLER, NEW)
     async with consortium.load():
-        opened = await consortium.by(B, "validator", "remove", A, release=NEXT_RELEASE)
+        opened = await consortium.by(
+            B, "consortium", "validator", "remove", A, release=NEXT_RELEASE
+        )
         await consortium.vote(opened, B, MAKER)
-        deciding = ("proposal", "vote", opened["proposal"], "for", *consortium.asking(*others))
+        deciding = (
+            "consortium",
+            "proposal",
+            "vote",
+            opened["proposal"],
+            "for",
+            *consortium.asking(*others),
+        )
         assert (await consortium.by(NEW, *deciding, release=NEXT_RELEASE))["status"] == "enacted"
     await consortium.agree(A, *others)
-    leaving = ("organization", "release", A, "--loss", "It has no patients.")
+    leaving = ("consortium", "organization", "remove", A, "--loss", "It has no patients.")
     opened = await consortium.by(B, *leaving, release=NEXT_RELEASE)
     await consortium.vote(opened, B, MAKER, NEW)
     await consortium.submit(B, B, enrolment())

@@ -66,9 +66,9 @@ def test_a_later_member_adds_a_node_and_replaces_it_after_a_loss(machine: Machin
     machine.ok("status --dir a --wait")
     joining = "--org lab --genesis a/genesis.json"
     machine.ok(f"init {joining} --role clinic --no-node --dir lab")
-    proposal = machine.ok("organization admit lab/card.json --dir a")["proposal"]
+    proposal = machine.ok("consortium organization admit lab/card.json --dir a")["proposal"]
     for founder in "ab":
-        machine.ok(f"proposal vote {proposal} for --dir {founder} --api {api}")
+        machine.ok(f"consortium proposal vote {proposal} for --dir {founder} --api {api}")
     assert len(machine.ok(f"principal list --dir lab --api {api}")["staff"]) == 2
 
     _, address = machine.init_node(f"{joining} --dir lab")

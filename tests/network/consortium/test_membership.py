@@ -84,7 +84,15 @@ def vote(network: Testnet, proposal: str, voter: str, *asked: str) -> dict[str, 
     """An administrator votes for it, and shows the readiness of the nodes `asked`."""
     options = [option for base in asked for option in ("--ask", base)]
     said = network.member(
-        "proposal", "vote", proposal, "for", "--json", "--as", f"{voter}-administrator", *options
+        "consortium",
+        "proposal",
+        "vote",
+        proposal,
+        "for",
+        "--json",
+        "--as",
+        f"{voter}-administrator",
+        *options,
     )
     document: dict[str, Any] = said.document
     return document
@@ -103,7 +111,7 @@ async def vote_quietly(network: Testnet, proposal: str, *voters: str) -> None:
 
 
 def propose(network: Testnet, *words: str) -> str:
-    said = network.member("validator", *words, "--json", "--as", f"{A}-administrator")
+    said = network.member("consortium", "validator", *words, "--json", "--as", f"{A}-administrator")
     proposal: str = said.document["proposal"]
     return proposal
 
@@ -186,7 +194,7 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
     await vote_quietly(network, proposal, A, B, MAKER)
     ready = (network.base(A), network.base(B), newcomer.base)
     voting = ("vote", proposal, "for", "--as", f"{NEW}-administrator")
-    refused = network.member("proposal", *voting, "--ask", ready[0], exit_code=1)
+    refused = network.member("consortium", "proposal", *voting, "--ask", ready[0], exit_code=1)
     assert "validator.not_ready" in refused.err, "one of four is no quorum"
     done = vote(network, proposal, NEW, *ready)
     assert (done["status"], done["ready"]) == ("enacted", sorted([A, B, NEW]))
@@ -205,7 +213,7 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
 
 async def test_a_key_is_rotated_under_load(network: Testnet) -> None:
     path = network.path / B
-    listed = network.member("organization", "list", "--as", A, "--json").document
+    listed = network.member("consortium", "organization", "list", "--as", A, "--json").document
     (before,) = (each for each in listed["organizations"] if each["id"] == B)
     async with load(network, (A, MAKER)) as acknowledged:
         medlock("stop", "--dir", path)

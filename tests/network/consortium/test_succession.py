@@ -51,10 +51,12 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     await gateways.commit(B, builder)
     await agree(removal)
 
-    opened = await command(administrator, "organization", "release", A, "--successor", B, "--json")
+    opened = await command(
+        administrator, "consortium", "organization", "remove", A, "--successor", B, "--json"
+    )
     assert f"{B} gets the encryption keys of {A}" in opened.err
     proposal = opened.document["proposal"]
-    handing = ("organization", "hand-over", proposal, "--to")
+    handing = ("consortium", "organization", "hand-over", proposal, "--to")
     assert "no proposal to release" in (await command(A, *handing, "wholesaler", exit_code=2)).err
     await command(A, *handing, B)
 
@@ -77,7 +79,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     with pytest.raises(ApiError):
         async with network.api(B, A) as api:
             await api.members()
-    listed = await command(administrator, "organization", "list")
+    listed = await command(administrator, "consortium", "organization", "list")
     assert f"{A} has left; its successor is {B}" in listed.out.decode()
 
     network.kill_and_wait(A)

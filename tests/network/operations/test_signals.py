@@ -89,7 +89,7 @@ async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_cha
             first = await asyncio.to_thread(shown, base)
             renewed.certificate.replace(files.certificate)
             renewed.key.replace(files.key)
-            command = ("reload", "--dir", directory.path, "--json")
+            command = ("node", "reload", "--dir", directory.path, "--json")
             outcome = (await asyncio.to_thread(medlock, *command)).document
             assert (outcome["changed"], outcome["restart"]) == ([], [])
             second = await asyncio.to_thread(shown, base)
@@ -114,7 +114,7 @@ def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(whole: Testnet)
         log_path.rename(directory.log_path / "rotated.log")
         write(directory, "log", 'level = "debug"\n')
         write(directory, "mempool", "transactions_max = 777\n")
-        outcome = medlock("reload", "--dir", directory.path, "--json").document
+        outcome = medlock("node", "reload", "--dir", directory.path, "--json").document
         assert outcome["changed"] == ["log.level"]
         assert outcome["restart"] == ["mempool.transactions_max"]
         assert "need a restart: mempool.transactions_max" in log(directory)
@@ -122,10 +122,10 @@ def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(whole: Testnet)
         (directory.path / "clients").mkdir()
         (directory.path / "clients" / "odd").write_text("")
         write(directory, "log", 'format = "text"\n')
-        assert "error[E025]" in medlock("reload", "--dir", directory.path, exit_code=3).err
+        assert "error[E025]" in medlock("node", "reload", "--dir", directory.path, exit_code=3).err
         (directory.path / "clients" / "odd").unlink()
         write(directory, "log", 'levle = "info"\n')
-        refused = medlock("reload", "--dir", directory.path, exit_code=3).err
+        refused = medlock("node", "reload", "--dir", directory.path, exit_code=3).err
         assert "log.levle" in refused
         last = log(directory).splitlines()[-1]
         assert json.loads(last)["code"] == "E003", "in the format of before, and at the end"
@@ -137,7 +137,7 @@ def test_a_reload_changes_the_address_of_a_peer(whole: Testnet) -> None:
     with reconfigured(whole) as directory, socket.create_server(("127.0.0.1", 0)) as moved:
         with directory.config_path.open("a") as file:
             file.write(f'\n[p2p.peers]\n{OTHERS[0]} = "127.0.0.1:{moved.getsockname()[1]}"\n')
-        outcome = medlock("reload", "--dir", directory.path, "--json").document
+        outcome = medlock("node", "reload", "--dir", directory.path, "--json").document
         assert outcome["changed"] == ["p2p.peers"]
         medlock("stop", "--dir", peer.path)
         dialled, _, _ = select.select([moved], [], [], WAIT_S)

@@ -6,7 +6,7 @@ import { fromGateway } from "./principals.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 const OVERLAP_MS = 3_600_000;
-const COMMAND = "medlock organization rotate-key --service-wallet FILE --as ADMINISTRATOR";
+const COMMAND = "medlock consortium organization rotate-key --service-wallet FILE --as ADMINISTRATOR";
 
 /** @param {PageProps} props */
 export default function Organization({ session }) {

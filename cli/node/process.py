@@ -17,7 +17,7 @@ from client.wallets.passphrase import forbid_core_dumps
 from node.operator import logs, signals
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.operator.errors import OperatorError
+from node.operator.errors import ERRORS, NodeNotRunning, ResponseTimeout
 from testnet.processes import stop as stop_process
 from testnet.processes import wait_until
 
@@ -43,7 +43,7 @@ RELOAD_S: Final = 10.0
 )
 @json_option
 def run(path: Path, **flags: str | None) -> None:
-    """Run a node until SIGTERM or Ctrl-C. SIGHUP has it read its configuration again."""
+    """SIGTERM or Ctrl-C stops the node. SIGHUP reloads its configuration."""
     signals.ignore_reload()
     directory = Directory(path)
 
@@ -71,11 +71,10 @@ def run(path: Path, **flags: str | None) -> None:
 @node_directory
 @json_option
 def stop(path: Path) -> None:
-    """Stop the node of a directory, and wait until it has ended."""
     directory = Directory(path)
     running = directory.running()
     if running is None or not stop_process(directory):
-        raise OperatorError("E021", f"no node is running in {path}")
+        raise NodeNotRunning(f"no node is running in {path}")
     print_document({"stopped": True, "pid": running.pid}, f"stopped process {running.pid}")
 
 
@@ -93,15 +92,15 @@ def reload(path: Path) -> None:
     directory = Directory(path)
     running = directory.running()
     if running is None:
-        raise OperatorError("E021", f"no node runs in {path}")
+        raise NodeNotRunning(f"no node runs in {path}")
     before = read_outcome(directory)
     os.kill(running.pid, signal.SIGHUP)
     if not wait_until(lambda: read_outcome(directory) != before, RELOAD_S):
-        raise OperatorError("E043", f"process {running.pid} does not say how its reload went")
+        raise ResponseTimeout(f"process {running.pid} does not say how its reload went")
     outcome = read_outcome(directory)
     assert outcome is not None, "it has changed, and nobody deletes it"
     if outcome.error is not None:
-        raise OperatorError(**outcome.error)
+        raise ERRORS[outcome.error.pop("code")](**outcome.error)
     said = [f"process {running.pid} has read its configuration again"]
     if outcome.changed:
         said.append(f"changed: {', '.join(outcome.changed)}")

@@ -15,7 +15,7 @@ from cli.output import json_option, lines, print_document, table
 from client.errors import ApiError
 from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
-from node.operator.errors import Exit, OperatorError
+from node.operator.errors import Exit, NetworkNotReady
 
 _READY: Final = "/readyz"
 
@@ -43,9 +43,7 @@ class _Network(msgspec.Struct):
 @connection_options
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
-    """Show a node's height, state root, view, peers and mempool.
-
-    Without a wallet, or with that of a member whom the node does not know yet, show what is public:
+    """Without a wallet, or with that of a member whom the node does not know yet, show what is public:
     whether the node is ready, and why not. The exit code is then 1 if it is not ready.
     """
     address, wallet = resolve_visitor(options)
@@ -74,7 +72,7 @@ async def _await_ready(address: Address) -> None:
             if error.code != "node.not_ready":
                 raise
             cause = f"the node is not ready after {address.timeout_s:g} s"
-            raise OperatorError("E041", cause, why=error.cause, fix=error.fix) from None
+            raise NetworkNotReady(cause, why=error.cause, fix=error.fix) from None
 
 
 async def _public_status(address: Address) -> dict[str, Any]:
@@ -123,7 +121,6 @@ def _print_status(document: dict[str, Any]) -> None:
 @connection_options
 @json_option
 def peers(options: ConnectionOptions) -> None:
-    """List the peers that a node is connected to, and since when."""
     document = _get(options, "/v1/peers")
     titles = (
         "member",
@@ -173,7 +170,7 @@ def evidence(options: ConnectionOptions) -> None:
 @connection_options
 @json_option
 def why_stalled(options: ConnectionOptions) -> None:
-    """Explain why nothing commits: which votes are missing, and what happens next."""
+    """Shows which votes are missing and what the node will do next."""
     document = _get(options, "/v1/why-stalled")
     print_document(document, "\n".join([*_reasons(document), *document["explanation"]]))
 
@@ -224,7 +221,7 @@ def _keys(keys: dict[str, Any]) -> str:
     if not keys["has_organization_key"]:
         return (
             "the organization's key is missing: restore the newest service wallet, or run "
-            "`medlock organization rotate-key`"
+            "`medlock consortium organization rotate-key`"
         )
     if keys["replaced_ms"] is None:
         return "in order; the organization's key was never replaced"
