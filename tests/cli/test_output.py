@@ -20,7 +20,7 @@ from cli.output import (
     print_document,
     print_error,
     print_line,
-    say,
+    print_progress,
     table,
 )
 from node.operator.errors import InvalidArgument
@@ -35,7 +35,7 @@ def test_control_characters_reach_no_terminal(arguments: list[str]) -> None:
     def show() -> None:
         print_document({"name": ODD})
         print_document({"name": ODD}, table(("name",), [(ODD,)]))
-        say(ODD)
+        print_progress(ODD)
         print_line(ODD)
         for as_json in (False, True):
             print_error(InvalidArgument(ODD), as_json=as_json)
