@@ -18,7 +18,7 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import event_key as named_under
 from client.event_capture import event_names, standalone
 from client.reading import RecordReader
-from ledger.schema.goods import EVENT, NUMBER, EventEntry, event_key, event_number_key
+from ledger.schema.goods import EVENT, EVENT_NUMBER, EventEntry
 
 _GONE: Final = frozenset({404, 410})
 
@@ -40,9 +40,9 @@ async def find_event(
     owner id `author`, and visible to all members or under one of `keys`."""
     for name in event_names(event, keys):
         for each in comparable(binding=binding):
-            number = await api.value(event_number_key(name, author, binding=each), NUMBER)
+            number = await api.value(EVENT_NUMBER.key(name, author, each), EVENT_NUMBER)
             if number is not None:
-                return await api.value(event_key(number.number), EVENT)
+                return await api.value(EVENT.key(number.number), EVENT)
     return None
 
 
@@ -55,7 +55,7 @@ async def find_corrected(
         return None
     event_id, _ = standalone(event)
     for name in (named_under(event_id, key) for key in keys):
-        if await api.value(event_number_key(name, author, binding=binding), NUMBER) is not None:
+        if await api.value(EVENT_NUMBER.key(name, author, binding), EVENT_NUMBER) is not None:
             return name
     return None
 

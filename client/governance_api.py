@@ -18,7 +18,7 @@ from ledger.schema.consortium import (
     ValidatorRemove,
     VoteEntry,
 )
-from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, OrganizationEntry
+from ledger.schema.identity import PARAMETERS, OrganizationEntry
 from ledger.schema.succession import FormerMemberEntry
 
 _ID_BYTES = 16
@@ -86,7 +86,7 @@ class GovernanceApi:
 
     async def parameters(self) -> Parameters:
         """The parameters of the next block."""
-        found = await self._api.value(PARAMETERS_KEY, PARAMETERS)
+        found = await self._api.value(PARAMETERS.key(), PARAMETERS)
         if found is None:
             raise unusable("a state without parameters")
         return found

@@ -18,8 +18,8 @@ from client.submission import Organization, organization_recipient
 from client.wallets.wallet import recipient
 from ledger.ids import organization_owner
 from ledger.records.scopes import revoked_ms
-from ledger.schema.identity import REKEYINGS, REKEYINGS_KEY
-from ledger.schema.record import EPOCH, SCOPE, epoch_key, scope_key
+from ledger.schema.identity import REKEYINGS
+from ledger.schema.record import EPOCH, SCOPE
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,15 +115,15 @@ async def _current(api: Client, name: CategoryName) -> CategoryName | None:
 async def _is_past(api: Client, name: CategoryName) -> bool:
     """True if something was revoked, or a member replaced its key, after the epoch was opened
     (`ledger.records.scopes`)."""
-    scope = await api.value(scope_key(name.owner), SCOPE)
+    scope = await api.value(SCOPE.key(name.owner), SCOPE)
     fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
-    rekeyings = await api.value(REKEYINGS_KEY, REKEYINGS)
+    rekeyings = await api.value(REKEYINGS.key(), REKEYINGS)
     if rekeyings is not None:
         at_ms = await api.signing_ms(time.time_ns() // 1_000_000)
         fresh_after_ms = max(fresh_after_ms, rekeyings.fresh_after_ms(at_ms))
     if fresh_after_ms == 0:
         return False
-    opened = await api.value(epoch_key(name.owner, name.category, name.author, name.epoch), EPOCH)
+    opened = await api.value(EPOCH.key(name.owner, name.category, name.author, name.epoch), EPOCH)
     return (0 if opened is None else opened.opened_ms) <= fresh_after_ms
 
 

@@ -19,9 +19,6 @@ from ledger.schema.identity import (
     SUSPENSION,
     OrganizationEntry,
     PrincipalEntry,
-    organization_key,
-    principal_key,
-    suspension_key,
 )
 from ledger.schema.policies import policies
 from ledger.schema.succession import HandoverOffer
@@ -44,7 +41,7 @@ for a successor. It owes both to its patients, and gains nothing by them."""
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
     """The entry of the organization of a principal."""
-    entry = state.read(organization_key(member), ORGANIZATION)
+    entry = ORGANIZATION.get(state, member)
     assert entry is not None, "principals belong to members"
     return entry
 
@@ -105,12 +102,12 @@ def is_steward(request: Request, home: str) -> bool:
 
 def sender_suspended(request: Request) -> bool:
     """True if the sender is suspended. `check_may_sign` has checked the organization."""
-    return request.state.read(suspension_key(request.sender), SUSPENSION) is not None
+    return SUSPENSION.get(request.state, request.sender) is not None
 
 
 def is_organization_suspended(state: EntryReader, member: str) -> bool:
     """True if an organization is suspended, as every former member is."""
-    return state.read(suspension_key(organization_owner(member)), SUSPENSION) is not None
+    return SUSPENSION.get(state, organization_owner(member)) is not None
 
 
 def check_may_sign(
@@ -122,7 +119,7 @@ def check_may_sign(
         if not all(isinstance(action, SUSPENDED_MAY) for action in actions):
             raise Rejected("organization.suspended", "sender")
     for index, approval in enumerate(approvals):
-        entry = request.state.read(principal_key(approval.principal), PRINCIPAL)
+        entry = PRINCIPAL.get(request.state, approval.principal)
         if entry is not None and _acts_for_suspended(request.state, entry):
             field = f"approvals[{index}].principal"
             check_not_former(request.state, entry.organization, field)

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis
 from ledger.governance.organizations import add_member, check_joining
-from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, VALIDATORS_KEY
+from ledger.schema.identity import PARAMETERS, VALIDATOR_SET
 from ledger.state import Overlay, decoded
 from ledger.versions import rule_set
 
@@ -36,7 +36,7 @@ def genesis_writes(genesis: Genesis) -> dict[bytes, bytes]:
         add_member(state, member)
     state.keep()
     return {
-        PARAMETERS_KEY: PARAMETERS.encode(genesis.parameters),
-        VALIDATORS_KEY: genesis.validators.encode(),
+        PARAMETERS.key(): PARAMETERS.encode(genesis.parameters),
+        VALIDATOR_SET.key(): genesis.validators.encode(),
         **{key: raw for key, raw in state.encoded().items() if raw is not None},
     }

@@ -1,11 +1,11 @@
 """Sealed notes: free text, of which only the hash is on the chain."""
 
 from ledger.request import Request
-from ledger.schema.record import NOTE, NoteEntry, note_key
+from ledger.schema.record import NOTE, NoteEntry
 
 
 def keep_note(request: Request, patient: bytes, note: bytes | None) -> None:
     """Records a note under its patient, so that an erasure of the patient finds it."""
     if note is not None:
         entry = NoteEntry(request.block.timestamp_ms)
-        request.state.write(note_key(patient, note), NOTE, entry)
+        NOTE.put(request.state, patient, note, entry=entry)

@@ -8,47 +8,19 @@ from chain.validators import ValidatorSet
 from ledger.governance.succession import acting_for
 from ledger.ids import organization_owner
 from ledger.request import valid_keys
-from ledger.schema.consortium import (
-    ACTIVATION,
-    ACTIVATION_KEY,
-    HIGHEST_PARAMETERS_KEY,
-    ActivationEntry,
-)
+from ledger.schema.consortium import ACTIVATION, HIGHEST_PARAMETERS, ActivationEntry
 from ledger.schema.identity import (
     ORGANIZATION,
-    ORGANIZATION_PREFIX,
     OWNER,
     PARAMETERS,
-    PARAMETERS_KEY,
     PRINCIPAL,
-    VALIDATORS_KEY,
+    STAFF,
+    VALIDATOR_SET,
     OrganizationEntry,
     PrincipalEntry,
-    organization_key,
-    organization_owner_key,
-    principal_key,
-    staff_prefix,
 )
-from ledger.schema.record import (
-    CATEGORY,
-    RECORD,
-    RECORD_PREFIX,
-    CategoryEntry,
-    RecordEntry,
-    categories_prefix,
-    category_key,
-    record_key,
-    record_version_key,
-    record_versions_prefix,
-    records_prefix,
-)
-from ledger.schema.succession import (
-    ADMISSION,
-    FORMER_MEMBER,
-    FORMER_MEMBER_PREFIX,
-    FormerMemberEntry,
-    admission_key,
-)
+from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION, CategoryEntry, RecordEntry
+from ledger.schema.succession import ADMISSION, FORMER_MEMBER, FormerMemberEntry
 from ledger.state import EntryReader, StateReader, decoded
 
 _ID_BYTES: Final = 16
@@ -61,19 +33,19 @@ def parameters(state: StateReader) -> Parameters:
 
 def parameters_in(state: EntryReader) -> Parameters:
     """`parameters`, also within a block."""
-    found = state.read(PARAMETERS_KEY, PARAMETERS)
+    found = PARAMETERS.get(state)
     assert found is not None, "genesis writes parameters"
     return found
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:
     """The highest value that each parameter has had: what was committed under it is still there."""
-    return state.read(HIGHEST_PARAMETERS_KEY, PARAMETERS) or parameters_in(state)
+    return HIGHEST_PARAMETERS.get(state) or parameters_in(state)
 
 
 def latest_activation(state: EntryReader) -> ActivationEntry | None:
     """The latest activation that was decided; None while the rules are those of genesis."""
-    return state.read(ACTIVATION_KEY, ACTIVATION)
+    return ACTIVATION.get(state)
 
 
 def pending_activation(state: EntryReader) -> ActivationEntry | None:
@@ -86,14 +58,14 @@ def pending_activation(state: EntryReader) -> ActivationEntry | None:
 
 def validators(state: StateReader) -> ValidatorSet:
     """Who votes on the next height."""
-    raw = state.get(VALIDATORS_KEY)
+    raw = state.get(VALIDATOR_SET.key())
     assert raw is not None, "genesis writes validators"
     return ValidatorSet.decode(raw)
 
 
 def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
     """All organizations that history may name, former members included, by id."""
-    return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION_PREFIX))
+    return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION.prefix))
 
 
 def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
@@ -107,7 +79,7 @@ def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ..
     view = decoded(state)
 
     def admitted_ms(member: str) -> int:
-        entry = view.read(admission_key(organization_owner(member)), ADMISSION)
+        entry = ADMISSION.get(view, organization_owner(member))
         return 0 if entry is None else entry.admitted_ms
 
     return tuple(each for each in members(state) if admitted_ms(each.id) <= at_ms)
@@ -115,7 +87,7 @@ def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ..
 
 def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
     """How each former member has left, by id."""
-    found = (FORMER_MEMBER.decode(raw) for _, raw in state.scan(FORMER_MEMBER_PREFIX))
+    found = (FORMER_MEMBER.decode(raw) for _, raw in state.scan(FORMER_MEMBER.prefix))
     return tuple(sorted(found, key=lambda each: each.organization))
 
 
@@ -128,30 +100,30 @@ def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:
     """The organization with this id."""
-    return decoded(state).read(organization_key(member), ORGANIZATION)
+    return ORGANIZATION.get(decoded(state), member)
 
 
 def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
     """The organization with the owner id `owner`; None if there is none."""
-    found = decoded(state).read(organization_owner_key(owner), OWNER)
+    found = OWNER.get(decoded(state), owner)
     return None if found is None else found.organization
 
 
 def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
     """The person, device or service with this id."""
-    return decoded(state).read(principal_key(principal), PRINCIPAL)
+    return PRINCIPAL.get(decoded(state), principal)
 
 
 def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
     """Up to `limit` of the staff of `member`, by id, above `after`."""
-    prefix = staff_prefix(organization_owner(member))
+    prefix = STAFF.prefix_for(organization_owner(member))
     found = state.scan(prefix, prefix + after if after else b"")
     return [key[len(prefix) :] for key, _ in islice(found, limit)]
 
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:
     """The valid signing keys of `sender` at block time `at_ms`; none if it is unknown."""
-    entry = decoded(state).read(principal_key(sender), PRINCIPAL)
+    entry = PRINCIPAL.get(decoded(state), sender)
     return () if entry is None else valid_keys(entry, at_ms)
 
 
@@ -162,15 +134,15 @@ def category(
 
     `author` is an `organization_owner`, or the patient for self-reports.
     """
-    return decoded(state).read(category_key(owner, category, author), CATEGORY)
+    return CATEGORY.get(decoded(state), owner, category, author)
 
 
 def categories_of(
     state: StateReader, owner: bytes, limit: int, after: tuple[bytes, bytes] | None = None
 ) -> tuple[tuple[bytes, bytes, CategoryEntry], ...]:
     """Up to `limit` of (category, author, entry) of `owner`, sorted, above `after`."""
-    prefix = categories_prefix(owner)
-    start = b"" if after is None else category_key(owner, *after)
+    prefix = CATEGORY.prefix_for(owner)
+    start = b"" if after is None else CATEGORY.key(owner, *after)
     return tuple(
         (
             key[len(prefix) : len(prefix) + _ID_BYTES],
@@ -183,27 +155,27 @@ def categories_of(
 
 def record(state: StateReader, record: bytes) -> RecordEntry | None:
     """The current version."""
-    return decoded(state).read(record_key(record), RECORD)
+    return RECORD.get(decoded(state), record)
 
 
 def record_version(state: StateReader, record: bytes, version: int) -> RecordEntry | None:
     """Version number `version`, current or earlier."""
-    current = decoded(state).read(record_key(record), RECORD)
+    current = RECORD.get(decoded(state), record)
     if current is None or not 1 <= version <= current.version:
         return None
     if version == current.version:
         return current
-    return decoded(state).read(record_version_key(record, version), RECORD)
+    return RECORD_VERSION.get(decoded(state), record, version)
 
 
 def record_versions(
     state: StateReader, record: bytes, limit: int, after: int = 0
 ) -> tuple[RecordEntry, ...]:
     """Up to `limit` versions, oldest first, above number `after`; none of an unknown record."""
-    start = b"" if after == 0 else record_version_key(record, after)
-    earlier = islice(state.scan(record_versions_prefix(record), start), limit)
+    start = b"" if after == 0 else RECORD_VERSION.key(record, after)
+    earlier = islice(state.scan(RECORD_VERSION.prefix_for(record), start), limit)
     versions = [RECORD.decode(raw) for _, raw in earlier]
-    current = decoded(state).read(record_key(record), RECORD)
+    current = RECORD.get(decoded(state), record)
     if current is not None and len(versions) < limit and current.version > after:
         versions.append(current)
     return tuple(versions)
@@ -213,8 +185,8 @@ def records_of(
     state: StateReader, owner: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RecordEntry], ...]:
     """Up to `limit` of (record id, current version) of `owner`, by id, above record `after`."""
-    start = record_key(after) if after else b""
+    start = RECORD.key(after) if after else b""
     return tuple(
-        (key[len(RECORD_PREFIX) :], RECORD.decode(raw))
-        for key, raw in islice(state.scan(records_prefix(owner), start), limit)
+        (key[len(RECORD.prefix) :], RECORD.decode(raw))
+        for key, raw in islice(state.scan(RECORD.prefix_for(owner), start), limit)
     )

@@ -7,7 +7,7 @@ from chain.errors import Rejected
 from chain.genesis import Parameters
 from chain.transaction import Approval
 from ledger.ids import organization_owner
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, principal_key
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry
 from ledger.state import Overlay
 
 
@@ -88,7 +88,7 @@ class Request:
             if approval.principal in self._proven:
                 continue
             field = f"approvals[{index}]"
-            entry = self.state.read(principal_key(approval.principal), PRINCIPAL)
+            entry = PRINCIPAL.get(self.state, approval.principal)
             if entry is None:
                 raise Rejected("approval.unknown_principal", f"{field}.principal")
             if approval.public_key not in valid_keys(entry, self.block.timestamp_ms):

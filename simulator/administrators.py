@@ -12,16 +12,8 @@ from typing import Final
 from chain.readiness import SignedReadiness
 from ledger.actions import Action
 from ledger.ids import organization_owner
-from ledger.schema.consortium import (
-    PROPOSAL,
-    ProposalOpen,
-    ProposalVote,
-    Subject,
-    concerned,
-    proposal_key,
-    vote_key,
-)
-from ledger.schema.identity import ORGANIZATION, organization_key
+from ledger.schema.consortium import PROPOSAL, VOTE, ProposalOpen, ProposalVote, Subject, concerned
+from ledger.schema.identity import ORGANIZATION
 from node.backend import NotReady
 from simulator.clients import Submission
 from simulator.cluster import Cluster
@@ -70,7 +62,7 @@ class Administrators:
     ) -> None:
         """Takes the next step: one opens the proposal, or all who have not yet voted for it do,
         with the readiness that is `shown`."""
-        entry = self.read(proposal_key(proposal))
+        entry = self.read(PROPOSAL.key(proposal))
         if entry is None:
             opener = self._rng.choice(self._cluster.consortium.names)
             self.act(opener, ProposalOpen(proposal, subject), tries)
@@ -84,7 +76,7 @@ class Administrators:
             name
             for name in self._cluster.consortium.names
             if name != concerned(subject)
-            and self.read(vote_key(proposal, organization_owner(name))) is None
+            and self.read(VOTE.key(proposal, organization_owner(name))) is None
         ]
         self._rng.shuffle(voters)
         return voters
@@ -138,7 +130,7 @@ class Administrators:
 
     def announced_key(self, member: str) -> bytes | None:
         """The consensus key of the member's node; None where the member has announced no node."""
-        raw = self.read(organization_key(member))
+        raw = self.read(ORGANIZATION.key(member))
         node = ORGANIZATION.decode(raw).node if raw is not None else None
         return node.consensus_key if node is not None else None
 

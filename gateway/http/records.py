@@ -24,7 +24,7 @@ from gateway.records.reading import Opened
 from ledger.access.decision import Actor, is_suspended
 from ledger.access.patient_queries import care_plans_of
 from ledger.schema.fields import Purpose, Reference
-from ledger.schema.record import note_key
+from ledger.schema.record import NOTE
 from ledger.state import decoded
 from node.api.auth.access import Access, Scope, fhir
 from node.api.auth.fhir_scopes import ANY_TYPE, FhirNeed
@@ -95,7 +95,7 @@ async def note(call: Call) -> web.Response:
     def opened() -> str | None:
         # What is sealed to one member is not for the privacy officers of another.
         is_ours = call.authenticated.member == submitter.member
-        if not is_ours or submitter.backend.store.state.get(note_key(patient, digest)) is None:
+        if not is_ours or submitter.backend.store.state.get(NOTE.key(patient, digest)) is None:
             return None
         try:
             raw = submitter.backend.attachments.read(digest)

@@ -22,7 +22,7 @@ from ledger.governance import governance_queries
 from ledger.governance.succession import former_member
 from ledger.ids import organization_owner
 from ledger.schema.consortium import OrganizationRelease
-from ledger.schema.succession import HANDOVER, HandoverAccept, HandoverOffer, handover_key
+from ledger.schema.succession import HANDOVER, HandoverAccept, HandoverOffer
 from ledger.state import StateReader, decoded
 from node.backend import Busy
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
@@ -93,7 +93,7 @@ class Inheritance:
         """The member that makes `offer`, if it is to us, waits for us and is good."""
         state = decoded(self._submitter.backend.store.state)
         proposal = governance_queries.proposal(state, offer.proposal)
-        latest = state.read(handover_key(offer.proposal), HANDOVER)
+        latest = HANDOVER.get(state, offer.proposal)
         assert proposal is not None, "an offer names a proposal that exists"
         assert isinstance(proposal.subject, OrganizationRelease), "and that releases a member"
         assert latest is not None, "offers are replaced, but never removed"

@@ -22,7 +22,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import access_id, owner_of
-from ledger.schema.consent import ACCESS, AccessLog, access_key
+from ledger.schema.consent import ACCESS, AccessLog
 from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -112,7 +112,7 @@ class KeyGranter:
     def _needed(
         self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
     ) -> Iterator[PendingGrant]:
-        entry = state.read(access_key(access), ACCESS)
+        entry = ACCESS.get(state, access)
         assert entry is not None, "a committed access stands in the state"
         patient = owner_of(access)
         if entry.actor == patient:

@@ -17,7 +17,7 @@ from gateway.keys.vault import Vault
 from gateway.submitter import Submitter
 from ledger.access import patient_queries
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.record import RELEASE, release_key
+from ledger.schema.record import RELEASE
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -112,7 +112,7 @@ class Keyring:
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:
             yield epoch.seals
-        release = decoded(state).read(release_key(*place, self._submitter.owner), RELEASE)
+        release = RELEASE.get(decoded(state), *place, self._submitter.owner)
         if release is not None:
             yield release.sealed
 

@@ -31,7 +31,7 @@ from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
-from ledger.schema.record import CategoryOpen, release_key
+from ledger.schema.record import RELEASE, CategoryOpen
 from ledger.schema.recovery import PatientActivate, RecoveryComplete
 from ledger.state import decoded
 from node.backend import Busy
@@ -147,7 +147,7 @@ class KeyResealer:
                     epochs_in_use(state, patient, AccessedContent(category, author))
                 )
                 if not key_changes.is_released(
-                    state, release_key(patient, category, author, epoch, patient), patient
+                    state, RELEASE.key(patient, category, author, epoch, patient), patient
                 )
             ]
             changed_ms = key_changes.changed_ms(state, patient)

@@ -25,27 +25,9 @@ from ledger.identity.key_changes import changed_ms, is_released
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_fresh, is_erased, scope_of
-from ledger.schema.consent import (
-    ACCESS,
-    CONSENT,
-    AccessedContent,
-    AccessEntry,
-    ConsentEntry,
-    access_key,
-    consent_key,
-)
+from ledger.schema.consent import ACCESS, CONSENT, AccessedContent, AccessEntry, ConsentEntry
 from ledger.schema.fields import Purpose
-from ledger.schema.record import (
-    CATEGORY,
-    EPOCH,
-    RELEASE,
-    RELEASE_PREFIX,
-    RecordEntry,
-    ReleaseEntry,
-    category_key,
-    epoch_key,
-    release_key,
-)
+from ledger.schema.record import CATEGORY, EPOCH, RELEASE, RecordEntry, ReleaseEntry
 from ledger.state import DecodedState, decoded
 
 PAGE: Final = 256
@@ -78,7 +60,7 @@ def needed_epochs(
     that still have records.
     """
     patient = owner_of(access_id)
-    current = state.read(category_key(patient, content.category, content.author), CATEGORY)
+    current = CATEGORY.get(state, patient, content.category, content.author)
     if current is None:
         return ()
     reader = reader_of(access)
@@ -86,7 +68,7 @@ def needed_epochs(
         epoch
         for epoch in range(current.epoch + 1)
         if not is_released(
-            state, release_key(patient, content.category, content.author, epoch, reader), reader
+            state, RELEASE.key(patient, content.category, content.author, epoch, reader), reader
         )
     ]
     if not missing:
@@ -173,7 +155,7 @@ def current_name(
     state: DecodedState, owner: bytes, category: bytes, author: bytes
 ) -> CategoryName | None:
     """The current epoch of the key, even if nothing may be written under it."""
-    entry = state.read(category_key(owner, category, author), CATEGORY)
+    entry = CATEGORY.get(state, owner, category, author)
     return None if entry is None else CategoryName(owner, category, author, entry.epoch)
 
 
@@ -198,7 +180,7 @@ def released_keys(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
 
 def all_releases(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
     """All releases of a key, of every epoch up to that of `name`."""
-    prefix = RELEASE_PREFIX + name.owner + name.category + name.author
+    prefix = RELEASE.prefix + name.owner + name.category + name.author
     end = len(prefix) + _EPOCH_BYTES
     return [
         ReleasedKey(int.from_bytes(key[len(prefix) : end], "big"), key[end:], RELEASE.decode(raw))
@@ -296,17 +278,17 @@ def _cited_consent(state: DecodedState, one: ReleasedKey) -> bytes | None:
 
 
 def _opened_ms(state: DecodedState, name: CategoryName) -> int:
-    entry = state.read(epoch_key(name.owner, name.category, name.author, name.epoch), EPOCH)
+    entry = EPOCH.get(state, name.owner, name.category, name.author, name.epoch)
     return 0 if entry is None else entry.opened_ms
 
 
 def _access(state: DecodedState, access_id: bytes) -> AccessEntry:
-    access = state.read(access_key(access_id), ACCESS)
+    access = ACCESS.get(state, access_id)
     assert access is not None, "accesses are never removed"
     return access
 
 
 def _consent(state: DecodedState, consent: bytes) -> ConsentEntry:
-    entry = state.read(consent_key(consent), CONSENT)
+    entry = CONSENT.get(state, consent)
     assert entry is not None, "consents are never removed"
     return entry

@@ -24,7 +24,7 @@ from ledger.schema.care import (
     ErasureEntry,
 )
 from ledger.schema.person import RecordMove
-from ledger.schema.record import RECORD, record_key
+from ledger.schema.record import RECORD
 from ledger.state import decoded
 from node.backend import Backend
 
@@ -88,7 +88,7 @@ class Eraser:
 
         def contents() -> tuple[bytes, ...]:
             state = decoded(self._backend.store.state)
-            entry = state.read(record_key(record), RECORD)
+            entry = RECORD.get(state, record)
             return () if entry is None else tuple(ciphertexts(state, record, entry))
 
         await self._overwrite(await self._backend.in_thread(contents))

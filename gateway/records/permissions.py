@@ -15,7 +15,7 @@ from ledger.access import patient_queries
 from ledger.access.decision import Actor, Decision, Target, author_of, refused, target_of
 from ledger.ids import organization_owner
 from ledger.records.scopes import is_record_erased
-from ledger.schema.consent import CONSENT, CONSENTS, consent_key, consents_in_force_key
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT
 from ledger.schema.fields import BasisKind, Cited, Purpose
 from ledger.schema.record import RecordEntry
 from ledger.state import StateReader, decoded
@@ -156,9 +156,9 @@ class Permissions:
         """True if a permission in force has a data period: it may permit some records of a group
         that is denied as a whole."""
         for grantee in (self._actor.principal, organization_owner(self._member)):
-            listed = self._state.read(consents_in_force_key(target.patient, grantee), CONSENTS)
+            listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
             for consent in listed.consents if listed is not None else ():
-                entry = self._state.read(consent_key(consent), CONSENT)
+                entry = CONSENT.get(self._state, consent)
                 assert entry is not None, "what is listed stands in the state"
                 if entry.effect == "permit" and entry.data_period is not None:
                     return True

@@ -14,14 +14,8 @@ from ledger.access.decision import Actor, Target, decide_for_staff
 from ledger.identity.persons import same_person
 from ledger.ids import emergency_summary, organization_owner
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.care import CASE, EMERGENCY, emergency_key, emergency_latest_key
-from ledger.schema.consent import (
-    CONSENT,
-    CONSENTS,
-    ConsentEntry,
-    consent_key,
-    consents_in_force_key,
-)
+from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import Purpose
 from ledger.state import DecodedState
 
@@ -54,7 +48,7 @@ def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]
     """
     grantees: dict[bytes, None] = {}
     for each in same_person(state, patient):
-        prefix = consents_in_force_key(each, b"")
+        prefix = ACTIVE_CONSENTS.key(each, b"")
         for key, _ in state.scan(prefix):
             grantees[key.removeprefix(prefix)] = None
             if len(grantees) > GRANTEES_MAX:
@@ -89,8 +83,8 @@ class PermittedPeriods:
         changes = [each.valid_from_ms for each in consents]
         changes += [each.valid_until_ms or END_MS for each in consents]
         named = {category for each in consents for category in each.categories}
-        latest = state.read(emergency_latest_key(patient, own), CASE)
-        emergency = None if latest is None else state.read(emergency_key(latest.case), EMERGENCY)
+        latest = EMERGENCY_LATEST.get(state, patient, own)
+        emergency = None if latest is None else EMERGENCY.get(state, latest.case)
         if emergency is not None:
             changes += (emergency.opened_ms, emergency.ends_ms)
             named |= {emergency_summary(patient), *emergency.categories}
@@ -135,8 +129,8 @@ def _consents(
 ) -> Iterator[ConsentEntry]:
     for each in same_person(state, patient):
         for grantee in grantees:
-            listed = state.read(consents_in_force_key(each, grantee), CONSENTS)
+            listed = ACTIVE_CONSENTS.get(state, each, grantee)
             for consent in () if listed is None else listed.consents:
-                entry = state.read(consent_key(consent), CONSENT)
+                entry = CONSENT.get(state, consent)
                 assert entry is not None, "listed consents are in the state"
                 yield entry

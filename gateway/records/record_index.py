@@ -48,7 +48,7 @@ from ledger.access.decision import author_of
 from ledger.identity.persons import same_person
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
-from ledger.schema.record import RECORD_PREFIX, RecordEntry, record_key
+from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
 from node.containment import failing, in_short
@@ -325,10 +325,10 @@ class RecordIndex:
         return await self._backend.in_thread(self.__len__)
 
     def _records(self, after: bytes) -> list[bytes]:
-        start = record_key(after) if after else b""
+        start = RECORD.key(after) if after else b""
         with self._backend.store.snapshot() as state:
-            found = islice(state.scan(RECORD_PREFIX, start), BATCH_RECORDS_MAX)
-            return [key.removeprefix(RECORD_PREFIX) for key, _ in found]
+            found = islice(state.scan(RECORD.prefix, start), BATCH_RECORDS_MAX)
+            return [key.removeprefix(RECORD.prefix) for key, _ in found]
 
     def _key(self, name: CategoryName) -> CategoryKey | None:
         is_fetched = self._keyring.is_fetched(name)

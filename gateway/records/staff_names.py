@@ -28,7 +28,7 @@ from ledger.identity.key_changes import changed_ms
 from ledger.identity.proxies import in_force
 from ledger.ids import access_id, owner_of
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.consent import ACCESS, ACCESS_PREFIX, AccessLog, ReaderIntroduce
+from ledger.schema.consent import ACCESS, AccessLog, ReaderIntroduce
 from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -196,5 +196,5 @@ def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor
     for patient in with_new_keys(block):
-        for key, raw in state.scan(ACCESS_PREFIX + patient):
-            yield key.removeprefix(ACCESS_PREFIX), ACCESS.decode(raw).actor
+        for key, raw in state.scan(ACCESS.prefix + patient):
+            yield key.removeprefix(ACCESS.prefix), ACCESS.decode(raw).actor

@@ -29,14 +29,14 @@ from ledger.ids import access_id, grantee_of, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
-from ledger.schema.care import EMERGENCY, emergency_key
+from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import (
     ACCESS,
+    ACCESS_REQUEST,
     CONSENT,
     DISPUTE,
-    DISPUTED,
+    DISPUTE_OPEN,
     LOCAL_LOG,
-    REQUEST,
     STAFF_ACCESS,
     STAFF_ACCESSES,
     AccessDecide,
@@ -53,17 +53,9 @@ from ledger.schema.consent import (
     RequestEntry,
     StaffAccessEntry,
     StaffAccessesEntry,
-    access_dispute_key,
-    access_key,
-    access_request_key,
-    consent_key,
-    dispute_open_key,
-    local_log_key,
-    staff_access_key,
-    staff_accesses_key,
 )
 from ledger.schema.fields import BasisKind, Cited, Deferred, Purpose
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
@@ -82,8 +74,7 @@ def ask(request: Request, action: AccessRequest) -> None:
     check_registered(request.state, patient, "request")
     check_open(request.state, patient, action.categories, "categories")
     check_end(request.block.timestamp_ms, action.valid_until_ms, "valid_until_ms")
-    key = access_request_key(action.request)
-    if request.state.read(key, REQUEST) is not None:
+    if ACCESS_REQUEST.get(request.state, action.request) is not None:
         raise Rejected("access.exists", "request")
     entry = RequestEntry(
         request.organization,
@@ -98,14 +89,13 @@ def ask(request: Request, action: AccessRequest) -> None:
         None,
         None,
     )
-    request.state.write(key, REQUEST, entry)
+    ACCESS_REQUEST.put(request.state, action.request, entry=entry)
     keep_note(request, patient, action.note)
 
 
 def decide_request(request: Request, action: AccessDecide) -> None:
     """The patient answers a request. To permit it, the answer names a consent for the requester."""
-    key = access_request_key(action.request)
-    entry = request.state.read(key, REQUEST)
+    entry = ACCESS_REQUEST.get(request.state, action.request)
     if entry is None:
         raise Rejected("access.unknown", "request")
     patient = owner_of(action.request)
@@ -129,19 +119,19 @@ def decide_request(request: Request, action: AccessDecide) -> None:
         request.sender,
         request.block.timestamp_ms,
     )
-    request.state.write(key, REQUEST, decided)
+    ACCESS_REQUEST.put(request.state, action.request, entry=decided)
 
 
 def _check_answer(request: Request, consent: bytes, patient: bytes, entry: RequestEntry) -> None:
     """Checks that the consent is this patient's, in force, a permission, and for the requester."""
-    granted = request.state.read(consent_key(consent), CONSENT)
+    granted = CONSENT.get(request.state, consent)
     if granted is None:
         raise Rejected("consent.unknown", "consent")
     if owner_of(consent) != patient or not _permits_now(request, granted):
         raise Rejected("access.consent_not_fitting", "consent")
     if grantee_of(consent) == organization_owner(entry.organization):
         return
-    clinician = request.state.read(principal_key(grantee_of(consent)), PRINCIPAL)
+    clinician = PRINCIPAL.get(request.state, grantee_of(consent))
     if clinician is None or clinician.organization != entry.organization:
         raise Rejected("access.consent_not_fitting", "consent")
 
@@ -184,7 +174,7 @@ def log(request: Request, action: AccessLog) -> None:
             _check_reader(request, actor, target)
             if not rests_on(request.state, actor, target, action, now_ms):
                 raise Rejected("access.basis_not_in_force", "basis")
-    key = access_key(access_id(action.access, now_ms))
+    key = ACCESS.key(access_id(action.access, now_ms))
     if request.state.read(key, ACCESS) is not None:
         raise Rejected("access.exists", "access")
     # A dict and not a set: the order of the contents is part of the state.
@@ -211,14 +201,13 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
     """Lists the access for the reader's organization, and drops the oldest if they are too many."""
     # By a number and not by time, so that the oldest is found without a scan: a block has many
     # accesses, and each scan would read all changes of the block.
-    count_key = staff_accesses_key(request.author)
-    known = request.state.read(count_key, STAFF_ACCESSES)
+    known = STAFF_ACCESSES.get(request.state, request.author)
     number = 0 if known is None else known.count
-    request.state.write(staff_access_key(request.author, number), STAFF_ACCESS, entry)
-    request.state.write(count_key, STAFF_ACCESSES, StaffAccessesEntry(number + 1))
+    STAFF_ACCESS.put(request.state, request.author, number, entry=entry)
+    STAFF_ACCESSES.put(request.state, request.author, entry=StaffAccessesEntry(number + 1))
     last = number - policies(request.state).staff_accesses_max
     if last >= 0:
-        request.state.write(staff_access_key(request.author, last), STAFF_ACCESS, None)
+        STAFF_ACCESS.put(request.state, request.author, last, entry=None)
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:
@@ -320,7 +309,7 @@ def _was_open(
 ) -> bool:
     """True if the cited emergency let `actor` read `target` at `at_ms`."""
     assert action.cited is not None, "an emergency is cited"
-    entry = state.read(emergency_key(action.cited), EMERGENCY)
+    entry = EMERGENCY.get(state, action.cited)
     return (
         entry is not None
         and owner_of(action.cited) == target.patient
@@ -333,7 +322,7 @@ def _was_open(
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
     """Requires that the access is the next line of the organization's local log."""
-    key = local_log_key(request.author)
+    key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
         raise Rejected("access.local_log_broken", "deferred.previous")
@@ -345,32 +334,31 @@ def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -
 def dispute(request: Request, action: AccessDispute) -> None:
     """The patient disputes an access."""
     patient = owner_of(action.access)
-    access = request.state.read(access_key(action.access), ACCESS)
+    access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")
     require_patient(request, patient, "consent", None, "access")
-    key = access_dispute_key(action.access)
-    if request.state.read(key, DISPUTE) is not None:
+    if DISPUTE.get(request.state, action.access) is not None:
         raise Rejected("access.disputed_already", "access")
     now_ms = request.block.timestamp_ms
     home = check_registered(request.state, patient, "access").organization
     resolver = judge_of(request.state, home, access.organization)
     entry = DisputeEntry(request.sender, now_ms, action.note, resolver, None, None, None, None)
-    request.state.write(key, DISPUTE, entry)
-    request.state.write(_open_key(action.access, entry), DISPUTED, DisputedEntry(action.access))
+    DISPUTE.put(request.state, action.access, entry=entry)
+    request.state.write(_open_key(action.access, entry), DISPUTE_OPEN, DisputedEntry(action.access))
     list_case(request, "dispute", action.access, home, access.organization)
     keep_note(request, patient, action.note)
 
 
 def _open_key(access: bytes, entry: DisputeEntry) -> bytes:
-    return dispute_open_key(judge_owner(entry.resolver), entry.disputed_ms, access)
+    return DISPUTE_OPEN.key(judge_owner(entry.resolver), entry.disputed_ms, access)
 
 
 def resolve(request: Request, action: AccessResolve) -> None:
     """A privacy officer from outside of the organization that made the access answers a dispute."""
     patient = owner_of(action.access)
-    access = request.state.read(access_key(action.access), ACCESS)
-    entry = request.state.read(access_dispute_key(action.access), DISPUTE)
+    access = ACCESS.get(request.state, action.access)
+    entry = DISPUTE.get(request.state, action.access)
     if access is None or entry is None:
         raise Rejected("access.not_disputed", "access")
     if not may_judge(request, entry.resolver, access.organization):
@@ -384,6 +372,6 @@ def resolve(request: Request, action: AccessResolve) -> None:
         resolved_ms=request.block.timestamp_ms,
         resolution=action.note,
     )
-    request.state.write(access_dispute_key(action.access), DISPUTE, resolved)
-    request.state.write(_open_key(action.access, entry), DISPUTED, None)
+    DISPUTE.put(request.state, action.access, entry=resolved)
+    request.state.write(_open_key(action.access, entry), DISPUTE_OPEN, None)
     keep_note(request, patient, action.note)

@@ -17,14 +17,8 @@ from ledger.governance.succession import acting_for
 from ledger.identity.persons import same_person
 from ledger.ids import emergency_summary, grantee_of, organization_owner
 from ledger.records.scopes import scope_of
-from ledger.schema.care import CASE, EMERGENCY, emergency_key, emergency_latest_key
-from ledger.schema.consent import (
-    CONSENT,
-    CONSENTS,
-    ConsentEntry,
-    consent_key,
-    consents_in_force_key,
-)
+from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import Purpose
 from ledger.state import DecodedState, EntryReader, StateReader, decoded
 
@@ -92,8 +86,8 @@ def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[
     for each in same_person(state, patient):
         for consent in _consents(state, actor, each):
             named.update(consent.categories)
-    latest = state.read(emergency_latest_key(patient, _own(actor)), CASE)
-    emergency = None if latest is None else state.read(emergency_key(latest.case), EMERGENCY)
+    latest = EMERGENCY_LATEST.get(state, patient, _own(actor))
+    emergency = None if latest is None else EMERGENCY.get(state, latest.case)
     return named if emergency is None else named.union(emergency.categories)
 
 
@@ -109,9 +103,9 @@ def _moments(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int |
 def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[ConsentEntry]:
     """The consents of a patient that name the reader or their organization."""
     for grantee in (actor.principal, _own(actor)):
-        listed = state.read(consents_in_force_key(patient, grantee), CONSENTS)
+        listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():
-            entry = state.read(consent_key(consent), CONSENT)
+            entry = CONSENT.get(state, consent)
             assert entry is not None, "listed consents are in the state"
             yield entry
 

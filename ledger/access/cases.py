@@ -10,20 +10,17 @@ from ledger.governance.succession import acting_for
 from ledger.ids import TIME_BYTES, organization_owner
 from ledger.request import Request
 from ledger.schema.care import (
-    CASE_HISTORY_PREFIX,
+    CASE_HISTORY,
     EMERGENCY,
     ERASURE,
-    LISTED_CASE,
     CaseKind,
     ErasureStatus,
     ListedCaseEntry,
     case_history_key,
-    emergency_key,
-    erasure_key,
 )
-from ledger.schema.consent import ACCESS, DISPUTE, access_dispute_key, access_key
-from ledger.schema.encoding import time_bytes
+from ledger.schema.consent import ACCESS, DISPUTE
 from ledger.schema.fields import Outcome
+from ledger.schema.table import time_bytes
 from ledger.state import EntryReader, StateReader, decoded
 
 CURSOR_BYTES: Final = TIME_BYTES + 32
@@ -52,7 +49,7 @@ def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | Non
         if member is not None:
             owner = organization_owner(acting_for(request.state, member) or member)
             key = case_history_key(owner, request.block.timestamp_ms, entry)
-            request.state.write(key, LISTED_CASE, entry)
+            request.state.write(key, CASE_HISTORY, entry)
 
 
 def cases_of(
@@ -67,9 +64,9 @@ def cases_of(
     """Up to `limit` of (cursor, case) about the staff or the patients of `member` that began from
     `from_ms` to before `until_ms`, oldest first."""
     view = decoded(state)
-    prefix = CASE_HISTORY_PREFIX + organization_owner(member)
+    prefix = CASE_HISTORY.prefix + organization_owner(member)
     found: Iterator[tuple[bytes, Case]] = (
-        (key[len(prefix) :], _case(view, LISTED_CASE.decode(raw)))
+        (key[len(prefix) :], _case(view, CASE_HISTORY.decode(raw)))
         for key, raw in view.scan(prefix, prefix + max(after, time_bytes(from_ms)))
     )
     if until_ms is not None:
@@ -79,16 +76,16 @@ def cases_of(
 
 def _case(state: EntryReader, listed: ListedCaseEntry) -> Case:
     if listed.kind == "emergency":
-        emergency = state.read(emergency_key(listed.case), EMERGENCY)
+        emergency = EMERGENCY.get(state, listed.case)
         assert emergency is not None, "emergencies are never removed"
         times = emergency.opened_ms, emergency.review_by_ms, emergency.reviewed_ms
         return Case("emergency", emergency.organization, *times, emergency.outcome)
     if listed.kind == "erasure":
-        erasure = state.read(erasure_key(listed.case), ERASURE)
+        erasure = ERASURE.get(state, listed.case)
         assert erasure is not None, "erasures are never removed"
         return Case("erasure", None, erasure.requested_ms, None, erasure.ended_ms, erasure.status)
-    access = state.read(access_key(listed.case), ACCESS)
-    dispute = state.read(access_dispute_key(listed.case), DISPUTE)
+    access = ACCESS.get(state, listed.case)
+    dispute = DISPUTE.get(state, listed.case)
     assert access is not None, "accesses are never removed"
     assert dispute is not None, "nor are disputes"
     return Case(

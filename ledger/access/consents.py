@@ -8,21 +8,19 @@ from ledger.ids import grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
+    ACTIVE_CONSENTS,
     CONSENT,
-    CONSENTS,
     ConsentEntry,
     ConsentGrant,
     ConsentRevoke,
     ConsentsEntry,
-    consent_key,
-    consents_in_force_key,
 )
 from ledger.schema.fields import StandingKey
-from ledger.schema.identity import OWNER, PRINCIPAL, organization_owner_key, principal_key
+from ledger.schema.identity import OWNER, PRINCIPAL
 from ledger.schema.policies import policies
-from ledger.schema.record import CATEGORY, RELEASE, category_key, release_key
+from ledger.schema.record import CATEGORY, RELEASE
 from ledger.schema.record import ReleaseEntry as Release
-from ledger.schema.succession import FORMER_MEMBER, former_member_key
+from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import EntryReader
 
 
@@ -33,10 +31,10 @@ def grant(request: Request, action: ConsentGrant) -> None:
     check_registered(request.state, patient, "consent")
     check_open(request.state, patient, action.categories, "categories")
     organization = _organization_of(request.state, grantee)
-    is_former = request.state.read(former_member_key(organization), FORMER_MEMBER) is not None
+    is_former = FORMER_MEMBER.get(request.state, organization) is not None
     if is_former and action.effect == "permit":
         raise Rejected("organization.former", "consent")
-    if request.state.read(consent_key(action.consent), CONSENT) is not None:
+    if CONSENT.get(request.state, action.consent) is not None:
         raise Rejected("consent.exists", "consent")
     start_ms = check_start(request, action.valid_from_ms, "valid_from_ms")
     check_end(start_ms, action.valid_until_ms, "valid_until_ms")
@@ -52,7 +50,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
         None,
         None,
     )
-    request.state.write(consent_key(action.consent), CONSENT, entry)
+    CONSENT.put(request.state, action.consent, entry=entry)
     _list(request, action.consent)
     for index, key in enumerate(action.standing):
         _release(request, action, key, organization, f"standing[{index}]")
@@ -66,10 +64,10 @@ def grant(request: Request, action: ConsentGrant) -> None:
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
     """The owner id of the grantee's organization; the grantee can be a clinician or an
     organization."""
-    principal = state.read(principal_key(grantee), PRINCIPAL)
+    principal = PRINCIPAL.get(state, grantee)
     if principal is not None and principal.kind == "clinician":
         return organization_owner(principal.organization)
-    if state.read(organization_owner_key(grantee), OWNER) is not None:
+    if OWNER.get(state, grantee) is not None:
         return grantee
     raise Rejected("consent.grantee_unknown", "consent")
 
@@ -77,8 +75,8 @@ def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
 def _list(request: Request, consent: bytes) -> None:
     """Adds a consent to the list that decisions read, and drops those that have ended."""
     # The list and the entries of its consents change together: see `_unlist`.
-    key = consents_in_force_key(owner_of(consent), grantee_of(consent))
-    listed = request.state.read(key, CONSENTS)
+    key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
+    listed = request.state.read(key, ACTIVE_CONSENTS)
     kept = [
         each
         for each in (listed.consents if listed is not None else ())
@@ -86,11 +84,11 @@ def _list(request: Request, consent: bytes) -> None:
     ]
     if len(kept) >= policies(request.state).consents_in_force_max:
         raise Rejected("consent.too_many", "consent")
-    request.state.write(key, CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
+    request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
 
 
 def _has_ended(request: Request, consent: bytes) -> bool:
-    entry = request.state.read(consent_key(consent), CONSENT)
+    entry = CONSENT.get(request.state, consent)
     assert entry is not None, "listed consents are in the state"
     until_ms = entry.valid_until_ms
     return until_ms is not None and until_ms <= request.block.timestamp_ms
@@ -105,10 +103,10 @@ def _release(
         raise Rejected("consent.standing_not_covered", f"{field}.category")
     require_patient(request, patient, "consent", (key.category,), f"{field}.category")
     check_open(request.state, patient, (key.category,), f"{field}.category")
-    current = request.state.read(category_key(patient, key.category, key.author), CATEGORY)
+    current = CATEGORY.get(request.state, patient, key.category, key.author)
     if current is None or key.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", f"{field}.epoch")
-    place = release_key(patient, key.category, key.author, key.epoch, organization)
+    place = RELEASE.key(patient, key.category, key.author, key.epoch, organization)
     if request.state.read(place, RELEASE) is not None:
         raise Rejected("key.released_already", field)
     released = Release(key.sealed, None, action.consent, request.block.timestamp_ms)
@@ -117,7 +115,7 @@ def _release(
 
 def revoke(request: Request, action: ConsentRevoke) -> None:
     """Ends a consent and, if it was a permission, the epochs whose keys the grantee may have."""
-    entry = request.state.read(consent_key(action.consent), CONSENT)
+    entry = CONSENT.get(request.state, action.consent)
     if entry is None:
         raise Rejected("consent.unknown", "consent")
     patient = owner_of(action.consent)
@@ -136,14 +134,14 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
         request.sender,
         request.block.timestamp_ms,
     )
-    request.state.write(consent_key(action.consent), CONSENT, revoked)
+    CONSENT.put(request.state, action.consent, entry=revoked)
     _unlist(request, action.consent)
     if entry.effect == "permit":
         end_epochs(request, patient, entry.categories)
 
 
 def _unlist(request: Request, consent: bytes) -> None:
-    key = consents_in_force_key(owner_of(consent), grantee_of(consent))
-    listed = request.state.read(key, CONSENTS)
+    key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
+    listed = request.state.read(key, ACTIVE_CONSENTS)
     kept = () if listed is None else tuple(each for each in listed.consents if each != consent)
-    request.state.write(key, CONSENTS, ConsentsEntry(kept) if kept else None)
+    request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(kept) if kept else None)

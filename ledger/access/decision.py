@@ -21,27 +21,12 @@ from ledger.identity.persons import same_person
 from ledger.identity.proxies import PROXY_KINDS, covers, in_force
 from ledger.ids import emergency_summary, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
-from ledger.schema.care import CASE, EMERGENCY, emergency_key, emergency_latest_key
-from ledger.schema.consent import (
-    APPOINTMENT,
-    CONSENT,
-    CONSENTS,
-    ConsentEntry,
-    consent_key,
-    consents_in_force_key,
-    proxy_key,
-)
+from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
+from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
 from ledger.schema.fields import BasisKind, Cited, ConsentId, Effect, Purpose
-from ledger.schema.identity import (
-    OWNER,
-    PRINCIPAL,
-    SUSPENSION,
-    organization_owner_key,
-    principal_key,
-    suspension_key,
-)
+from ledger.schema.identity import OWNER, PRINCIPAL, SUSPENSION
 from ledger.schema.policies import policies
-from ledger.schema.record import RECORD, RecordEntry, record_key, record_version_key
+from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 READER_KINDS: Final[tuple[PrincipalKind, ...]] = ("clinician", "service")
@@ -152,13 +137,13 @@ class Decision(Record, frozen=True):
 
 def target_of(state: EntryReader, record: bytes) -> Target | None:
     """The target of an access to `record`; None if the record is unknown."""
-    entry = state.read(record_key(record), RECORD)
+    entry = state.read(RECORD.key(record), RECORD)
     if entry is None:
         return None
     content = entry.content
     if content is None:
         # Retracted: the version before it names the category.
-        before = state.read(record_version_key(record, entry.version - 1), RECORD)
+        before = RECORD_VERSION.get(state, record, entry.version - 1)
         assert before is not None, "a retraction has a version before it"
         content = before.content
     assert content is not None, "a retraction is the last version"
@@ -219,7 +204,7 @@ def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
 
 def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
     """Why this reader may read nothing at all; None if they may read something."""
-    entry = state.read(principal_key(actor.principal), PRINCIPAL)
+    entry = PRINCIPAL.get(state, actor.principal)
     if entry is None or (entry.kind in PROXY_KINDS) != (actor.organization is None):
         return "reader.unknown"
     if actor.organization is not None and entry.organization != actor.organization:
@@ -231,17 +216,17 @@ def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
 
 def is_suspended(state: EntryReader, actor: Actor) -> bool:
     """True if the principal, or the organization for which it acts, is suspended."""
-    if state.read(suspension_key(actor.principal), SUSPENSION) is not None:
+    if SUSPENSION.get(state, actor.principal) is not None:
         return True
     if actor.organization is None:
         return False
     owner = organization_owner(actor.organization)
-    return state.read(suspension_key(owner), SUSPENSION) is not None
+    return SUSPENSION.get(state, owner) is not None
 
 
 def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:
     """True if the reader's appointment as a proxy covers the target."""
-    entry = state.read(proxy_key(target.patient, actor.principal), APPOINTMENT)
+    entry = APPOINTMENT.get(state, target.patient, actor.principal)
     return (
         entry is not None and in_force(entry, at_ms) and covers(entry, "read", (target.category,))
     )
@@ -266,9 +251,9 @@ def fitting_consents(
         same_person(state, target.patient),
         ((actor.principal, True), (organization_owner(actor.organization), False)),
     ):
-        listed = state.read(consents_in_force_key(patient, grantee), CONSENTS)
+        listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():
-            entry = state.read(consent_key(consent), CONSENT)
+            entry = CONSENT.get(state, consent)
             assert entry is not None, "listed consents are in the state"
             applies = patient == target.patient or entry.effect == "deny"
             if applies and entry.in_force(at_ms) and _fits(entry, target, purpose):
@@ -331,8 +316,8 @@ def has_duty_to_treat(state: EntryReader, member: str) -> bool:
 def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple[Exemption, ...]:
     """For what reasons those whom a denial names can read nevertheless; empty for a permission."""
     grantee = grantee_of(consent)
-    principal = state.read(principal_key(grantee), PRINCIPAL)
-    owner = state.read(organization_owner_key(grantee), OWNER)
+    principal = PRINCIPAL.get(state, grantee)
+    owner = OWNER.get(state, grantee)
     member = principal.organization if principal is not None else None
     member = owner.organization if owner is not None else member
     assert member is not None, "a consent names a clinician or an organization"
@@ -369,10 +354,10 @@ def open_emergency(
     if purpose != EMERGENCY_PURPOSE:
         return None
     owner = organization_owner(actor.organization)
-    latest = state.read(emergency_latest_key(target.patient, owner), CASE)
+    latest = EMERGENCY_LATEST.get(state, target.patient, owner)
     if latest is None:
         return None
-    entry = state.read(emergency_key(latest.case), EMERGENCY)
+    entry = EMERGENCY.get(state, latest.case)
     assert entry is not None, "the index names emergencies that exist"
     categories = entry.categories or (emergency_summary(target.patient),)
     opened = entry.opened_ms <= at_ms < entry.ends_ms

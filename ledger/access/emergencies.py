@@ -26,19 +26,15 @@ from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
 from ledger.schema.care import (
-    CASE,
     EMERGENCY,
-    EMERGENCY_REVIEW_PREFIX,
-    EMERGENCY_UNREVIEWED_PREFIX,
+    EMERGENCY_LATEST,
+    EMERGENCY_REVIEW,
+    EMERGENCY_UNREVIEWED,
     CaseEntry,
     EmergencyClose,
     EmergencyEntry,
     EmergencyOpen,
     EmergencyReview,
-    emergency_key,
-    emergency_latest_key,
-    emergency_review_key,
-    emergency_unreviewed_key,
 )
 from ledger.schema.policies import Policies, policies
 from ledger.state import EntryScanner
@@ -63,7 +59,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
         raise Rejected("emergency.beyond_summary", "categories")
     categories = action.categories or (summary,)
     check_open(request.state, patient, categories, "categories")
-    if request.state.read(emergency_key(action.emergency), EMERGENCY) is not None:
+    if EMERGENCY.get(request.state, action.emergency) is not None:
         raise Rejected("emergency.exists", "emergency")
     if overdue_review(request.state, request.author, now_ms) is not None:
         raise Rejected("emergency.review_overdue", "emergency")
@@ -86,21 +82,20 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     )
     _write(request, action.emergency, entry)
     named = CaseEntry(action.emergency)
-    request.state.write(emergency_latest_key(patient, request.author), CASE, named)
-    for key in _unreviewed_keys(action.emergency, entry):
-        request.state.write(key, CASE, named)
+    EMERGENCY_LATEST.put(request.state, patient, request.author, entry=named)
+    _index_unreviewed(request, action.emergency, entry, named)
     list_case(request, "emergency", action.emergency, home, request.organization)
     keep_note(request, patient, action.note)
 
 
-def _unreviewed_keys(emergency: bytes, entry: EmergencyEntry) -> tuple[bytes, bytes]:
-    """The two indexes in which an emergency stands until it is reviewed: under the organization
-    that owes the review, and under the one that opened it."""
-    opener = organization_owner(entry.organization)
-    return (
-        emergency_review_key(judge_owner(entry.reviewer), entry.review_by_ms, emergency),
-        emergency_unreviewed_key(opener, entry.opened_ms, emergency),
-    )
+def _index_unreviewed(
+    request: Request, emergency: bytes, entry: EmergencyEntry, case: CaseEntry | None
+) -> None:
+    """Lists an emergency under its reviewer and under its opener. None removes it from both."""
+    state, opener = request.state, organization_owner(entry.organization)
+    reviewer = judge_owner(entry.reviewer)
+    EMERGENCY_REVIEW.put(state, reviewer, entry.review_by_ms, emergency, entry=case)
+    EMERGENCY_UNREVIEWED.put(state, opener, entry.opened_ms, emergency, entry=case)
 
 
 def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> bytes | None:
@@ -109,8 +104,8 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
     Only who owes a review can do something about it, so nobody else is refused for it.
     """
     # The first key has the earliest deadline.
-    for key, named in state.scan(EMERGENCY_REVIEW_PREFIX + organization, CASE):
-        start = len(EMERGENCY_REVIEW_PREFIX) + OWNER_BYTES
+    for key, named in state.scan(EMERGENCY_REVIEW.prefix + organization, EMERGENCY_REVIEW):
+        start = len(EMERGENCY_REVIEW.prefix) + OWNER_BYTES
         overdue = int.from_bytes(key[start : start + TIME_BYTES], "big") < at_ms
         return named.case if overdue else None
     return None
@@ -119,8 +114,8 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
     """How many unreviewed emergencies the organization has opened in a short time; refuses one that
     has too many altogether."""
-    prefix = EMERGENCY_UNREVIEWED_PREFIX + request.author
-    listed = islice(request.state.scan(prefix, CASE), rules.emergencies_max)
+    prefix = EMERGENCY_UNREVIEWED.prefix + request.author
+    listed = islice(request.state.scan(prefix, EMERGENCY_UNREVIEWED), rules.emergencies_max)
     times = [
         int.from_bytes(key[len(prefix) : len(prefix) + TIME_BYTES], "big") for key, _ in listed
     ]
@@ -130,7 +125,7 @@ def _recent(request: Request, rules: Policies, now_ms: int) -> int:
 
 
 def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:
-    latest = request.state.read(emergency_latest_key(patient, request.author), CASE)
+    latest = EMERGENCY_LATEST.get(request.state, patient, request.author)
     if latest is not None and now_ms < _read(request, latest.case).ends_ms:
         raise Rejected("emergency.open_already", "emergency")
 
@@ -167,19 +162,18 @@ def review(request: Request, action: EmergencyReview) -> None:
         review=action.note,
     )
     _write(request, action.emergency, reviewed)
-    for key in _unreviewed_keys(action.emergency, entry):
-        request.state.write(key, CASE, None)
+    _index_unreviewed(request, action.emergency, entry, None)
     keep_note(request, owner_of(action.emergency), action.note)
     if entry.closed_by is None:
         end_epochs(request, owner_of(action.emergency), entry.categories)
 
 
 def _read(request: Request, emergency: bytes) -> EmergencyEntry:
-    entry = request.state.read(emergency_key(emergency), EMERGENCY)
+    entry = EMERGENCY.get(request.state, emergency)
     if entry is None:
         raise Rejected("emergency.unknown", "emergency")
     return entry
 
 
 def _write(request: Request, emergency: bytes, entry: EmergencyEntry) -> None:
-    request.state.write(emergency_key(emergency), EMERGENCY, entry)
+    EMERGENCY.put(request.state, emergency, entry=entry)

@@ -8,9 +8,8 @@ Pages are sorted by key: accesses by time, everything else by id. Ids are those 
 from collections import deque
 from collections.abc import Iterator
 from itertools import islice, takewhile
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from chain.codec import Codec
 from ledger.access.decision import (
     Actor,
     Decision,
@@ -28,15 +27,11 @@ from ledger.records.erasure_scope import START, walk_scope
 from ledger.schema.care import (
     ATTESTATION,
     CARE_PLAN,
-    CAREPLAN_PREFIX,
+    CARE_PLAN_VERSION,
     EMERGENCY,
-    EMERGENCY_PREFIX,
     ERASURE,
-    ERASURE_PREFIX,
     GOAL_REPORT,
-    GOAL_REPORT_PREFIX,
     HOLD,
-    HOLD_PREFIX,
     TOMBSTONE,
     AttestationEntry,
     CarePlanEntry,
@@ -44,27 +39,16 @@ from ledger.schema.care import (
     ErasureEntry,
     GoalReportEntry,
     HoldEntry,
-    attestation_key,
-    careplan_key,
-    careplan_version_key,
-    emergency_key,
-    erasure_key,
-    tombstone_key,
 )
 from ledger.schema.consent import (
     ACCESS,
-    ACCESS_PREFIX,
-    ACCESS_REQUEST_PREFIX,
+    ACCESS_REQUEST,
     APPOINTMENT,
     CONSENT,
-    CONSENT_PREFIX,
     DISPUTE,
     LOCAL_LOG,
     PROXY_FOR,
-    PROXY_FOR_PREFIX,
-    PROXY_PREFIX,
     READER,
-    REQUEST,
     AccessEntry,
     AppointmentEntry,
     ConsentEntry,
@@ -72,26 +56,11 @@ from ledger.schema.consent import (
     LocalLogEntry,
     ReaderEntry,
     RequestEntry,
-    access_dispute_key,
-    access_key,
-    consent_key,
-    local_log_key,
-    proxy_key,
-    reader_key,
 )
-from ledger.schema.encoding import time_bytes
 from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.policies import policies
-from ledger.schema.record import (
-    CATEGORY,
-    EPOCH,
-    RELEASE,
-    RELEASE_PREFIX,
-    EpochEntry,
-    ReleaseEntry,
-    category_key,
-    epoch_key,
-)
+from ledger.schema.record import CATEGORY, EPOCH, RELEASE, EpochEntry, ReleaseEntry
+from ledger.schema.table import time_bytes
 from ledger.state import ScannedState, StateReader, decoded
 
 _EPOCH_BYTES: Final = 4
@@ -123,7 +92,7 @@ def target(state: StateReader, record: bytes) -> Target | None:
 
 def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
     """The consent with this id, in force or not."""
-    return decoded(state).read(consent_key(consent), CONSENT)
+    return CONSENT.get(decoded(state), consent)
 
 
 def exemptions_from(
@@ -137,19 +106,19 @@ def consents_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ConsentEntry], ...]:
     """Up to `limit` of (consent id, entry) of `patient`, ended ones included, by grantee."""
-    return _page(state, CONSENT_PREFIX, patient, CONSENT, limit, after)
+    return CONSENT.page(state, patient, limit, after)
 
 
 def requests_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RequestEntry], ...]:
     """Up to `limit` of (request id, entry): who asked `patient` for access, and the answers."""
-    return _page(state, ACCESS_REQUEST_PREFIX, patient, REQUEST, limit, after)
+    return ACCESS_REQUEST.page(state, patient, limit, after)
 
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:
     """The logged access with this id."""
-    return decoded(state).read(access_key(access), ACCESS)
+    return ACCESS.get(decoded(state), access)
 
 
 def accesses_of(
@@ -193,9 +162,9 @@ def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
     """(access id, encoded entry) of `patient` between two positions, both excluded."""
-    prefix = ACCESS_PREFIX + patient
+    prefix = ACCESS.prefix + patient
     found = (
-        (key.removeprefix(ACCESS_PREFIX), raw)
+        (key.removeprefix(ACCESS.prefix), raw)
         for key, raw in state.scan(prefix, prefix + low[:TIME_BYTES])
     )
     below = takewhile(lambda each: _position(each[0]) < high, found)
@@ -216,31 +185,28 @@ def _with_moved(
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:
     """The sealed name of somebody who has read the data of `patient`, if their organization has
     told it."""
-    return decoded(state).read(reader_key(patient, reader), READER)
+    return READER.get(decoded(state), patient, reader)
 
 
 def dispute(state: StateReader, access: bytes) -> DisputeEntry | None:
     """The dispute about an access; None if it is not disputed."""
-    return decoded(state).read(access_dispute_key(access), DISPUTE)
+    return DISPUTE.get(decoded(state), access)
 
 
 def proxies_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, AppointmentEntry], ...]:
     """Up to `limit` of (proxy's id, appointment) of `patient`, ended ones included."""
-    start = patient + after if after else b""
-    found = _page(state, PROXY_PREFIX, patient, APPOINTMENT, limit, start)
-    return tuple((key[OWNER_BYTES:], entry) for key, entry in found)
+    return APPOINTMENT.page(state, patient, limit, after)
 
 
 def appointments_of(
     state: StateReader, proxy: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, AppointmentEntry], ...]:
     """Up to `limit` of (patient, appointment) of `proxy`, ended ones included."""
-    start = proxy + after if after else b""
     found = []
-    for _, pointer in _page(state, PROXY_FOR_PREFIX, proxy, PROXY_FOR, limit, start):
-        entry = decoded(state).read(proxy_key(pointer.patient, proxy), APPOINTMENT)
+    for _, pointer in PROXY_FOR.page(state, proxy, limit, after):
+        entry = APPOINTMENT.get(decoded(state), pointer.patient, proxy)
         assert entry is not None, "the index is written with the appointment"
         found.append((pointer.patient, entry))
     return tuple(found)
@@ -250,10 +216,10 @@ def epoch(
     state: StateReader, owner: bytes, category: bytes, author: bytes, epoch: int
 ) -> EpochEntry | None:
     """An epoch of K(owner, category, author), current or earlier; None if it does not exist."""
-    found = decoded(state).read(epoch_key(owner, category, author, epoch), EPOCH)
+    found = EPOCH.get(decoded(state), owner, category, author, epoch)
     if found is not None or epoch > 0:
         return found
-    first = decoded(state).read(category_key(owner, category, author), CATEGORY)
+    first = CATEGORY.get(decoded(state), owner, category, author)
     return None if first is None else EpochEntry(0, first.seals)
 
 
@@ -265,8 +231,9 @@ def releases_of(
 
     `after` is what `release_cursor` gives for the last one of the page before.
     """
-    found = _page(state, RELEASE_PREFIX, patient + category, RELEASE, limit, after)
-    return tuple(_release(key, entry) for key, entry in found)
+    start = RELEASE.prefix + after if after else b""
+    found = islice(state.scan(RELEASE.prefix + patient + category, start), limit)
+    return tuple(_release(key[len(RELEASE.prefix) :], RELEASE.decode(raw)) for key, raw in found)
 
 
 def release_cursor(patient: bytes, release: Release) -> bytes:
@@ -283,7 +250,7 @@ def _release(key: bytes, entry: ReleaseEntry) -> Release:
 
 def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
     """The emergency with this id."""
-    return decoded(state).read(emergency_key(emergency), EMERGENCY)
+    return EMERGENCY.get(decoded(state), emergency)
 
 
 def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
@@ -295,23 +262,23 @@ def emergencies_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, EmergencyEntry], ...]:
     """Up to `limit` of (emergency id, entry) of `patient`, by id."""
-    return _page(state, EMERGENCY_PREFIX, patient, EMERGENCY, limit, after)
+    return EMERGENCY.page(state, patient, limit, after)
 
 
 def care_plan(state: StateReader, plan: bytes, version: int | None = None) -> CarePlanEntry | None:
     """A version of a care plan; the current one if `version` is None."""
-    current = decoded(state).read(careplan_key(plan), CARE_PLAN)
+    current = CARE_PLAN.get(decoded(state), plan)
     if current is None or version in {None, current.version}:
         return current
     assert version is not None, "None is the current one"
-    return decoded(state).read(careplan_version_key(plan, version), CARE_PLAN)
+    return CARE_PLAN_VERSION.get(decoded(state), plan, version)
 
 
 def care_plan_versions(
     state: StateReader, plan: bytes, limit: int, after: int = 0
 ) -> tuple[CarePlanEntry, ...]:
     """Up to `limit` versions of a care plan above version `after`, oldest first."""
-    current = decoded(state).read(careplan_key(plan), CARE_PLAN)
+    current = CARE_PLAN.get(decoded(state), plan)
     if current is None:
         return ()
     wanted = range(after + 1, min(current.version, after + limit) + 1)
@@ -323,28 +290,26 @@ def care_plans_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, CarePlanEntry], ...]:
     """Up to `limit` of (plan id, current version) of `patient`, by id."""
-    return _page(state, CAREPLAN_PREFIX, patient, CARE_PLAN, limit, after)
+    return CARE_PLAN.page(state, patient, limit, after)
 
 
 def goal_reports_of(
     state: StateReader, plan: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, GoalReportEntry], ...]:
     """Up to `limit` of (report id, entry) on a care plan, by id."""
-    start = plan + after if after else b""
-    found = _page(state, GOAL_REPORT_PREFIX, plan, GOAL_REPORT, limit, start)
-    return tuple((key[len(plan) :], entry) for key, entry in found)
+    return GOAL_REPORT.page(state, plan, limit, after)
 
 
 def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
     """The erasure with this id."""
-    return decoded(state).read(erasure_key(erasure), ERASURE)
+    return ERASURE.get(decoded(state), erasure)
 
 
 def erasures_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ErasureEntry], ...]:
     """Up to `limit` of (erasure id, entry) of `patient`, by id."""
-    return _page(state, ERASURE_PREFIX, patient, ERASURE, limit, after)
+    return ERASURE.page(state, patient, limit, after)
 
 
 def attestations(
@@ -355,12 +320,12 @@ def attestations(
     Members with a node owe one, unless they were admitted after the content was erased.
     """
     view = decoded(state)
-    entry = view.read(erasure_key(erasure), ERASURE)
+    entry = ERASURE.get(view, erasure)
     ended_ms = None if entry is None else entry.ended_ms
     storing = members(state) if ended_ms is None else members_since(state, ended_ms)
     owing = {each.id for each in storing if each.node is not None}
     found = (
-        (each.id, view.read(attestation_key(erasure, organization_owner(each.id)), ATTESTATION))
+        (each.id, ATTESTATION.get(view, erasure, organization_owner(each.id)))
         for each in organizations(state)
     )
     return tuple((name, said) for name, said in found if said is not None or name in owing)
@@ -383,25 +348,16 @@ def erased_hashes(
 
 def is_erased(state: StateReader, digest: bytes) -> bool:
     """True for the hash of an erased attachment."""
-    return decoded(state).read(tombstone_key(digest), TOMBSTONE) is not None
+    return TOMBSTONE.get(decoded(state), digest) is not None
 
 
 def holds_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, HoldEntry], ...]:
     """Up to `limit` of (hold id, entry) on `patient`, released ones included, by id."""
-    return _page(state, HOLD_PREFIX, patient, HOLD, limit, after)
+    return HOLD.page(state, patient, limit, after)
 
 
 def local_log(state: StateReader, member: str) -> LocalLogEntry:
     """How much of an organization's local log of deferred accesses is committed."""
-    key = local_log_key(organization_owner(member))
-    return decoded(state).read(key, LOCAL_LOG) or EMPTY
-
-
-def _page(
-    state: StateReader, kind: bytes, owner: bytes, codec: Codec[Any], limit: int, after: bytes
-) -> tuple[tuple[bytes, Any], ...]:
-    """Up to `limit` of (id, entry) of one kind below `owner`, above the id `after`."""
-    found = state.scan(kind + owner, kind + after if after else b"")
-    return tuple((key[len(kind) :], codec.decode(raw)) for key, raw in islice(found, limit))
+    return LOCAL_LOG.get(decoded(state), organization_owner(member)) or EMPTY

@@ -6,19 +6,12 @@ from ledger.ids import owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
-from ledger.schema.consent import (
-    ACCESS,
-    READER,
-    ReaderEntry,
-    ReaderIntroduce,
-    access_key,
-    reader_key,
-)
+from ledger.schema.consent import ACCESS, READER, ReaderEntry, ReaderIntroduce
 
 
 def introduce(request: Request, action: ReaderIntroduce) -> None:
     """Names the reader of a logged access. A later name replaces the one before."""
-    access = request.state.read(access_key(action.access), ACCESS)
+    access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")
     if access.organization is None or access.organization != request.organization:
@@ -26,5 +19,5 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
     patient = owner_of(action.access)
     check_open(request.state, patient, (), "access")
     entry = ReaderEntry(access.organization, action.note, request.block.timestamp_ms)
-    request.state.write(reader_key(patient, access.actor), READER, entry)
+    READER.put(request.state, patient, access.actor, entry=entry)
     keep_note(request, patient, action.note)

@@ -15,35 +15,27 @@ from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
 from ledger.queries import former_members, predecessors
 from ledger.schema.care import (
     EMERGENCY,
-    EMERGENCY_REVIEW_PREFIX,
-    EMERGENCY_UNREVIEWED_PREFIX,
+    EMERGENCY_REVIEW,
+    EMERGENCY_UNREVIEWED,
     ERASURE,
-    ERASURE_OPEN_PREFIX,
+    ERASURE_OPEN,
     HOLD,
-    HOLD_OPEN_PREFIX,
+    HOLD_OPEN,
     EmergencyEntry,
     ErasureEntry,
     HoldEntry,
-    emergency_key,
-    erasure_key,
-    hold_key,
 )
 from ledger.schema.consent import (
     ACCESS,
     DISPUTE,
-    DISPUTE_OPEN_PREFIX,
+    DISPUTE_OPEN,
     STAFF_ACCESS,
-    STAFF_ACCESS_PREFIX,
     STAFF_ACCESSES,
     AccessEntry,
-    access_dispute_key,
-    access_key,
-    staff_access_key,
-    staff_accesses_key,
 )
-from ledger.schema.encoding import time_bytes
 from ledger.schema.fields import BasisKind, Purpose
-from ledger.schema.recovery import GIVEN_KEYS, GIVEN_KEYS_PREFIX, GivenKeysEntry
+from ledger.schema.recovery import GIVEN_KEYS, GivenKeysEntry
+from ledger.schema.table import time_bytes
 from ledger.state import DecodedState, StateReader, decoded
 
 T = TypeVar("T")
@@ -92,7 +84,7 @@ def reviews_due(
     """Up to `limit` emergencies that privacy officers of `member` have to review, open ones
     included, by deadline; overdue ones come first."""
     view = decoded(state)
-    cursors = _cursors(view, EMERGENCY_REVIEW_PREFIX, _judges(view, member), after)
+    cursors = _cursors(view, EMERGENCY_REVIEW.prefix, _judges(view, member), after)
     found = (_emergency(view, cursor) for cursor in cursors)
     due = (
         each
@@ -107,7 +99,7 @@ def unreviewed_of(
 ) -> tuple[CaseOfEmergency, ...]:
     """Up to `limit` emergencies that `member` opened and nobody has reviewed, oldest first."""
     view = decoded(state)
-    prefix = EMERGENCY_UNREVIEWED_PREFIX + organization_owner(member)
+    prefix = EMERGENCY_UNREVIEWED.prefix + organization_owner(member)
     found = view.scan(prefix, prefix + after if after else b"")
     return tuple(_emergency(view, key[len(prefix) :]) for key, _ in islice(found, limit))
 
@@ -119,11 +111,11 @@ def disputes_open(
     view = decoded(state)
 
     def is_due(case: CaseOfDispute) -> bool:
-        dispute = view.read(access_dispute_key(case.access), DISPUTE)
+        dispute = DISPUTE.get(view, case.access)
         assert dispute is not None, "the index names disputes that exist"
         return _judges_it(view, member, dispute.resolver, case.entry.organization)
 
-    cursors = _cursors(view, DISPUTE_OPEN_PREFIX, _judges(view, member), after)
+    cursors = _cursors(view, DISPUTE_OPEN.prefix, _judges(view, member), after)
     return tuple(islice(filter(is_due, (_dispute(view, cursor) for cursor in cursors)), limit))
 
 
@@ -133,8 +125,8 @@ def erasures_open(
     """Up to `limit` of (cursor, id, erasure) of the patients of `member` that have not ended,
     oldest first."""
     view = decoded(state)
-    cursors = _cursors(view, ERASURE_OPEN_PREFIX, _homes(view, member), after)
-    return tuple(islice(_indexed(view, cursors, erasure_key, ERASURE), limit))
+    cursors = _cursors(view, ERASURE_OPEN.prefix, _homes(view, member), after)
+    return tuple(islice(_indexed(view, cursors, ERASURE.key, ERASURE), limit))
 
 
 def holds_open(
@@ -142,8 +134,8 @@ def holds_open(
 ) -> tuple[tuple[bytes, bytes, HoldEntry], ...]:
     """Up to `limit` of (cursor, id, hold) in force on the patients of `member`, oldest first."""
     view = decoded(state)
-    cursors = _cursors(view, HOLD_OPEN_PREFIX, _homes(view, member), after)
-    return tuple(islice(_indexed(view, cursors, hold_key, HOLD), limit))
+    cursors = _cursors(view, HOLD_OPEN.prefix, _homes(view, member), after)
+    return tuple(islice(_indexed(view, cursors, HOLD.key, HOLD), limit))
 
 
 def given_keys(
@@ -151,7 +143,7 @@ def given_keys(
 ) -> tuple[tuple[bytes, GivenKeysEntry], ...]:
     """Up to `limit` of (cursor, activation or recovery) that the staff of `member` has signed from
     `from_ms` to before `until_ms`, oldest first."""
-    prefix = GIVEN_KEYS_PREFIX + organization_owner(member)
+    prefix = GIVEN_KEYS.prefix + organization_owner(member)
     scanned = state.scan(prefix, prefix + max(after, time_bytes(from_ms)))
     found = ((key[len(prefix) :], GIVEN_KEYS.decode(raw)) for key, raw in islice(scanned, limit))
     return tuple(takewhile(lambda each: until_ms is None or each[1].given_ms < until_ms, found))
@@ -207,14 +199,14 @@ def _cursors(
 
 def _emergency(state: DecodedState, cursor: bytes) -> CaseOfEmergency:
     emergency = cursor[TIME_BYTES:]
-    entry = state.read(emergency_key(emergency), EMERGENCY)
+    entry = EMERGENCY.get(state, emergency)
     assert entry is not None, "the index names emergencies that exist"
     return CaseOfEmergency(cursor, emergency, entry)
 
 
 def _dispute(state: DecodedState, cursor: bytes) -> CaseOfDispute:
     access = cursor[TIME_BYTES:]
-    entry = state.read(access_key(access), ACCESS)
+    entry = ACCESS.get(state, access)
     assert entry is not None, "the index names accesses that exist"
     return CaseOfDispute(cursor, access, entry)
 
@@ -236,12 +228,12 @@ def staff_accesses(
     """
     view = decoded(state)
     owner = organization_owner(member)
-    known = view.read(staff_accesses_key(owner), STAFF_ACCESSES)
+    known = STAFF_ACCESSES.get(view, owner)
     end = 0 if known is None else known.count
     start = max(first, _first_from(view, owner, end, from_ms))
     found: list[tuple[bytes, AccessEntry]] = []
-    prefix = STAFF_ACCESS_PREFIX + owner
-    examined = view.scan(prefix, staff_access_key(owner, start - 1) if start else b"")
+    prefix = STAFF_ACCESS.prefix + owner
+    examined = view.scan(prefix, STAFF_ACCESS.key(owner, start - 1) if start else b"")
     for key, raw in islice(examined, EXAMINED_MAX):
         number = int.from_bytes(key[len(prefix) :], "big")
         if len(found) == limit:
@@ -251,7 +243,7 @@ def staff_accesses(
             return StaffAccesses(tuple(found), None)
         start = number + 1
         if actor in {b"", each.actor}:
-            entry = view.read(access_key(each.access), ACCESS)
+            entry = ACCESS.get(view, each.access)
             assert entry is not None, "accesses are never removed"
             found.append((each.access, entry))
     return StaffAccesses(tuple(found), start if start < end else None)
@@ -269,9 +261,9 @@ def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
     """False if accesses by the staff of `member` from `from_ms` on may have left its list, which
     drops the oldest."""
     owner = organization_owner(member)
-    for key, raw in state.scan(STAFF_ACCESS_PREFIX + owner):
+    for key, raw in state.scan(STAFF_ACCESS.prefix + owner):
         oldest_ms = logged_ms(STAFF_ACCESS.decode(raw).access)
-        return key == staff_access_key(owner, 0) or oldest_ms < from_ms
+        return key == STAFF_ACCESS.key(owner, 0) or oldest_ms < from_ms
     return True
 
 
@@ -281,7 +273,7 @@ def _first_from(state: DecodedState, owner: bytes, end: int, from_ms: int) -> in
     low, high = 0, end
     while from_ms and low < high:
         middle = (low + high) // 2
-        each = state.read(staff_access_key(owner, middle), STAFF_ACCESS)
+        each = STAFF_ACCESS.get(state, owner, middle)
         # Without an entry it is no longer listed, and so older.
         if each is None or logged_ms(each.access) < from_ms:
             low = middle + 1

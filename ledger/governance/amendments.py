@@ -9,13 +9,12 @@ from ledger.queries import highest_parameters_in, parameters_in, pending_activat
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
     ACTIVATION,
-    ACTIVATION_KEY,
-    HIGHEST_PARAMETERS_KEY,
+    HIGHEST_PARAMETERS,
     ActivationEntry,
     ParametersChange,
     RulesActivate,
 )
-from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY
+from ledger.schema.identity import PARAMETERS
 from ledger.state import Overlay
 
 
@@ -46,8 +45,8 @@ def change(request: Request, subject: ParametersChange) -> None:
     state = request.state
     proposed = changed(parameters_in(state), subject)
     highest = Parameters(*map(max, astuple(highest_parameters_in(state)), astuple(proposed)))
-    state.write(HIGHEST_PARAMETERS_KEY, PARAMETERS, highest)
-    state.write(PARAMETERS_KEY, PARAMETERS, proposed)
+    HIGHEST_PARAMETERS.put(state, entry=highest)
+    PARAMETERS.put(state, entry=proposed)
 
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
@@ -64,7 +63,7 @@ def schedule(request: Request, subject: RulesActivate) -> None:
     """Records from which height on the version applies."""
     height = request.block.height + subject.after_blocks
     entry = ActivationEntry(subject.version, subject.release, height)
-    request.state.write(ACTIVATION_KEY, ACTIVATION, entry)
+    ACTIVATION.put(request.state, entry=entry)
 
 
 def end_block(state: Overlay, block: BlockContext) -> None:
@@ -72,5 +71,5 @@ def end_block(state: Overlay, block: BlockContext) -> None:
     pending = pending_activation(state)
     if pending is not None and pending.height == block.height + 1:
         following = replace(parameters_in(state), rules_version=pending.version)
-        state.write(PARAMETERS_KEY, PARAMETERS, following)
+        PARAMETERS.put(state, entry=following)
         state.keep()

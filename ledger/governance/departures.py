@@ -6,7 +6,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.validators import VALIDATORS
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
 from ledger.governance.succession import acting_for, check_not_former
 from ledger.identity import recoveries
@@ -15,17 +14,9 @@ from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
 from ledger.request import Request
-from ledger.schema.consortium import PROPOSAL, OrganizationRelease, proposal_key
-from ledger.schema.goods import NUMBER, shipments_from_prefix, shipments_to_prefix, stocked_key
-from ledger.schema.identity import (
-    ORGANIZATION,
-    SUSPENSION,
-    SUSPENSION_PREFIX,
-    VALIDATORS_KEY,
-    SuspensionEntry,
-    organization_key,
-    suspension_key,
-)
+from ledger.schema.consortium import PROPOSAL, OrganizationRelease
+from ledger.schema.goods import SHIPMENT_FROM, SHIPMENT_TO, STOCKED
+from ledger.schema.identity import ORGANIZATION, SUSPENSION, VALIDATOR_SET, SuspensionEntry
 from ledger.schema.record import KeyRelease
 from ledger.schema.succession import (
     FORMER_MEMBER,
@@ -35,8 +26,6 @@ from ledger.schema.succession import (
     HandoverEntry,
     HandoverOffer,
     KeyInherited,
-    former_member_key,
-    handover_key,
 )
 from ledger.state import EntryReader, Overlay
 
@@ -46,21 +35,21 @@ HANDOVER_KINDS: Final = ("administrator", "service")
 def check_departure(state: Overlay, subject: OrganizationRelease, field: str) -> None:
     """Refuses to release a member that has a seat or goods, or whose successor cannot take over."""
     member, here = subject.organization, f"{field}.organization"
-    seats = state.read(VALIDATORS_KEY, VALIDATORS)
+    seats = VALIDATOR_SET.get(state)
     assert seats is not None, "genesis writes validators"
     if any(each.member == member for each in seats.validators):
         raise Rejected("organization.has_seat", here)
-    if state.read(stocked_key(member), NUMBER) is not None:
+    if STOCKED.get(state, member) is not None:
         raise Rejected("organization.has_goods", here)
-    for prefix in (shipments_from_prefix(member), shipments_to_prefix(member)):
-        if next(state.scan(prefix, NUMBER), None) is not None:
+    for table in (SHIPMENT_FROM, SHIPMENT_TO):
+        if next(state.scan(table.prefix_for(member), table), None) is not None:
             raise Rejected("organization.has_shipments", here)
     if subject.successor is not None:
         _check_successor(state, member, subject.successor, f"{field}.successor")
 
 
 def _check_successor(state: EntryReader, member: str, successor: str, field: str) -> None:
-    entry = state.read(organization_key(successor), ORGANIZATION)
+    entry = ORGANIZATION.get(state, successor)
     if entry is None:
         raise Rejected("organization.unknown", field)
     check_not_former(state, successor, field)
@@ -78,18 +67,18 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> N
     owner, entry = organization_owner(member), organization_of(state, member)
     sealed = None
     if subject.successor is not None:
-        handover = state.read(handover_key(proposal), HANDOVER)
+        handover = HANDOVER.get(state, proposal)
         if handover is None or handover.encryption_key != entry.encryption_key:
             raise Rejected("handover.missing", "proposal")
         if not handover.accepted:
             raise Rejected("handover.not_accepted", "proposal")
         sealed = handover.sealed
     left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
-    state.write(former_member_key(owner), FORMER_MEMBER, left)
-    state.write(organization_key(member), ORGANIZATION, replace(entry, node=None))
+    FORMER_MEMBER.put(state, owner, entry=left)
+    ORGANIZATION.put(state, member, entry=replace(entry, node=None))
     # A suspension that no vote can lift: every rule that stops a suspended organization stops a
     # former member too, and no transaction has to read one more entry.
-    state.write_rare(SUSPENSION_PREFIX, suspension_key(owner), SUSPENSION, SuspensionEntry(now_ms))
+    state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, SuspensionEntry(now_ms))
     # Transactions that were sealed to it before this block can be committed while they are valid.
     end_all_epochs(request, member, highest_parameters_in(state).validity_ms_max)
 
@@ -102,7 +91,7 @@ def offer(request: Request, action: HandoverOffer) -> None:
     if action.encryption_key != organization_of(request.state, subject.organization).encryption_key:
         raise Rejected("handover.other_key", "encryption_key")
     entry = HandoverEntry(action.encryption_key, action.sealed, accepted=False)
-    request.state.write(handover_key(action.proposal), HANDOVER, entry)
+    HANDOVER.put(request.state, action.proposal, entry=entry)
 
 
 def accept(request: Request, action: HandoverAccept) -> None:
@@ -110,15 +99,15 @@ def accept(request: Request, action: HandoverAccept) -> None:
     a member could leave behind one that opens nothing."""
     if not _signs_for(request, _succession(request, action.proposal).successor):
         raise Rejected("handover.not_party", "proposal")
-    entry = request.state.read(handover_key(action.proposal), HANDOVER)
+    entry = HANDOVER.get(request.state, action.proposal)
     if entry is None or entry.sealed != action.sealed:
         raise Rejected("handover.missing", "sealed")
-    request.state.write(handover_key(action.proposal), HANDOVER, replace(entry, accepted=True))
+    HANDOVER.put(request.state, action.proposal, entry=replace(entry, accepted=True))
 
 
 def _succession(request: Request, proposal: bytes) -> OrganizationRelease:
     """The subject of an open proposal that names a successor."""
-    entry = request.state.read(proposal_key(proposal), PROPOSAL)
+    entry = PROPOSAL.get(request.state, proposal)
     if entry is None:
         raise Rejected("proposal.unknown", "proposal")
     if not entry.is_open(request.block.timestamp_ms):

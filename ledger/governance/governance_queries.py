@@ -6,37 +6,29 @@ from ledger.authority import is_organization_suspended
 from ledger.governance.proposals import count_votes
 from ledger.governance.voting import Count
 from ledger.queries import members
-from ledger.schema.consortium import (
-    PROPOSAL,
-    PROPOSAL_PREFIX,
-    VOTE,
-    ProposalEntry,
-    VoteEntry,
-    proposal_key,
-    votes_prefix,
-)
+from ledger.schema.consortium import PROPOSAL, VOTE, ProposalEntry, VoteEntry
 from ledger.schema.policies import voting_rules
 from ledger.state import ScannedState, StateReader, decoded
 
 
 def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
     """The proposal with this id."""
-    return decoded(state).read(proposal_key(proposal), PROPOSAL)
+    return PROPOSAL.get(decoded(state), proposal)
 
 
 def proposals(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
     """Up to `limit` of (proposal id, entry), decided and expired ones included, by id."""
-    found = state.scan(PROPOSAL_PREFIX, proposal_key(after) if after else b"")
+    found = state.scan(PROPOSAL.prefix, PROPOSAL.key(after) if after else b"")
     return tuple(
-        (key[len(PROPOSAL_PREFIX) :], PROPOSAL.decode(raw)) for key, raw in islice(found, limit)
+        (key[len(PROPOSAL.prefix) :], PROPOSAL.decode(raw)) for key, raw in islice(found, limit)
     )
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
     """All votes on a proposal, including those that no longer count."""
-    return tuple(VOTE.decode(raw) for _, raw in state.scan(votes_prefix(proposal)))
+    return tuple(VOTE.decode(raw) for _, raw in state.scan(VOTE.prefix_for(proposal)))
 
 
 def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:

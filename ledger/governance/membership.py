@@ -15,7 +15,6 @@ from chain.errors import Rejected
 from chain.genesis import NodeEntry
 from chain.readiness import Readiness, SignedReadiness
 from chain.validators import (
-    VALIDATORS,
     VALIDATORS_MAX,
     Validator,
     Validators,
@@ -32,12 +31,7 @@ from ledger.schema.consortium import (
     ValidatorAdmit,
     ValidatorRemove,
 )
-from ledger.schema.identity import (
-    ORGANIZATION,
-    ORGANIZATION_PREFIX,
-    VALIDATORS_KEY,
-    organization_key,
-)
+from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
 from ledger.state import EntryReader, EntryScanner
 
 READY_HEIGHTS_MAX: Final = 1_000
@@ -69,7 +63,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
         raise Rejected("readiness.stale", "readiness.readiness.height")
     check_nobody_elses(request.state, member, node, "node")
     entry = replace(organization_of(request.state, member), node=node)
-    request.state.write(organization_key(member), ORGANIZATION, entry)
+    ORGANIZATION.put(request.state, member, entry=entry)
     if rotates:
         _seat(request, _without(validators, member), Validator(member, node.consensus_key))
 
@@ -181,7 +175,7 @@ def _is_caught_up(said: Readiness, block: BlockContext) -> bool:
 def check_nobody_elses(state: EntryScanner, member: str, node: NodeEntry, field: str) -> None:
     """Refuses the key or certificate of another member's node. Validators vote with the keys of
     their nodes, so comparing nodes is enough."""
-    for _, other in state.scan(ORGANIZATION_PREFIX, ORGANIZATION):
+    for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION):
         if other.id == member or other.node is None:
             continue
         if other.node.consensus_key == node.consensus_key:
@@ -192,7 +186,7 @@ def check_nobody_elses(state: EntryScanner, member: str, node: NodeEntry, field:
 
 def _validators(state: EntryReader) -> ValidatorSet:
     """The validators of the next height, including changes of this block."""
-    found = state.read(VALIDATORS_KEY, VALIDATORS)
+    found = VALIDATOR_SET.get(state)
     assert found is not None, "genesis writes validators"
     return ValidatorSet(found.validators)
 
@@ -203,4 +197,4 @@ def _without(validators: ValidatorSet, member: str) -> tuple[Validator, ...]:
 
 def _seat(request: Request, seats: Sequence[Validator], *more: Validator) -> None:
     validators = ValidatorSet((*seats, *more)).validators
-    request.state.write(VALIDATORS_KEY, VALIDATORS, Validators(validators))
+    VALIDATOR_SET.put(request.state, entry=Validators(validators))

@@ -32,28 +32,10 @@ from ledger.schema.consortium import (
     ValidatorRemove,
     VoteEntry,
     concerned,
-    proposal_key,
-    vote_key,
-    votes_prefix,
 )
-from ledger.schema.identity import (
-    ORGANIZATION,
-    ORGANIZATION_OWNER_PREFIX,
-    OWNER,
-    SUSPENSION,
-    SUSPENSION_PREFIX,
-    SuspensionEntry,
-    organization_key,
-    suspension_key,
-)
+from ledger.schema.identity import ORGANIZATION, OWNER, SUSPENSION, SuspensionEntry
 from ledger.schema.policies import VotingRules, voting_rules
-from ledger.schema.succession import (
-    ADMISSION,
-    FORMER_MEMBER,
-    FORMER_MEMBER_PREFIX,
-    AdmissionEntry,
-    admission_key,
-)
+from ledger.schema.succession import ADMISSION, FORMER_MEMBER, AdmissionEntry
 from ledger.state import EntryScanner
 
 
@@ -61,7 +43,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
     """An administrator opens a proposal, if it would change something and enough members can
     vote."""
     member = _administrated(request)
-    if request.state.read(proposal_key(action.proposal), PROPOSAL) is not None:
+    if PROPOSAL.get(request.state, action.proposal) is not None:
         raise Rejected("proposal.exists", "proposal")
     _check_subject(request, action.subject, "subject")
     rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
@@ -76,7 +58,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
         "open",
         None,
     )
-    request.state.write(proposal_key(action.proposal), PROPOSAL, entry)
+    PROPOSAL.put(request.state, action.proposal, entry=entry)
 
 
 def vote(request: Request, action: ProposalVote) -> None:
@@ -84,7 +66,7 @@ def vote(request: Request, action: ProposalVote) -> None:
     the validators or the rules and does not show enough readiness, the vote is rejected and can be
     cast again."""
     member = _administrated(request)
-    entry = request.state.read(proposal_key(action.proposal), PROPOSAL)
+    entry = PROPOSAL.get(request.state, action.proposal)
     if entry is None:
         raise Rejected("proposal.unknown", "proposal")
     now_ms = request.block.timestamp_ms
@@ -92,7 +74,7 @@ def vote(request: Request, action: ProposalVote) -> None:
         raise Rejected("proposal.ended", "proposal")
     if member == _abstainer(entry.subject, len(_members(request.state))):
         raise Rejected("proposal.concerned", "proposal")
-    key = vote_key(action.proposal, request.author)
+    key = VOTE.key(action.proposal, request.author)
     if request.state.read(key, VOTE) is not None:
         raise Rejected("proposal.voted_already", "proposal")
     _check_subject(request, entry.subject, "proposal")
@@ -115,7 +97,7 @@ def vote(request: Request, action: ProposalVote) -> None:
         status,
         now_ms,
     )
-    request.state.write(proposal_key(action.proposal), PROPOSAL, decided)
+    PROPOSAL.put(request.state, action.proposal, entry=decided)
 
 
 def count_votes(
@@ -124,18 +106,18 @@ def count_votes(
     """Counts the votes on a proposal. Neither the member that it concerns nor suspended members
     vote."""
     members = _members(state)
-    barred = set(_last_parts(state, SUSPENSION_PREFIX, SUSPENSION))
+    barred = set(_last_parts(state, SUSPENSION.prefix, SUSPENSION))
     if (member := _abstainer(subject, len(members))) is not None:
         barred.add(organization_owner(member))
-    cast = state.scan(votes_prefix(proposal), VOTE)
+    cast = state.scan(VOTE.prefix_for(proposal), VOTE)
     votes = {key[-OWNER_BYTES:]: entry.side for key, entry in cast}
     return count(members, barred, votes, rules)
 
 
 def _members(state: EntryScanner) -> list[bytes]:
     """The owner ids of the present members."""
-    former = set(_last_parts(state, FORMER_MEMBER_PREFIX, FORMER_MEMBER))
-    known = _last_parts(state, ORGANIZATION_OWNER_PREFIX, OWNER)
+    former = set(_last_parts(state, FORMER_MEMBER.prefix, FORMER_MEMBER))
+    known = _last_parts(state, OWNER.prefix, OWNER)
     return [each for each in known if each not in former]
 
 
@@ -158,7 +140,7 @@ def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject)
     if successor is None:
         return
     # Its vote against would have declined the proposal.
-    if request.state.read(vote_key(proposal, organization_owner(successor)), VOTE) is None:
+    if VOTE.get(request.state, proposal, organization_owner(successor)) is None:
         raise Rejected("successor.not_agreed", "proposal")
 
 
@@ -201,7 +183,7 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:
 
 
 def _check_member(request: Request, member: str, field: str) -> None:
-    if request.state.read(organization_key(member), ORGANIZATION) is None:
+    if ORGANIZATION.get(request.state, member) is None:
         raise Rejected("organization.unknown", field)
     check_not_former(request.state, member, field)
 
@@ -216,8 +198,7 @@ def _enact(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
         case OrganizationAdmit():
             organizations.add_member(request.state, subject.card)
             admitted = AdmissionEntry(request.block.timestamp_ms)
-            key = admission_key(organization_owner(subject.card.id))
-            request.state.write(key, ADMISSION, admitted)
+            ADMISSION.put(request.state, organization_owner(subject.card.id), entry=admitted)
         case OrganizationRelease():
             _check_successor_agrees(request, proposal, subject)
             departures.depart(request, proposal, subject)
@@ -240,5 +221,5 @@ def _enact(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
 
 
 def _set_suspension(request: Request, member: str, entry: SuspensionEntry | None) -> None:
-    key = suspension_key(organization_owner(member))
-    request.state.write_rare(SUSPENSION_PREFIX, key, SUSPENSION, entry)
+    key = SUSPENSION.key(organization_owner(member))
+    request.state.write_rare(SUSPENSION.prefix, key, SUSPENSION, entry)

@@ -6,13 +6,13 @@ asks who has a right or a duty now passes that id through `acting_for`.
 
 from chain.errors import Rejected
 from ledger.ids import organization_owner
-from ledger.schema.succession import FORMER_MEMBER, FormerMemberEntry, former_member_key
+from ledger.schema.succession import FORMER_MEMBER, FormerMemberEntry
 from ledger.state import EntryReader
 
 
 def former_member(state: EntryReader, member: str) -> FormerMemberEntry | None:
     """How an organization has left; None if it has not."""
-    return state.read(former_member_key(organization_owner(member)), FORMER_MEMBER)
+    return FORMER_MEMBER.get(state, organization_owner(member))
 
 
 def check_not_former(state: EntryReader, member: str, field: str) -> None:

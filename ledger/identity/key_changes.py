@@ -14,8 +14,6 @@ from ledger.schema.recovery import (
     KEY_CHANGE,
     HeldKeysEntry,
     KeyChangeEntry,
-    held_keys_key,
-    key_change_key,
 )
 from ledger.state import EntryReader
 
@@ -26,29 +24,29 @@ WEIGHT: Final = 3 + HELD_PATIENTS_MAX
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
     """Ends the epochs of `person`, and of the patients for whom they have read as a proxy."""
     change = KeyChangeEntry(request.block.timestamp_ms)
-    request.state.write(key_change_key(person), KEY_CHANGE, change)
+    KEY_CHANGE.put(request.state, person, entry=change)
     if kind == "patient":
         end_epochs(request, person, ())
-    held = request.state.read(held_keys_key(person), HELD_KEYS)
+    held = HELD_KEYS.get(request.state, person)
     if held is not None:
         for patient in held.patients:
             end_epochs(request, patient, ())
-        request.state.write(held_keys_key(person), HELD_KEYS, None)
+        HELD_KEYS.put(request.state, person, entry=None)
 
 
 def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
     """Records that `proxy` has a category key of `patient`."""
-    held = request.state.read(held_keys_key(proxy), HELD_KEYS)
+    held = HELD_KEYS.get(request.state, proxy)
     others = [] if held is None else [each for each in held.patients if each != patient]
     if len(others) == HELD_PATIENTS_MAX:
         # The weight of a key change has to be known. Whose epochs have ended needs no entry.
         end_epochs(request, others.pop(0), ())
-    request.state.write(held_keys_key(proxy), HELD_KEYS, HeldKeysEntry((*others, patient)))
+    HELD_KEYS.put(request.state, proxy, entry=HeldKeysEntry((*others, patient)))
 
 
 def changed_ms(state: EntryReader, person: bytes) -> int:
     """When `person` last got a new encryption key; 0 if they never did."""
-    change = state.read(key_change_key(person), KEY_CHANGE)
+    change = KEY_CHANGE.get(state, person)
     return 0 if change is None else change.changed_ms
 
 

@@ -20,8 +20,6 @@ from ledger.schema.identity import (
     LeaseDelegate,
     PrincipalEntry,
     ValidKey,
-    delegation_key,
-    principal_key,
 )
 
 LEASE_MS_MAX: Final = 300_000
@@ -32,17 +30,17 @@ def delegate(request: Request, action: LeaseDelegate) -> None:
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "service")
     check_lasting(request, "service")
-    service = request.state.read(principal_key(action.service), PRINCIPAL)
+    service = PRINCIPAL.get(request.state, action.service)
     if service is None or (service.kind, service.organization) != ("service", request.organization):
         raise Rejected("lease.not_own_service", "service")
     entry = DelegationEntry(action.kinds) if action.kinds else None
-    request.state.write(delegation_key(action.service), DELEGATION, entry)
+    DELEGATION.put(request.state, action.service, entry=entry)
 
 
 def lease(request: Request, action: KeyLease) -> None:
     """Sets the end of one key, and enrols its principal if they are new. If they have too many
     keys, the one that was leased longest ago ends."""
-    delegation = request.state.read(delegation_key(request.sender), DELEGATION)
+    delegation = DELEGATION.get(request.state, request.sender)
     if delegation is None or action.kind not in delegation.kinds:
         raise Rejected("lease.not_delegated", "kind")
     now_ms = request.block.timestamp_ms
@@ -50,7 +48,7 @@ def lease(request: Request, action: KeyLease) -> None:
     member = request.principal.organization
     # They keep no key from one day to the next: their organization opens what is for them.
     encryption_key = organization_of(request.state, member).encryption_key
-    before = request.state.read(principal_key(action.principal), PRINCIPAL)
+    before = PRINCIPAL.get(request.state, action.principal)
     if before is None:
         entry = PrincipalEntry(member, action.kind, (leased,), encryption_key)
         add_staff(request.state, action.principal, entry)
@@ -64,7 +62,7 @@ def lease(request: Request, action: KeyLease) -> None:
     ]
     keys = (*others, leased)[-SIGNING_KEYS_MAX:]
     entry = PrincipalEntry(member, action.kind, keys, encryption_key)
-    request.state.write(principal_key(action.principal), PRINCIPAL, entry)
+    PRINCIPAL.put(request.state, action.principal, entry=entry)
 
 
 def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:

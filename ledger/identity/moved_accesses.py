@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from ledger.access.decision import Target, target_of
 from ledger.ids import logged_ms, owner_of
-from ledger.schema.consent import ACCESS, ACCESS_PREFIX, AccessedContent, AccessEntry
-from ledger.schema.person import MOVED, MOVED_PREFIX, moved_key
-from ledger.schema.record import RECORD, record_key, record_version_key
+from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
+from ledger.schema.person import MOVED
+from ledger.schema.record import RECORD, RECORD_VERSION
 from ledger.state import DecodedState
 
 
@@ -28,8 +28,8 @@ def moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes,
     They name the records by their present ids."""
     moved = dict(_moved_to(state, patient))
     for owner in sorted({owner_of(old) for old in moved}):
-        for key, raw in state.scan(ACCESS_PREFIX + owner):
-            access, entry = key.removeprefix(ACCESS_PREFIX), ACCESS.decode(raw)
+        for key, raw in state.scan(ACCESS.prefix + owner):
+            access, entry = key.removeprefix(ACCESS.prefix), ACCESS.decode(raw)
             seen = [each for old, each in moved.items() if _covers(access, entry, old, each)]
             if seen:
                 contents = dict.fromkeys(
@@ -41,19 +41,19 @@ def moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes,
 
 def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Moved]]:
     """(former id, where it is now) for each move of a record that is the patient's now."""
-    for key, _ in state.scan(MOVED_PREFIX + patient):
-        record = key.removeprefix(MOVED_PREFIX)
+    for key, _ in state.scan(MOVED.prefix + patient):
+        record = key.removeprefix(MOVED.prefix)
         now = target_of(state, record)
-        entry = state.read(moved_key(record), MOVED)
+        entry = MOVED.get(state, record)
         while entry is not None:
             before = target_of(state, entry.record)
-            first = state.read(record_version_key(entry.record, 1), RECORD)
-            first = first or state.read(record_key(entry.record), RECORD)
+            first = RECORD_VERSION.get(state, entry.record, 1)
+            first = first or state.read(RECORD.key(entry.record), RECORD)
             assert now is not None, "what was moved is in the state"
             assert before is not None, "and so is what it was before"
             assert first is not None, "with its first version"
             yield entry.record, _Moved(record, now, before, first.timestamp_ms)
-            entry = state.read(moved_key(entry.record), MOVED)
+            entry = MOVED.get(state, entry.record)
 
 
 def _covers(access: bytes, entry: AccessEntry, old: bytes, moved: _Moved) -> bool:

@@ -13,11 +13,8 @@ from ledger.schema.identity import (
     PatientRegister,
     PrincipalEntry,
     ValidKey,
-    organization_key,
-    organization_owner_key,
-    principal_key,
 )
-from ledger.schema.record import CATEGORY, CategoryEntry, category_key
+from ledger.schema.record import CATEGORY, CategoryEntry
 
 REGISTRAR_KINDS: Final = ("administrator", "clinician", "service")
 REGISTRAR_ROLES: Final = ("hospital", "clinic")
@@ -38,15 +35,15 @@ def register(request: Request, action: PatientRegister) -> None:
         () if action.signing_key is None else (ValidKey(action.signing_key, None),),
         action.encryption_key,
     )
-    request.state.write(principal_key(action.patient), PRINCIPAL, entry)
-    key = category_key(action.patient, action.category, request.author)
+    PRINCIPAL.put(request.state, action.patient, entry=entry)
+    key = CATEGORY.key(action.patient, action.category, request.author)
     request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
     note_opening(request, action.patient, action.category, action.seals)
 
 
 def _check_registrar(request: Request) -> None:
     sender = request.principal
-    organization = request.state.read(organization_key(sender.organization), ORGANIZATION)
+    organization = ORGANIZATION.get(request.state, sender.organization)
     assert organization is not None, "principals belong to members"
     if sender.kind not in REGISTRAR_KINDS or organization.role not in REGISTRAR_ROLES:
         raise Rejected("patient.not_registrar", "patient")
@@ -59,9 +56,9 @@ def check_owner(request: Request, owner: bytes, field: str) -> None:
         return
     if request.organization is None:
         raise Rejected("owner.foreign", field)
-    entry = request.state.read(principal_key(owner), PRINCIPAL)
+    entry = PRINCIPAL.get(request.state, owner)
     if entry is not None and entry.kind == "patient":
         return
-    if request.state.read(organization_owner_key(owner), OWNER) is not None:
+    if OWNER.get(request.state, owner) is not None:
         raise Rejected("owner.foreign", field)
     raise Rejected("owner.unknown", field)

@@ -16,8 +16,8 @@ from ledger.ids import owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import check_open, end_epochs, is_record_erased, set_tombstone
 from ledger.request import Request
-from ledger.schema.care import TOMBSTONE, TombstoneEntry, erased_record_key
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.care import ERASED_RECORD, TombstoneEntry
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.person import (
     LINKS_MAX,
     MOVED,
@@ -29,10 +29,8 @@ from ledger.schema.person import (
     PatientMerge,
     PatientSeparate,
     RecordMove,
-    moved_key,
-    patient_links_key,
 )
-from ledger.schema.record import RECORD, RecordEntry, record_key, record_version_key
+from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 
@@ -102,22 +100,22 @@ def move(request: Request, action: RecordMove) -> None:
             raise Rejected("scope.erased", field)
     if not old.version == new.version == action.version or old.retracted != new.retracted:
         raise Rejected("record.not_copied", "version")
-    if request.state.read(moved_key(action.to), MOVED) is not None:
+    if MOVED.get(request.state, action.to) is not None:
         raise Rejected("record.not_copied", "to")
     if is_held(request.state, patient, None):
         raise Rejected("erasure.on_hold", "record")
     tombstone = TombstoneEntry(action.to)
-    request.state.write(erased_record_key(action.record), TOMBSTONE, tombstone)
+    ERASED_RECORD.put(request.state, action.record, entry=tombstone)
     for content in ciphertexts(request.state, action.record, old):
         set_tombstone(request, content, tombstone)
     moved = MovedEntry(action.record, request.block.timestamp_ms)
-    request.state.write(moved_key(action.to), MOVED, moved)
+    MOVED.put(request.state, action.to, entry=moved)
 
 
 def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iterable[bytes]:
     """The hashes of what all versions of `record` contain."""
     for version in range(1, current.version):
-        earlier = state.read(record_version_key(record, version), RECORD)
+        earlier = RECORD_VERSION.get(state, record, version)
         if earlier is not None and earlier.content is not None:
             yield earlier.content.ciphertext
     if current.content is not None:
@@ -126,7 +124,7 @@ def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iter
 
 def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
     """The links of `patient` to others."""
-    entry = state.read(patient_links_key(patient), PATIENT_LINKS)
+    entry = PATIENT_LINKS.get(state, patient)
     return () if entry is None else entry.links
 
 
@@ -156,7 +154,7 @@ def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> N
     kind = request.principal.kind
     if kind not in REGISTRAR_KINDS or not (actor == request.sender or kind == "service"):
         raise Rejected("patient.not_registrar", "actor")
-    colleague = request.state.read(principal_key(actor), PRINCIPAL)
+    colleague = PRINCIPAL.get(request.state, actor)
     if colleague is None or colleague.organization != request.organization:
         raise Rejected("patient.not_registrar", "actor")
     if colleague.kind not in REGISTRAR_KINDS:
@@ -165,7 +163,7 @@ def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> N
 
 def _own(request: Request, record: bytes, field: str) -> RecordEntry:
     """A record of the sender's organization."""
-    entry = request.state.read(record_key(record), RECORD)
+    entry = request.state.read(RECORD.key(record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", field)
     if request.organization is None or request.organization != entry.organization:
@@ -191,4 +189,4 @@ def _unlink(request: Request, patient: bytes, other: bytes) -> None:
 
 def _write(request: Request, patient: bytes, links: list[PatientLink]) -> None:
     entry = PatientLinksEntry(tuple(sorted(links, key=lambda each: each.other)))
-    request.state.write(patient_links_key(patient), PATIENT_LINKS, entry)
+    PATIENT_LINKS.put(request.state, patient, entry=entry)

@@ -17,10 +17,6 @@ from ledger.schema.identity import (
     PrincipalEntry,
     StaffEntry,
     ValidKey,
-    delegation_key,
-    organization_owner_key,
-    principal_key,
-    staff_prefix,
 )
 from ledger.state import Overlay
 
@@ -46,8 +42,8 @@ def enrol(request: Request, action: PrincipalEnrol) -> None:
 def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
     """Adds a new principal to the state, and to the list of their organization's staff."""
     check_new(state, principal, "principal")
-    state.write(principal_key(principal), PRINCIPAL, entry)
-    listed = staff_prefix(organization_owner(entry.organization)) + principal
+    PRINCIPAL.put(state, principal, entry=entry)
+    listed = STAFF.key(organization_owner(entry.organization), principal)
     state.write(listed, STAFF, StaffEntry(entry.kind))
 
 
@@ -60,16 +56,15 @@ def check_lasting(request: Request, field: str) -> None:
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
     """Refuses an id that belongs to a principal, or is the owner id of an organization."""
-    if state.read(principal_key(principal), PRINCIPAL) is not None:
+    if PRINCIPAL.get(state, principal) is not None:
         raise Rejected("principal.exists", field)
-    if state.read(organization_owner_key(principal), OWNER) is not None:
+    if OWNER.get(state, principal) is not None:
         raise Rejected("principal.id_reserved", field)
 
 
 def rotate(request: Request, action: KeyRotate) -> None:
     """Replaces keys of a principal; old signing keys end after the overlap."""
-    key = principal_key(action.principal)
-    entry = request.state.read(key, PRINCIPAL)
+    entry = PRINCIPAL.get(request.state, action.principal)
     if entry is None:
         raise Rejected("principal.unknown", "principal")
     _check_not_just_replaced(request)
@@ -88,7 +83,7 @@ def rotate(request: Request, action: KeyRotate) -> None:
         )
     encryption_key = action.encryption_key or entry.encryption_key
     renewed = PrincipalEntry(entry.organization, entry.kind, signing_keys, encryption_key)
-    request.state.write(key, PRINCIPAL, renewed)
+    PRINCIPAL.put(request.state, action.principal, entry=renewed)
     if entry.kind not in STAFF_KINDS and action.encryption_key is not None:
         key_changes.record_change(request, action.principal, entry.kind)
 
@@ -96,7 +91,7 @@ def rotate(request: Request, action: KeyRotate) -> None:
 def _check_not_just_replaced(request: Request) -> None:
     """Signatures are checked against the state before the block. So a stolen key still signs in the
     block that ends it, and must not undo that there."""
-    before = request.state.read_before(principal_key(request.sender), PRINCIPAL)
+    before = request.state.read_before(PRINCIPAL.key(request.sender), PRINCIPAL)
     assert before is not None, "admissible"
     now_ms = request.block.timestamp_ms
     remaining = valid_keys(request.principal, now_ms)
@@ -114,7 +109,7 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
     ):
         raise Rejected("key.not_permitted", "principal")
     # With the key of a service that leases, they could renew their own lease for ever.
-    leases = request.state.read(delegation_key(principal), DELEGATION) is not None
+    leases = DELEGATION.get(request.state, principal) is not None
     if entry.kind == "administrator" or leases:
         check_lasting(request, "principal")
 

@@ -15,11 +15,9 @@ from ledger.schema.consent import (
     ProxyForEntry,
     ProxyKeys,
     ProxyRevoke,
-    proxy_for_key,
-    proxy_key,
 )
 from ledger.schema.fields import Categories, Power
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.state import EntryReader
 
 PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
@@ -46,9 +44,9 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
         now_ms,
         None,
     )
-    request.state.write(proxy_key(request.sender, action.proxy), APPOINTMENT, entry)
+    APPOINTMENT.put(request.state, request.sender, action.proxy, entry=entry)
     pointer = ProxyForEntry(request.sender)
-    request.state.write(proxy_for_key(action.proxy, request.sender), PROXY_FOR, pointer)
+    PROXY_FOR.put(request.state, action.proxy, request.sender, entry=pointer)
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
@@ -69,7 +67,7 @@ def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
 def _check_consenting(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
     """Requires that the proxy co-signed; adds the principal if the proxy is new."""
     if keys is None:
-        entry = request.state.read(principal_key(proxy), PRINCIPAL)
+        entry = PRINCIPAL.get(request.state, proxy)
         if entry is None or entry.kind not in PROXY_KINDS:
             raise Rejected("proxy.unknown", "proxy")
         request.require_approval(proxy, "proxy")
@@ -79,15 +77,14 @@ def _check_consenting(request: Request, proxy: bytes, keys: ProxyKeys | None) ->
     home = request.principal.organization
     key = ValidKey(keys.signing_key, None)
     principal = PrincipalEntry(home, "proxy", (key,), keys.encryption_key)
-    request.state.write(principal_key(proxy), PRINCIPAL, principal)
+    PRINCIPAL.put(request.state, proxy, entry=principal)
 
 
 def revoke(request: Request, action: ProxyRevoke) -> None:
     """Ends an appointment at once."""
     if request.sender not in {action.patient, action.proxy}:
         raise Rejected("proxy.not_party", "patient")
-    key = proxy_key(action.patient, action.proxy)
-    entry = request.state.read(key, APPOINTMENT)
+    entry = APPOINTMENT.get(request.state, action.patient, action.proxy)
     if entry is None or entry.revoked_ms is not None:
         raise Rejected("proxy.not_appointed", "proxy")
     ended = AppointmentEntry(
@@ -99,7 +96,7 @@ def revoke(request: Request, action: ProxyRevoke) -> None:
         entry.appointed_ms,
         request.block.timestamp_ms,
     )
-    request.state.write(key, APPOINTMENT, ended)
+    APPOINTMENT.put(request.state, action.patient, action.proxy, entry=ended)
 
 
 def require_patient(
@@ -113,7 +110,7 @@ def require_patient(
         if request.principal.kind != "patient":
             raise Rejected("patient.unknown", field)
         return
-    entry = request.state.read(proxy_key(patient, request.sender), APPOINTMENT)
+    entry = APPOINTMENT.get(request.state, patient, request.sender)
     if entry is None:
         raise Rejected("patient.not_sender", field)
     if not in_force(entry, request.block.timestamp_ms):
@@ -139,7 +136,7 @@ def covers(entry: AppointmentEntry, power: Power, categories: Categories | None)
 
 def check_registered(state: EntryReader, patient: bytes, field: str) -> PrincipalEntry:
     """The entry of a patient. Refuses an id that is not a patient's."""
-    entry = state.read(principal_key(patient), PRINCIPAL)
+    entry = PRINCIPAL.get(state, patient)
     if entry is None or entry.kind != "patient":
         raise Rejected("patient.unknown", field)
     return entry

@@ -20,13 +20,13 @@ from ledger.queries import predecessors
 from ledger.records.categories import RELEASER_KINDS
 from ledger.records.scopes import check_open
 from ledger.request import Request
-from ledger.schema.consent import APPOINTMENT, proxy_key
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
-from ledger.schema.record import CATEGORY, ReleaseEntry, category_key, release_key
+from ledger.schema.consent import APPOINTMENT
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.record import CATEGORY, RELEASE, ReleaseEntry
 from ledger.schema.recovery import (
     GIVEN_KEYS,
     RECOVERY,
-    WAITING,
+    RECOVERY_WAITING,
     GivenKeysEntry,
     KeyReseal,
     PatientActivate,
@@ -38,9 +38,6 @@ from ledger.schema.recovery import (
     RecoveryStatus,
     WaitingEntry,
     given_keys_key,
-    recovery_key,
-    waiting_key,
-    waiting_prefix,
 )
 from ledger.state import EntryReader, StateReader
 
@@ -99,7 +96,7 @@ def check_may_give_keys(
 def cancel(request: Request, action: RecoveryCancel) -> None:
     """Ends a recovery that waits; the patient keeps their keys. The hospital can also withdraw one
     after an objection, so that nobody can overrule that."""
-    entry = request.state.read(recovery_key(action.patient), RECOVERY)
+    entry = RECOVERY.get(request.state, action.patient)
     if (
         entry is not None
         and entry.status in {"waiting", "objected"}
@@ -117,14 +114,14 @@ def cancel(request: Request, action: RecoveryCancel) -> None:
 
 def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
     """True for the patient and for their guardians."""
-    entry = state.read(proxy_key(patient, person), APPOINTMENT)
+    entry = APPOINTMENT.get(state, patient, person)
     return person == patient or (entry is not None and entry.guardian and in_force(entry, at_ms))
 
 
 def overrule(request: Request, action: RecoveryOverrule) -> None:
     """Starts the waiting time again, without the right to object. Otherwise a thief could lock the
     patient out for ever."""
-    entry = request.state.read(recovery_key(action.patient), RECOVERY)
+    entry = RECOVERY.get(request.state, action.patient)
     if entry is None or entry.status != "objected":
         raise Rejected("recovery.not_objected", "patient")
     if not may_judge(request, None, entry.organization):
@@ -164,12 +161,12 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
         raise Rejected("key.not_author", "patient")
     patient = action.patient
     check_open(request.state, patient, (action.category,), "category")
-    current = request.state.read(category_key(patient, action.category, author), CATEGORY)
+    current = CATEGORY.get(request.state, patient, action.category, author)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
     if not 0 < action.changed_ms == key_changes.changed_ms(request.state, patient):
         raise Rejected("key.not_present", "changed_ms")
-    place = release_key(patient, action.category, author, action.epoch, patient)
+    place = RELEASE.key(patient, action.category, author, action.epoch, patient)
     if key_changes.is_released(request.state, place, patient):
         raise Rejected("key.released_already", "epoch")
     entry = ReleaseEntry(action.sealed, None, None, request.block.timestamp_ms)
@@ -180,7 +177,10 @@ def due(state: StateReader, member: str, at_ms: int, limit: int) -> tuple[Waitin
     """Up to `limit` recoveries of a hospital and its predecessors whose waiting time is over at
     block time `at_ms`."""
     ranges = (
-        (WAITING.decode(raw) for _, raw in state.scan(waiting_prefix(organization_owner(each))))
+        (
+            RECOVERY_WAITING.decode(raw)
+            for _, raw in state.scan(RECOVERY_WAITING.prefix_for(organization_owner(each)))
+        )
         for each in (member, *predecessors(state, member))
     )
     waiting = islice(merge(*ranges, key=lambda each: each.due_ms), limit)
@@ -196,7 +196,7 @@ def _due_ms(request: Request) -> int:
 
 
 def _waiting(request: Request, patient: bytes) -> RecoveryEntry:
-    entry = request.state.read(recovery_key(patient), RECOVERY)
+    entry = RECOVERY.get(request.state, patient)
     if entry is None or entry.status != "waiting":
         raise Rejected("recovery.not_waiting", "patient")
     return entry
@@ -214,14 +214,14 @@ def _end(request: Request, patient: bytes, entry: RecoveryEntry, status: Recover
 def _write(request: Request, patient: bytes, entry: RecoveryEntry) -> None:
     """Writes a recovery, and keeps the index of those that wait."""
     state, hospital = request.state, organization_owner(entry.organization)
-    before = state.read(recovery_key(patient), RECOVERY)
+    before = RECOVERY.get(state, patient)
     if before is not None and before.status == "waiting":
         opener = organization_owner(before.organization)
-        state.write(waiting_key(opener, before.due_ms, patient), WAITING, None)
+        RECOVERY_WAITING.put(state, opener, before.due_ms, patient, entry=None)
     if entry.status == "waiting":
         waiting = WaitingEntry(patient, entry.signing_key, entry.due_ms)
-        state.write(waiting_key(hospital, entry.due_ms, patient), WAITING, waiting)
-    state.write(recovery_key(patient), RECOVERY, entry)
+        RECOVERY_WAITING.put(state, hospital, entry.due_ms, patient, entry=waiting)
+    RECOVERY.put(state, patient, entry=entry)
 
 
 def _install(request: Request, patient: bytes, keys: PatientActivate | RecoveryEntry) -> None:
@@ -230,5 +230,5 @@ def _install(request: Request, patient: bytes, keys: PatientActivate | RecoveryE
         signing_keys=(ValidKey(keys.signing_key, None),),
         encryption_key=keys.encryption_key,
     )
-    request.state.write(principal_key(patient), PRINCIPAL, renewed)
+    PRINCIPAL.put(request.state, patient, entry=renewed)
     key_changes.record_change(request, patient, "patient")

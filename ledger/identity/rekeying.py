@@ -14,11 +14,9 @@ from ledger.request import Request
 from ledger.schema.identity import (
     ORGANIZATION,
     REKEYINGS,
-    REKEYINGS_KEY,
     OrganizationRekey,
     Rekeying,
     RekeyingsEntry,
-    organization_key,
 )
 from ledger.state import EntryReader
 
@@ -31,7 +29,7 @@ _NONE: Final = RekeyingsEntry(())
 
 def rekeyings(state: EntryReader) -> RekeyingsEntry:
     """The last replacement of each member that has made one."""
-    return state.read(REKEYINGS_KEY, REKEYINGS) or _NONE
+    return REKEYINGS.get(state) or _NONE
 
 
 def check_interval(last: Rekeying | None, at_ms: int) -> None:
@@ -47,14 +45,14 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     member, now_ms = request.principal.organization, request.block.timestamp_ms
-    entry = request.state.read(organization_key(member), ORGANIZATION)
+    entry = ORGANIZATION.get(request.state, member)
     assert entry is not None, "principals belong to members"
     if action.encryption_key == entry.encryption_key:
         raise Rejected("key.in_use", "encryption_key")
     check_interval(rekeyings(request.state).of(member), now_ms)
     end_all_epochs(request, member, action.overlap_ms)
     changed = replace(entry, encryption_key=action.encryption_key)
-    request.state.write(organization_key(member), ORGANIZATION, changed)
+    ORGANIZATION.put(request.state, member, entry=changed)
 
 
 def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
@@ -63,4 +61,4 @@ def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
     now_ms = request.block.timestamp_ms
     others = (each for each in rekeyings(request.state).members if each.organization != member)
     made = Rekeying(member, now_ms, now_ms + overlap_ms)
-    request.state.write(REKEYINGS_KEY, REKEYINGS, RekeyingsEntry((*others, made)))
+    REKEYINGS.put(request.state, entry=RekeyingsEntry((*others, made)))

@@ -14,6 +14,7 @@ from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.care import (
     CARE_PLAN,
+    CARE_PLAN_VERSION,
     GOAL_REPORT,
     CarePlanEntry,
     CarePlanPropose,
@@ -21,9 +22,6 @@ from ledger.schema.care import (
     CarePlanRevise,
     GoalReport,
     GoalReportEntry,
-    careplan_key,
-    careplan_version_key,
-    goal_report_key,
 )
 
 FIRST_VERSION: Final = 1
@@ -35,10 +33,10 @@ def propose(request: Request, action: CarePlanPropose) -> None:
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")
     check_open(request.state, patient, (), "plan")
-    if request.state.read(careplan_key(action.plan), CARE_PLAN) is not None:
+    if CARE_PLAN.get(request.state, action.plan) is not None:
         raise Rejected("careplan.exists", "plan")
     entry = _version(request, FIRST_VERSION, action.document)
-    request.state.write(careplan_key(action.plan), CARE_PLAN, entry)
+    CARE_PLAN.put(request.state, action.plan, entry=entry)
 
 
 def revise(request: Request, action: CarePlanRevise) -> None:
@@ -49,10 +47,9 @@ def revise(request: Request, action: CarePlanRevise) -> None:
         raise Rejected("careplan.not_author", "plan")
     if action.version != entry.version + 1:
         raise Rejected("careplan.version_out_of_order", "version")
-    earlier = careplan_version_key(action.plan, entry.version)
-    request.state.write(earlier, CARE_PLAN, entry)
+    CARE_PLAN_VERSION.put(request.state, action.plan, entry.version, entry=entry)
     following = _version(request, action.version, action.document)
-    request.state.write(careplan_key(action.plan), CARE_PLAN, following)
+    CARE_PLAN.put(request.state, action.plan, entry=following)
 
 
 def _check_clinician(request: Request) -> None:
@@ -69,7 +66,7 @@ def _version(request: Request, version: int, document: bytes) -> CarePlanEntry:
 
 
 def _current(request: Request, plan: bytes) -> CarePlanEntry:
-    entry = request.state.read(careplan_key(plan), CARE_PLAN)
+    entry = CARE_PLAN.get(request.state, plan)
     if entry is None:
         raise Rejected("careplan.unknown", "plan")
     check_open(request.state, owner_of(plan), (), "plan")
@@ -94,7 +91,7 @@ def respond(request: Request, action: CarePlanRespond) -> None:
         request.block.timestamp_ms,
         action.note,
     )
-    request.state.write(careplan_key(action.plan), CARE_PLAN, answered)
+    CARE_PLAN.put(request.state, action.plan, entry=answered)
     keep_note(request, patient, action.note)
 
 
@@ -105,9 +102,8 @@ def report_goal(request: Request, action: GoalReport) -> None:
         require_patient(request, owner_of(action.plan), "care", None, "plan")
     if entry.answer != "accept":
         raise Rejected("careplan.not_accepted", "plan")
-    key = goal_report_key(action.plan, action.report)
-    if request.state.read(key, GOAL_REPORT) is not None:
+    if GOAL_REPORT.get(request.state, action.plan, action.report) is not None:
         raise Rejected("goal.exists", "report")
     now_ms = request.block.timestamp_ms
     report = GoalReportEntry(action.document, entry.version, request.sender, now_ms)
-    request.state.write(key, GOAL_REPORT, report)
+    GOAL_REPORT.put(request.state, action.plan, action.report, entry=report)

@@ -13,19 +13,17 @@ from ledger.identity.principals import STAFF_KINDS
 from ledger.ids import organization_owner, owner_of
 from ledger.records.scopes import check_open, note_opening
 from ledger.request import Request
-from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry, access_key
+from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
+    RELEASE,
     CategoryEntry,
     CategoryOpen,
     CategoryRotate,
     EpochEntry,
     KeyRelease,
     ReleaseEntry,
-    category_key,
-    epoch_key,
-    release_key,
 )
 
 RELEASER_KINDS: Final[tuple[PrincipalKind, ...]] = (
@@ -41,7 +39,7 @@ def open_category(request: Request, action: CategoryOpen) -> None:
     _check_author(request)
     check_owner(request, action.owner, "owner")
     check_open(request.state, action.owner, (action.category,), "category")
-    key = category_key(action.owner, action.category, request.author)
+    key = CATEGORY.key(action.owner, action.category, request.author)
     if request.state.read(key, CATEGORY) is not None:
         raise Rejected("category.already_open", "category")
     request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
@@ -58,7 +56,7 @@ def rotate(request: Request, action: CategoryRotate) -> None:
     records need the new epoch."""
     _check_author(request)
     check_open(request.state, action.owner, (action.category,), "category")
-    key = category_key(action.owner, action.category, request.author)
+    key = CATEGORY.key(action.owner, action.category, request.author)
     current = request.state.read(key, CATEGORY)
     if current is None:
         raise Rejected("category.not_open", "category")
@@ -68,14 +66,14 @@ def rotate(request: Request, action: CategoryRotate) -> None:
         _keep_first(request, action, current)
     request.state.write(key, CATEGORY, CategoryEntry(action.epoch, action.seals))
     entry = EpochEntry(request.block.timestamp_ms, action.seals)
-    place = epoch_key(action.owner, action.category, request.author, action.epoch)
+    place = EPOCH.key(action.owner, action.category, request.author, action.epoch)
     request.state.write(place, EPOCH, entry)
 
 
 def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
     """Writes the entry of epoch 0, which exists only if something was revoked before. Without it,
     the seals of epoch 0 could not be found after the rotation."""
-    place = epoch_key(action.owner, action.category, request.author, FIRST_EPOCH)
+    place = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
     if request.state.read(place, EPOCH) is None:
         request.state.write(place, EPOCH, EpochEntry(0, current.seals))
 
@@ -86,14 +84,14 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
     author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "access")
-    access = request.state.read(access_key(action.access), ACCESS)
+    access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")
     patient = owner_of(action.access)
     check_open(request.state, patient, (action.category,), "category")
     if AccessedContent(action.category, author) not in access.contents:
         raise Rejected("key.not_logged", "category")
-    current = request.state.read(category_key(patient, action.category, author), CATEGORY)
+    current = CATEGORY.get(request.state, patient, action.category, author)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
     if not _still_rests(request, action, author, access):
@@ -101,7 +99,7 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
     reader = access.actor
     if access.organization is not None:
         reader = organization_owner(access.organization)
-    place = release_key(patient, action.category, author, action.epoch, reader)
+    place = RELEASE.key(patient, action.category, author, action.epoch, reader)
     if key_changes.is_released(request.state, place, reader):
         raise Rejected("key.released_already", "access")
     entry = ReleaseEntry(action.sealed, action.access, None, request.block.timestamp_ms)

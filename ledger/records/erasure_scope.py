@@ -11,16 +11,11 @@ from ledger.ids import owner_of
 from ledger.schema.care import ErasureEntry, Walk
 from ledger.schema.record import (
     CATEGORY,
-    CATEGORY_PREFIX,
     EPOCH,
-    EPOCH_PREFIX,
     NOTE,
-    NOTE_PREFIX,
     RECORD,
-    RECORD_PREFIX,
-    RECORD_VERSION_PREFIX,
+    RECORD_VERSION,
     RELEASE,
-    RELEASE_PREFIX,
     CategoryEntry,
     EpochEntry,
     NoteEntry,
@@ -65,20 +60,20 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
     # ever append to them.
     if entry.record is not None:
         return (
-            (RECORD_PREFIX + entry.record, RECORD),
-            (RECORD_VERSION_PREFIX + entry.record, RECORD),
+            (RECORD.prefix + entry.record, RECORD),
+            (RECORD_VERSION.prefix + entry.record, RECORD_VERSION),
         )
     patient = owner_of(erasure)
     keys = patient if entry.category is None else patient + entry.category
     ranges: tuple[_Range, ...] = (
-        (CATEGORY_PREFIX + keys, CATEGORY),
-        (EPOCH_PREFIX + keys, EPOCH),
-        (RELEASE_PREFIX + keys, RELEASE),
-        (RECORD_PREFIX + patient, RECORD),
-        (RECORD_VERSION_PREFIX + patient, RECORD),
+        (CATEGORY.prefix + keys, CATEGORY),
+        (EPOCH.prefix + keys, EPOCH),
+        (RELEASE.prefix + keys, RELEASE),
+        (RECORD.prefix + patient, RECORD),
+        (RECORD_VERSION.prefix + patient, RECORD_VERSION),
     )
     if entry.category is None:
-        return (*ranges, (NOTE_PREFIX + patient, NOTE))
+        return (*ranges, (NOTE.prefix + patient, NOTE))
     return ranges
 
 

@@ -19,8 +19,9 @@ from ledger.records.scopes import check_open, close, is_record_erased, set_tombs
 from ledger.request import Request
 from ledger.schema.care import (
     ATTESTATION,
-    CASE,
+    ERASED_RECORD,
     ERASURE,
+    ERASURE_OPEN,
     TOMBSTONE,
     AttestationEntry,
     CaseEntry,
@@ -31,11 +32,6 @@ from ledger.schema.care import (
     ErasureStatus,
     TombstoneEntry,
     Walk,
-    attestation_key,
-    erased_record_key,
-    erasure_key,
-    erasure_open_key,
-    tombstone_key,
 )
 from ledger.schema.fields import Categories
 from ledger.schema.policies import policies
@@ -65,7 +61,7 @@ def ask(request: Request, action: ErasureRequest) -> None:
     check_open(request.state, patient, named, "category")
     if action.record is not None and is_record_erased(request.state, action.record):
         raise Rejected("scope.erased", "record")
-    if request.state.read(erasure_key(action.erasure), ERASURE) is not None:
+    if ERASURE.get(request.state, action.erasure) is not None:
         raise Rejected("erasure.exists", "erasure")
     if is_held(request.state, patient, category):
         raise Rejected("erasure.on_hold", "erasure")
@@ -80,18 +76,20 @@ def ask(request: Request, action: ErasureRequest) -> None:
         0,
         None,
     )
-    request.state.write(erasure_key(action.erasure), ERASURE, entry)
-    request.state.write(_open_key(home, action.erasure, entry), CASE, CaseEntry(action.erasure))
+    ERASURE.put(request.state, action.erasure, entry=entry)
+    request.state.write(
+        _open_key(home, action.erasure, entry), ERASURE_OPEN, CaseEntry(action.erasure)
+    )
     list_case(request, "erasure", action.erasure, home)
 
 
 def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
-    return erasure_open_key(organization_owner(home), entry.requested_ms, erasure)
+    return ERASURE_OPEN.key(organization_owner(home), entry.requested_ms, erasure)
 
 
 def approve(request: Request, action: ErasureApprove) -> None:
     """Approves an erasure, or continues one that was approved."""
-    entry = request.state.read(erasure_key(action.erasure), ERASURE)
+    entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
     home = check_registered(request.state, owner_of(action.erasure), "erasure").organization
@@ -105,9 +103,9 @@ def approve(request: Request, action: ErasureApprove) -> None:
         entry = _bury(request, action.erasure, entry)
     else:
         raise Rejected("erasure.not_pending", "erasure")
-    request.state.write(erasure_key(action.erasure), ERASURE, entry)
+    ERASURE.put(request.state, action.erasure, entry=entry)
     if entry.ended_ms is not None:
-        request.state.write(_open_key(home, action.erasure, entry), CASE, None)
+        request.state.write(_open_key(home, action.erasure, entry), ERASURE_OPEN, None)
 
 
 def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
@@ -127,7 +125,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     if entry.record is None:
         close(request, owner_of(erasure), entry.category, erased=True)
     else:
-        request.state.write(erased_record_key(entry.record), TOMBSTONE, TombstoneEntry(erasure))
+        ERASED_RECORD.put(request.state, entry.record, entry=TombstoneEntry(erasure))
     retained = policies(request.state).retention_ms > 0
     return _moved(request, entry, "examining" if retained else "burying", START)
 
@@ -160,7 +158,7 @@ def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEnt
     if entry.record is None:
         close(request, owner_of(erasure), entry.category, erased=False)
     else:
-        request.state.write(erased_record_key(entry.record), TOMBSTONE, None)
+        ERASED_RECORD.put(request.state, entry.record, entry=None)
     return _moved(request, entry, "refused", START)
 
 
@@ -168,11 +166,9 @@ def _bury(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry
     """Writes tombstones, up to the limits of one step."""
     walk, hashes = entry.walk, entry.hashes
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
-        if found.hash is not None:
-            key = tombstone_key(found.hash)
-            if request.state.read(key, TOMBSTONE) is None:
-                set_tombstone(request, found.hash, TombstoneEntry(erasure))
-                hashes += 1
+        if found.hash is not None and TOMBSTONE.get(request.state, found.hash) is None:
+            set_tombstone(request, found.hash, TombstoneEntry(erasure))
+            hashes += 1
         walk = found.walk
         if seen == STEP_ENTRIES_MAX or hashes - entry.hashes == STEP_HASHES_MAX:
             return _moved(request, entry, "burying", walk, hashes)
@@ -198,7 +194,7 @@ def _moved(
 
 def attest(request: Request, action: ErasureAttest) -> None:
     """A member that runs a node states that it has deleted what was erased."""
-    entry = request.state.read(erasure_key(action.erasure), ERASURE)
+    entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
     if request.organization is None or request.principal.kind not in ATTESTER_KINDS:
@@ -207,9 +203,8 @@ def attest(request: Request, action: ErasureAttest) -> None:
         raise Rejected("erasure.not_storing", "erasure")
     if entry.status != "erased":
         raise Rejected("erasure.not_erased", "erasure")
-    key = attestation_key(action.erasure, request.author)
-    if request.state.read(key, ATTESTATION) is not None:
+    if ATTESTATION.get(request.state, action.erasure, request.author) is not None:
         raise Rejected("erasure.attested_already", "erasure")
     now_ms = request.block.timestamp_ms
     attestation = AttestationEntry(request.organization, request.sender, now_ms)
-    request.state.write(key, ATTESTATION, attestation)
+    ATTESTATION.put(request.state, action.erasure, request.author, entry=attestation)

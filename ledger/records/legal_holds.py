@@ -9,9 +9,9 @@ from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.care import (
-    CASE,
+    ACTIVE_HOLDS,
     HOLD,
-    HOLDS,
+    HOLD_OPEN,
     HOLDS_IN_FORCE_MAX,
     CaseEntry,
     HeldScope,
@@ -19,9 +19,6 @@ from ledger.schema.care import (
     HoldPlace,
     HoldRelease,
     HoldsEntry,
-    hold_key,
-    hold_open_key,
-    holds_in_force_key,
 )
 from ledger.state import EntryReader
 
@@ -34,7 +31,7 @@ def place(request: Request, action: HoldPlace) -> None:
         raise Rejected("hold.not_permitted", "hold")
     categories = () if action.category is None else (action.category,)
     check_open(request.state, patient, categories, "category")
-    if request.state.read(hold_key(action.hold), HOLD) is not None:
+    if HOLD.get(request.state, action.hold) is not None:
         raise Rejected("hold.exists", "hold")
     listed = holds_on(request.state, patient)
     if len(listed) >= HOLDS_IN_FORCE_MAX:
@@ -43,17 +40,17 @@ def place(request: Request, action: HoldPlace) -> None:
     entry = HoldEntry(
         action.category, request.organization, request.sender, now_ms, action.note, None, None
     )
-    request.state.write(hold_key(action.hold), HOLD, entry)
+    HOLD.put(request.state, action.hold, entry=entry)
     held = (*listed, HeldScope(action.hold, action.category))
-    request.state.write(holds_in_force_key(patient), HOLDS, HoldsEntry(held))
-    open_key = hold_open_key(organization_owner(home), now_ms, action.hold)
-    request.state.write(open_key, CASE, CaseEntry(action.hold))
+    ACTIVE_HOLDS.put(request.state, patient, entry=HoldsEntry(held))
+    open_key = HOLD_OPEN.key(organization_owner(home), now_ms, action.hold)
+    request.state.write(open_key, HOLD_OPEN, CaseEntry(action.hold))
     keep_note(request, patient, action.note)
 
 
 def release(request: Request, action: HoldRelease) -> None:
     """Lifts a hold."""
-    entry = request.state.read(hold_key(action.hold), HOLD)
+    entry = HOLD.get(request.state, action.hold)
     if entry is None:
         raise Rejected("hold.unknown", "hold")
     placer = entry.organization
@@ -74,18 +71,18 @@ def release(request: Request, action: HoldRelease) -> None:
         request.sender,
         now_ms,
     )
-    request.state.write(hold_key(action.hold), HOLD, released)
+    HOLD.put(request.state, action.hold, entry=released)
     patient = owner_of(action.hold)
     held = tuple(each for each in holds_on(request.state, patient) if each.hold != action.hold)
     left = HoldsEntry(held) if held else None
-    request.state.write(holds_in_force_key(patient), HOLDS, left)
+    ACTIVE_HOLDS.put(request.state, patient, entry=left)
     home = organization_owner(check_registered(request.state, patient, "hold").organization)
-    request.state.write(hold_open_key(home, entry.placed_ms, action.hold), CASE, None)
+    HOLD_OPEN.put(request.state, home, entry.placed_ms, action.hold, entry=None)
 
 
 def holds_on(state: EntryReader, patient: bytes) -> tuple[HeldScope, ...]:
     """The holds in force on a patient."""
-    entry = state.read(holds_in_force_key(patient), HOLDS)
+    entry = ACTIVE_HOLDS.get(state, patient)
     return () if entry is None else entry.holds
 
 

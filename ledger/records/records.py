@@ -11,14 +11,12 @@ from ledger.request import Request
 from ledger.schema.record import (
     CATEGORY,
     RECORD,
+    RECORD_VERSION,
     RecordAmend,
     RecordContent,
     RecordEntry,
     RecordPut,
     RecordRetract,
-    category_key,
-    record_key,
-    record_version_key,
 )
 
 WRITER_KINDS: Final = ("clinician", "device", "service", "patient")
@@ -29,7 +27,7 @@ def put(request: Request, action: RecordPut) -> None:
     """Version 1. The id is never free again."""
     _check_writer(request)
     check_owner(request, owner_of(action.record), "record")
-    key = record_key(action.record)
+    key = RECORD.key(action.record)
     if request.state.read(key, RECORD) is not None:
         raise Rejected("record.exists", "record")
     request.state.write(key, RECORD, _version(request, FIRST_VERSION, _content(request, action)))
@@ -57,7 +55,7 @@ def _check_writer(request: Request) -> None:
 
 def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEntry:
     """The version before that of `action`. Checks the sender and the version number."""
-    entry = request.state.read(record_key(action.record), RECORD)
+    entry = request.state.read(RECORD.key(action.record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", "record")
     if not _is_author(request, action.record, entry):
@@ -99,7 +97,7 @@ def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent
 
 def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend) -> None:
     author = request.author
-    category = request.state.read(category_key(owner, action.category, author), CATEGORY)
+    category = CATEGORY.get(request.state, owner, action.category, author)
     if category is None:
         raise Rejected("category.not_open", "category")
     if category.epoch != action.epoch:
@@ -112,8 +110,8 @@ def _succeed(
     request: Request, record: bytes, current: RecordEntry, content: RecordContent | None
 ) -> None:
     """Moves `current` to the earlier versions and replaces it by the next one."""
-    request.state.write(record_version_key(record, current.version), RECORD, current)
-    request.state.write(record_key(record), RECORD, _version(request, current.version + 1, content))
+    RECORD_VERSION.put(request.state, record, current.version, entry=current)
+    request.state.write(RECORD.key(record), RECORD, _version(request, current.version + 1, content))
 
 
 def _version(request: Request, version: int, content: RecordContent | None) -> RecordEntry:

@@ -12,13 +12,7 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.identity.rekeying import rekeyings
 from ledger.request import Request
-from ledger.schema.care import (
-    TOMBSTONE,
-    TOMBSTONE_PREFIX,
-    TombstoneEntry,
-    erased_record_key,
-    tombstone_key,
-)
+from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.fields import Categories
 from ledger.schema.record import (
     EPOCH,
@@ -27,8 +21,6 @@ from ledger.schema.record import (
     CategoryScope,
     EpochEntry,
     ScopeEntry,
-    epoch_key,
-    scope_key,
 )
 from ledger.state import EntryReader
 
@@ -37,7 +29,7 @@ _UNTOUCHED: Final = ScopeEntry(0, False, ())
 
 def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
     """The patient's `ScopeEntry`; an empty one if nothing was revoked or erased."""
-    return state.read(scope_key(patient), SCOPE) or _UNTOUCHED
+    return SCOPE.get(state, patient) or _UNTOUCHED
 
 
 def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
@@ -51,7 +43,7 @@ def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
 
 def check_open(state: EntryReader, patient: bytes, categories: Categories, field: str) -> None:
     """Refuses actions on an erased scope of `patient`."""
-    scope = state.read(scope_key(patient), SCOPE)
+    scope = SCOPE.get(state, patient)
     if scope is None:
         return
     if scope.erased or any(is_erased(scope, category) for category in categories):
@@ -60,12 +52,12 @@ def check_open(state: EntryReader, patient: bytes, categories: Categories, field
 
 def is_record_erased(state: EntryReader, record: bytes) -> bool:
     """True if this record was erased individually."""
-    return state.read(erased_record_key(record), TOMBSTONE) is not None
+    return ERASED_RECORD.get(state, record) is not None
 
 
 def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> None:
     """Marks the attachment with this hash as erased."""
-    request.state.write_rare(TOMBSTONE_PREFIX, tombstone_key(erased), TOMBSTONE, entry)
+    request.state.write_rare(TOMBSTONE.prefix, TOMBSTONE.key(erased), TOMBSTONE, entry)
 
 
 def check_fresh(
@@ -74,14 +66,14 @@ def check_fresh(
     """Refuses an epoch that has ended at block time `at_ms`, by a revocation or because a member
     has replaced its key, and a category that is erased."""
     fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
-    scope = state.read(scope_key(owner), SCOPE)
+    scope = SCOPE.get(state, owner)
     if scope is not None:
         if is_erased(scope, category):
             raise Rejected("scope.erased", "category")
         fresh_after_ms = max(fresh_after_ms, revoked_ms(scope, category))
     if fresh_after_ms == 0:
         return
-    opened = state.read(epoch_key(owner, category, author, epoch), EPOCH)
+    opened = EPOCH.get(state, owner, category, author, epoch)
     if (0 if opened is None else opened.opened_ms) <= fresh_after_ms:
         raise Rejected("category.epoch_not_current", "epoch")
 
@@ -95,10 +87,10 @@ def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
     """Records when epoch 0 was opened, if epochs were ended before: an epoch without an entry
     counts as older than every such end."""
-    if request.state.read(scope_key(owner), SCOPE) is None and not rekeyings(request.state).members:
+    if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals)
-    request.state.write(epoch_key(owner, category, request.author, 0), EPOCH, entry)
+    EPOCH.put(request.state, owner, category, request.author, 0, entry=entry)
 
 
 def end_epochs(request: Request, patient: bytes, categories: Categories) -> None:
@@ -113,7 +105,7 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
         if len(changed.categories) > SCOPED_CATEGORIES_MAX:
             # Too many to list individually: end all epochs of the patient, which is always safe.
             changed = ScopeEntry(now_ms, scope.erased, _only_erased(scope))
-    request.state.write(scope_key(patient), SCOPE, changed)
+    SCOPE.put(request.state, patient, entry=changed)
 
 
 def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
@@ -127,7 +119,7 @@ def close(request: Request, patient: bytes, category: bytes | None, *, erased: b
         changed = _with(scope, [CategoryScope(category, fresh_after_ms, erased)])
         if len(changed.categories) > SCOPED_CATEGORIES_MAX:
             raise Rejected("erasure.too_many_categories", "erasure")
-    request.state.write(scope_key(patient), SCOPE, changed)
+    SCOPE.put(request.state, patient, entry=changed)
 
 
 def _only_erased(scope: ScopeEntry) -> tuple[CategoryScope, ...]:

@@ -7,8 +7,13 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, RecordId, Unsigned
-from ledger.schema.encoding import entry_codec, number_bytes, time_bytes
 from ledger.schema.fields import Answer, CaseId, Categories, ItemId, Outcome, Reference, Version
+from ledger.schema.table import (
+    Table,
+    binary,
+    uint32,
+    uint64,
+)
 
 
 class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
@@ -261,116 +266,61 @@ class HoldsEntry(Record, frozen=True):
     holds: Annotated[tuple[HeldScope, ...], Meta(max_length=HOLDS_IN_FORCE_MAX)]
 
 
-EMERGENCY: Final = entry_codec(EmergencyEntry, "emergency")
-CASE: Final = entry_codec(CaseEntry, "case")
-LISTED_CASE: Final = entry_codec(ListedCaseEntry, "listed_case")
-CARE_PLAN: Final = entry_codec(CarePlanEntry, "care_plan")
-GOAL_REPORT: Final = entry_codec(GoalReportEntry, "goal_report")
-ERASURE: Final = entry_codec(ErasureEntry, "erasure")
-TOMBSTONE: Final = entry_codec(TombstoneEntry, "tombstone")
-ATTESTATION: Final = entry_codec(AttestationEntry, "attestation")
-HOLD: Final = entry_codec(HoldEntry, "hold")
-HOLDS: Final = entry_codec(HoldsEntry, "holds")
-EMERGENCY_PREFIX: Final = b"emergency/"
-EMERGENCY_LATEST_PREFIX: Final = b"emergency-latest/"
-EMERGENCY_REVIEW_PREFIX: Final = b"emergency-review/"
-EMERGENCY_UNREVIEWED_PREFIX: Final = b"emergency-unreviewed/"
-CAREPLAN_PREFIX: Final = b"careplan/"
-CAREPLAN_VERSION_PREFIX: Final = b"careplan-version/"
-GOAL_REPORT_PREFIX: Final = b"goal-report/"
-ERASURE_PREFIX: Final = b"erasure/"
-ERASURE_OPEN_PREFIX: Final = b"erasure-open/"
-TOMBSTONE_PREFIX: Final = b"tombstone/"
-ERASED_RECORD_PREFIX: Final = b"erased-record/"
-ATTESTATION_PREFIX: Final = b"attestation/"
-HOLD_PREFIX: Final = b"hold/"
-HOLDS_IN_FORCE_PREFIX: Final = b"holds-in-force/"
-HOLD_OPEN_PREFIX: Final = b"hold-open/"
-CASE_HISTORY_PREFIX: Final = b"case-history/"
-
-
-def emergency_key(emergency: bytes) -> bytes:
-    """The key of an emergency."""
-    return EMERGENCY_PREFIX + emergency
-
-
-def emergency_latest_key(patient: bytes, organization: bytes) -> bytes:
-    """The key that names an organization's latest emergency for a patient."""
-    return b"".join((EMERGENCY_LATEST_PREFIX, patient, organization))
-
-
-def emergency_review_key(reviewer: bytes, review_by_ms: int, emergency: bytes) -> bytes:
-    """The key of a review that an organization owes, or (`authority.OUTSIDERS`) somebody else."""
-    # `emergencies` reads only the first key of an organization: the deadline has to come first.
-    deadline = time_bytes(review_by_ms)
-    return b"".join((EMERGENCY_REVIEW_PREFIX, reviewer, deadline, emergency))
-
-
-def emergency_unreviewed_key(organization: bytes, opened_ms: int, emergency: bytes) -> bytes:
-    """The key of an emergency that is open or not reviewed, under the organization that opened
-    it."""
-    opened = time_bytes(opened_ms)
-    return b"".join((EMERGENCY_UNREVIEWED_PREFIX, organization, opened, emergency))
-
-
-def careplan_key(plan: bytes) -> bytes:
-    """The key of a care plan's current version."""
-    return CAREPLAN_PREFIX + plan
-
-
-def careplan_version_key(plan: bytes, version: int) -> bytes:
-    """The key of an earlier version of a care plan."""
-    return b"".join((CAREPLAN_VERSION_PREFIX, plan, number_bytes(version)))
-
-
-def goal_report_key(plan: bytes, report: bytes) -> bytes:
-    """The key of a report on a goal of a care plan."""
-    return b"".join((GOAL_REPORT_PREFIX, plan, report))
-
-
-def erasure_key(erasure: bytes) -> bytes:
-    """The key of an erasure."""
-    return ERASURE_PREFIX + erasure
-
-
-def erasure_open_key(home: bytes, requested_ms: int, erasure: bytes) -> bytes:
-    """The key of an erasure that has not ended, under the patient's hospital."""
-    return b"".join((ERASURE_OPEN_PREFIX, home, time_bytes(requested_ms), erasure))
-
-
-def erased_record_key(record: bytes) -> bytes:
-    """The key that marks a record as erased."""
-    # Not among the hashes: an author could give a record the hash of any attachment as its id.
-    return ERASED_RECORD_PREFIX + record
-
-
-def tombstone_key(erased: bytes) -> bytes:
-    """The key that marks the attachment with this hash as erased."""
-    return TOMBSTONE_PREFIX + erased
-
-
-def attestation_key(erasure: bytes, organization: bytes) -> bytes:
-    """The key of a member's attestation."""
-    return b"".join((ATTESTATION_PREFIX, erasure, organization))
-
-
-def hold_key(hold: bytes) -> bytes:
-    """The key of a legal hold."""
-    return HOLD_PREFIX + hold
-
-
-def holds_in_force_key(patient: bytes) -> bytes:
-    """The key of the list of legal holds in force on a patient."""
-    return HOLDS_IN_FORCE_PREFIX + patient
-
-
-def hold_open_key(home: bytes, placed_ms: int, hold: bytes) -> bytes:
-    """The key of a legal hold in force, under the patient's hospital."""
-    return b"".join((HOLD_OPEN_PREFIX, home, time_bytes(placed_ms), hold))
+EMERGENCY: Final = Table("emergency/", EmergencyEntry, binary("emergency"))
+"""Break-glass emergencies."""
+EMERGENCY_LATEST: Final = Table(
+    "emergency-latest/", CaseEntry, binary("patient") + binary("organization")
+)
+"""Each organization's latest emergency for a patient."""
+EMERGENCY_REVIEW: Final = Table(
+    "emergency-review/", CaseEntry, binary("reviewer") + uint64("deadline") + binary("emergency")
+)
+"""Pending reviews. The deadline precedes the id because `emergency.open` reads only the first key.
+The reviewer is all zeros (`authority.OUTSIDERS`) if the patient's hospital cannot review."""
+EMERGENCY_UNREVIEWED: Final = Table(
+    "emergency-unreviewed/",
+    CaseEntry,
+    binary("organization") + uint64("time") + binary("emergency"),
+)
+"""Emergencies that are open or awaiting review, by the organization that opened them."""
+CARE_PLAN: Final = Table("careplan/", CarePlanEntry, binary("plan"))
+"""The current version of each care plan."""
+CARE_PLAN_VERSION: Final = Table(
+    "careplan-version/", CarePlanEntry, binary("plan") + uint32("version")
+)
+"""Earlier versions of care plans."""
+GOAL_REPORT: Final = Table("goal-report/", GoalReportEntry, binary("plan") + binary("report"))
+"""Progress reports on care plan goals."""
+ERASURE: Final = Table("erasure/", ErasureEntry, binary("erasure"))
+"""Erasure requests and their progress."""
+ERASURE_OPEN: Final = Table(
+    "erasure-open/", CaseEntry, binary("hospital") + uint64("time") + binary("erasure")
+)
+"""Erasures awaiting approval or their next step, by the patient's hospital."""
+TOMBSTONE: Final = Table("tombstone/", TombstoneEntry, binary("hash"))
+"""Erased attachments, which no transaction may reference again."""
+ERASED_RECORD: Final = Table("erased-record/", TombstoneEntry, binary("record"))
+"""Records that were erased individually or moved. They are separate from the tombstones because an
+author could choose the hash of any attachment as a record id."""
+ATTESTATION: Final = Table(
+    "attestation/", AttestationEntry, binary("erasure") + binary("organization")
+)
+"""Members' attestations that they deleted erased content."""
+HOLD: Final = Table("hold/", HoldEntry, binary("hold"))
+"""Legal holds, including lifted ones."""
+ACTIVE_HOLDS: Final = Table("holds-in-force/", HoldsEntry, binary("patient"))
+"""The active legal holds on each patient."""
+HOLD_OPEN: Final = Table(
+    "hold-open/", CaseEntry, binary("hospital") + uint64("time") + binary("hold")
+)
+"""Active legal holds, by the patient's hospital."""
+CASE_HISTORY: Final = Table(
+    "case-history/", ListedCaseEntry, binary("organization") + uint64("time") + binary("entry hash")
+)
+"""Emergencies, disputes and erasures that involve an organization's staff or patients."""
 
 
 def case_history_key(organization: bytes, opened_ms: int, listed: ListedCaseEntry) -> bytes:
     """The key of a case in the history of an organization."""
     # Senders choose ids, so cases of two kinds can have the same one.
-    name = sha256(LISTED_CASE.encode(listed)).digest()
-    return b"".join((CASE_HISTORY_PREFIX, organization, time_bytes(opened_ms), name))
+    return CASE_HISTORY.key(organization, opened_ms, sha256(CASE_HISTORY.encode(listed)).digest())

@@ -16,7 +16,6 @@ from chain.types import (
     RecordId,
     Unsigned,
 )
-from ledger.schema.encoding import entry_codec, time_bytes
 from ledger.schema.fields import (
     ACCESSED_RECORDS_MAX,
     STANDING_KEYS_MAX,
@@ -34,6 +33,11 @@ from ledger.schema.fields import (
     Purpose,
     Purposes,
     StandingKey,
+)
+from ledger.schema.table import (
+    Table,
+    binary,
+    uint64,
 )
 
 
@@ -314,88 +318,34 @@ class LocalLogEntry(Record, frozen=True):
     entries: Unsigned
 
 
-APPOINTMENT: Final = entry_codec(AppointmentEntry, "appointment")
-PROXY_FOR: Final = entry_codec(ProxyForEntry, "proxy_for")
-CONSENT: Final = entry_codec(ConsentEntry, "consent")
-CONSENTS: Final = entry_codec(ConsentsEntry, "consents")
-REQUEST: Final = entry_codec(RequestEntry, "request")
-DISPUTE: Final = entry_codec(DisputeEntry, "dispute")
-ACCESS: Final = entry_codec(AccessEntry, "access")
-LOCAL_LOG: Final = entry_codec(LocalLogEntry, "local_log")
-READER: Final = entry_codec(ReaderEntry, "reader")
-DISPUTED: Final = entry_codec(DisputedEntry, "disputed")
-STAFF_ACCESS: Final = entry_codec(StaffAccessEntry, "staff_access")
-STAFF_ACCESSES: Final = entry_codec(StaffAccessesEntry, "staff_accesses")
-PROXY_PREFIX: Final = b"proxy/"
-PROXY_FOR_PREFIX: Final = b"proxy-for/"
-CONSENT_PREFIX: Final = b"consent/"
-CONSENTS_IN_FORCE_PREFIX: Final = b"consents-in-force/"
-ACCESS_REQUEST_PREFIX: Final = b"access-request/"
-ACCESS_PREFIX: Final = b"access/"
-ACCESS_DISPUTE_PREFIX: Final = b"access-dispute/"
-LOCAL_LOG_PREFIX: Final = b"local-log/"
-READER_PREFIX: Final = b"reader/"
-DISPUTE_OPEN_PREFIX: Final = b"dispute-open/"
-STAFF_ACCESS_PREFIX: Final = b"staff-access/"
-STAFF_ACCESSES_PREFIX: Final = b"staff-accesses/"
-
-
-def proxy_key(patient: bytes, proxy: bytes) -> bytes:
-    """The key of an appointment."""
-    return b"".join((PROXY_PREFIX, patient, proxy))
-
-
-def proxy_for_key(proxy: bytes, patient: bytes) -> bytes:
-    """The key that lists an appointment under its proxy."""
-    return b"".join((PROXY_FOR_PREFIX, proxy, patient))
-
-
-def consent_key(consent: bytes) -> bytes:
-    """The key of a consent."""
-    return CONSENT_PREFIX + consent
-
-
-def consents_in_force_key(patient: bytes, grantee: bytes) -> bytes:
-    """The key of the list of a patient's consents in force for a grantee."""
-    return b"".join((CONSENTS_IN_FORCE_PREFIX, patient, grantee))
-
-
-def access_request_key(request: bytes) -> bytes:
-    """The key of a request for access."""
-    return ACCESS_REQUEST_PREFIX + request
-
-
-def access_key(access: bytes) -> bytes:
-    """The key of a logged access."""
-    return ACCESS_PREFIX + access
-
-
-def access_dispute_key(access: bytes) -> bytes:
-    """The key of the dispute about an access."""
-    return ACCESS_DISPUTE_PREFIX + access
-
-
-def reader_key(patient: bytes, reader: bytes) -> bytes:
-    """The key of the name of somebody who has read a patient's data."""
-    return b"".join((READER_PREFIX, patient, reader))
-
-
-def dispute_open_key(resolver: bytes, disputed_ms: int, access: bytes) -> bytes:
-    """The key of a dispute that an organization has to answer, or (`authority.OUTSIDERS`) somebody
-    else."""
-    return b"".join((DISPUTE_OPEN_PREFIX, resolver, time_bytes(disputed_ms), access))
-
-
-def staff_access_key(organization: bytes, number: int) -> bytes:
-    """The key of an access by an organization's staff."""
-    return b"".join((STAFF_ACCESS_PREFIX, organization, time_bytes(number)))
-
-
-def staff_accesses_key(organization: bytes) -> bytes:
-    """The key of the number of accesses by an organization's staff."""
-    return STAFF_ACCESSES_PREFIX + organization
-
-
-def local_log_key(organization: bytes) -> bytes:
-    """The key of the head of an organization's local log."""
-    return LOCAL_LOG_PREFIX + organization
+APPOINTMENT: Final = Table("proxy/", AppointmentEntry, binary("patient") + binary("proxy"))
+"""Proxy appointments, including ended ones."""
+PROXY_FOR: Final = Table("proxy-for/", ProxyForEntry, binary("proxy") + binary("patient"))
+"""The patients who have appointed each proxy."""
+CONSENT: Final = Table("consent/", ConsentEntry, binary("consent"))
+"""Consents, including ended ones."""
+ACTIVE_CONSENTS: Final = Table(
+    "consents-in-force/", ConsentsEntry, binary("patient") + binary("grantee")
+)
+"""A patient's active consents for one grantee. Access decisions read this index."""
+ACCESS_REQUEST: Final = Table("access-request/", RequestEntry, binary("request"))
+"""Access requests and the patients' decisions."""
+ACCESS: Final = Table("access/", AccessEntry, binary("access"))
+"""The access log. Each patient's accesses are in chronological order."""
+DISPUTE: Final = Table("access-dispute/", DisputeEntry, binary("access"))
+"""Disputed accesses and their resolutions."""
+DISPUTE_OPEN: Final = Table(
+    "dispute-open/", DisputedEntry, binary("resolver") + uint64("time") + binary("access")
+)
+"""Unresolved disputes. The resolver is all zeros (`authority.OUTSIDERS`) if the patient's hospital
+cannot resolve the dispute."""
+LOCAL_LOG: Final = Table("local-log/", LocalLogEntry, binary("organization"))
+"""The committed head of each organization's local log of deferred accesses."""
+READER: Final = Table("reader/", ReaderEntry, binary("patient") + binary("reader"))
+"""Readers' names, sealed to the patient."""
+STAFF_ACCESS: Final = Table(
+    "staff-access/", StaffAccessEntry, binary("organization") + uint64("number")
+)
+"""The latest accesses by an organization's staff (one million by default), oldest first."""
+STAFF_ACCESSES: Final = Table("staff-accesses/", StaffAccessesEntry, binary("organization"))
+"""The total number of accesses by each organization's staff."""

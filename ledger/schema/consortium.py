@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from chain.card import Card
 from chain.codec import Record
-from chain.genesis import NodeEntry
+from chain.genesis import NodeEntry, Parameters
 from chain.readiness import SignedReadiness
 from chain.types import (
     Height,
@@ -22,9 +22,13 @@ from chain.types import (
     VersionName,
 )
 from chain.validators import VALIDATORS_MAX
-from ledger.schema.encoding import entry_codec
 from ledger.schema.fields import ProposalId, ProposalStatus, Side
 from ledger.schema.succession import Loss
+from ledger.schema.table import (
+    SINGLETON,
+    Table,
+    binary,
+)
 
 ACTIVATION_BLOCKS: Final = 1_000
 """The usual number of blocks from the deciding vote to the first block of new rules."""
@@ -193,25 +197,11 @@ class ActivationEntry(Record, frozen=True):
     height: Height
 
 
-ACTIVATION: Final = entry_codec(ActivationEntry, "activation")
-ACTIVATION_KEY: Final = b"activation"
-HIGHEST_PARAMETERS_KEY: Final = b"highest-parameters"
-PROPOSAL: Final = entry_codec(ProposalEntry, "proposal")
-VOTE: Final = entry_codec(VoteEntry, "vote")
-PROPOSAL_PREFIX: Final = b"proposal/"
-VOTE_PREFIX: Final = b"vote/"
-
-
-def proposal_key(proposal: bytes) -> bytes:
-    """The key of a proposal."""
-    return PROPOSAL_PREFIX + proposal
-
-
-def vote_key(proposal: bytes, organization: bytes) -> bytes:
-    """The key of a member's vote on a proposal; `organization` is the member's owner id."""
-    return votes_prefix(proposal) + organization
-
-
-def votes_prefix(proposal: bytes) -> bytes:
-    """The prefix of the keys of all votes on a proposal."""
-    return VOTE_PREFIX + proposal
+ACTIVATION: Final = Table("activation", ActivationEntry, SINGLETON)
+"""The most recently approved rules version, and the height at which it takes effect."""
+HIGHEST_PARAMETERS: Final = Table("highest-parameters", Parameters, SINGLETON)
+"""The highest value each parameter has ever had. Absent until a parameter changes."""
+PROPOSAL: Final = Table("proposal/", ProposalEntry, binary("proposal"))
+"""Governance proposals."""
+VOTE: Final = Table("vote/", VoteEntry, binary("proposal") + binary("organization"))
+"""Members' votes on proposals."""

@@ -6,7 +6,6 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, Unsigned
-from ledger.schema.encoding import entry_codec, number_bytes, time_bytes
 from ledger.schema.fields import KeyCommitment
 from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
@@ -29,6 +28,16 @@ from ledger.schema.supply_fields import (
     Reading,
     Status,
     SupplyId,
+)
+from ledger.schema.table import (
+    SINGLETON,
+    KeyFormat,
+    Table,
+    binary,
+    terminated,
+    text,
+    uint32,
+    uint64,
 )
 
 BizStep = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
@@ -382,202 +391,62 @@ class ShareEntry(Record, frozen=True):
     shared_ms: Milliseconds
 
 
-PARTY: Final = entry_codec(PartyEntry, "party")
-PRODUCT: Final = entry_codec(ProductEntry, "product")
-LOT: Final = entry_codec(LotEntry, "lot")
-ITEM: Final = entry_codec(ItemEntry, "item")
-CONTAINER: Final = entry_codec(ContainerEntry, "container")
-EMPTIED: Final = entry_codec(EmptiedEntry, "emptied")
-HOLDING: Final = entry_codec(HoldingEntry, "holding")
-OUTCOME: Final = entry_codec(OutcomeEntry, "outcome")
-DISPENSING: Final = entry_codec(DispensingEntry, "dispensing")
-SHIPMENT: Final = entry_codec(ShipmentEntry, "shipment")
-EVENT: Final = entry_codec(EventEntry, "event")
-NUMBER: Final = entry_codec(NumberEntry, "number")
-PAGE: Final = entry_codec(PageEntry, "page")
-SHARE: Final = entry_codec(ShareEntry, "share")
-ATTACHED: Final = entry_codec(AttachedEntry, "attached")
-LOOSE: Final = entry_codec(LooseEntry, "loose")
-PARTY_PREFIX: Final = b"party/"
-PRODUCT_PREFIX: Final = b"product/"
-PRODUCT_SHARE_PREFIX: Final = b"product-share/"
-LOT_PREFIX: Final = b"lot/"
-LOT_EXPIRY_PREFIX: Final = b"lot-expiry/"
-ITEM_PREFIX: Final = b"item/"
-CONTAINER_PREFIX: Final = b"container/"
-EMPTIED_PREFIX: Final = b"emptied/"
-HISTORY_PREFIX: Final = b"history/"
-HOLDING_PREFIX: Final = b"holding/"
-STOCKED_PREFIX: Final = b"stocked/"
-OUTCOME_PREFIX: Final = b"outcome/"
-DISPENSING_PREFIX: Final = b"dispensing/"
-DISPENSINGS_PREFIX: Final = b"dispensings/"
-SHIPMENT_PREFIX: Final = b"shipment/"
-SHIPMENT_DUE_PREFIX: Final = b"shipment-due/"
-SHIPMENT_FROM_PREFIX: Final = b"shipment-from/"
-SHIPMENT_TO_PREFIX: Final = b"shipment-to/"
-SHIPMENT_LOOSE_PREFIX: Final = b"shipment-loose/"
-EVENT_PREFIX: Final = b"event/"
-EVENT_NUMBER_PREFIX: Final = b"event-number/"
-EVENTS_KEY: Final = b"events"
-DEVICE_PREFIX: Final = b"device/"
+_BINDING: Final[KeyFormat[bool]] = KeyFormat(
+    ("binding", "b (binding) or s (statement)", lambda binding: b"b" if binding else b"s")
+)
 
-
-def party_key(gln: str) -> bytes:
-    """The key of a Global Location Number."""
-    return PARTY_PREFIX + gln.encode("ascii")
-
-
-def product_key(gtin: str) -> bytes:
-    """The key of a product."""
-    return PRODUCT_PREFIX + gtin.encode("ascii")
-
-
-def product_share_key(gtin: str, organization: bytes) -> bytes:
-    """The key of a product's share; `organization` is the owner id of the organization that got
-    it."""
-    return product_shares_prefix(gtin) + organization
-
-
-def product_shares_prefix(gtin: str) -> bytes:
-    """The prefix of the keys of all shares of a product."""
-    return PRODUCT_SHARE_PREFIX + gtin.encode("ascii")
-
-
-def lot_key(item_class: str) -> bytes:
-    """The key of a lot, or of a product without lots."""
-    return LOT_PREFIX + item_class.encode("ascii")
-
-
-def lot_expiry_key(expires_ms: int, item_class: str) -> bytes:
-    """The key of a lot in the index by expiry."""
-    time = time_bytes(expires_ms)
-    return b"".join((LOT_EXPIRY_PREFIX, time, item_class.encode("ascii")))
-
-
-def item_key(item: str) -> bytes:
-    """The key of an item."""
-    return ITEM_PREFIX + item.encode("ascii")
-
-
-def container_key(item: str) -> bytes:
-    """The key of an item's contents."""
-    return CONTAINER_PREFIX + item.encode("ascii")
-
-
-def emptied_key(item: str, filling: int) -> bytes:
-    """The key of the `EmptiedEntry` that ended a filling of a container."""
-    return b"".join((EMPTIED_PREFIX, item.encode("ascii"), b"\0", number_bytes(filling)))
-
-
-def history_key(thing: str, page: int) -> bytes:
-    """The key of a page with earlier events of an item or a lot."""
-    return b"".join((HISTORY_PREFIX, thing.encode("ascii"), b"\0", number_bytes(page)))
-
-
-def holdings_prefix(item_class: str) -> bytes:
-    """The prefix of the keys of all places of a lot."""
-    return b"".join((HOLDING_PREFIX, item_class.encode("ascii"), b"\0"))
-
-
-def holding_key(item_class: str, place: str) -> bytes:
-    """The key for the quantity of a lot in `place` (`ledger.supply.holdings.Place`)."""
-    return holdings_prefix(item_class) + place.encode("ascii")
-
-
-def stocked_key(member: str) -> bytes:
-    """The key for the number of lots of which `member` has something in hand."""
-    return STOCKED_PREFIX + member.encode("ascii")
-
-
-def outcome_key(source: str, outcome: str) -> bytes:
-    """The key of the link from a lot to one that was made from it. The list of such links begins
-    with that of the outcome ""."""
-    return b"".join((OUTCOME_PREFIX, source.encode("ascii"), b"\0", outcome.encode("ascii")))
-
-
-def dispensings_prefix(item_class: str) -> bytes:
-    """The prefix of the keys that count, for each member, the events that gave some of a lot to a
-    patient."""
-    return b"".join((DISPENSINGS_PREFIX, item_class.encode("ascii"), b"\0"))
-
-
-def dispensings_key(item_class: str, member: str) -> bytes:
-    """The key for the number of events by which `member` gave some of a lot to a patient."""
-    return dispensings_prefix(item_class) + member.encode("ascii")
-
-
-def dispensing_prefix(item_class: str, member: str) -> bytes:
-    """The prefix of the keys of the events by which `member` gave some of a lot to a patient."""
-    return b"".join(
-        (DISPENSING_PREFIX, item_class.encode("ascii"), b"\0", member.encode("ascii"), b"\0")
-    )
-
-
-def dispensing_key(item_class: str, member: str, number: int) -> bytes:
-    """The key of a lot in the event with this number, which gave some of it to a patient."""
-    return dispensing_prefix(item_class, member) + time_bytes(number)
-
-
-def shipment_key(number: int) -> bytes:
-    """The key of a shipment."""
-    return SHIPMENT_PREFIX + time_bytes(number)
-
-
-def shipment_due_key(due_ms: int, number: int) -> bytes:
-    """The key of an open shipment in the index by due time."""
-    due = time_bytes(due_ms)
-    return b"".join((SHIPMENT_DUE_PREFIX, due, time_bytes(number)))
-
-
-def shipments_from_prefix(member: str) -> bytes:
-    """The prefix of the keys of the open shipments that `member` sent."""
-    return b"".join((SHIPMENT_FROM_PREFIX, member.encode("ascii"), b"\0"))
-
-
-def shipments_to_prefix(member: str) -> bytes:
-    """The prefix of the keys of the open shipments to `member`."""
-    return b"".join((SHIPMENT_TO_PREFIX, member.encode("ascii"), b"\0"))
-
-
-def shipment_from_key(member: str, number: int) -> bytes:
-    """The key of an open shipment in the index by sender."""
-    return shipments_from_prefix(member) + time_bytes(number)
-
-
-def shipment_to_key(member: str, number: int) -> bytes:
-    """The key of an open shipment in the index by receiver."""
-    return shipments_to_prefix(member) + time_bytes(number)
-
-
-def shipments_loose_prefix(member: str, item_class: str) -> bytes:
-    """The prefix of the keys of a lot's unpacked amounts in transit to `member`."""
-    return b"".join(
-        (SHIPMENT_LOOSE_PREFIX, member.encode("ascii"), b"\0", item_class.encode("ascii"), b"\0")
-    )
-
-
-def shipment_loose_key(member: str, item_class: str, number: int) -> bytes:
-    """The key of a lot's unpacked amount in a shipment to `member`."""
-    return shipments_loose_prefix(member, item_class) + time_bytes(number)
-
-
-def event_key(number: int) -> bytes:
-    """The key of an event."""
-    return EVENT_PREFIX + time_bytes(number)
-
-
-def event_number_key(event: bytes, organization: bytes, *, binding: bool) -> bytes:
-    """The key that leads from an event key to the number of the event that the organization with
-    this owner id captured: as `binding`, or as a mere statement."""
-    return b"".join((event_numbers_prefix(event), organization, b"b" if binding else b"s"))
-
-
-def event_numbers_prefix(event: bytes) -> bytes:
-    """The prefix of the keys of all events, of whichever organization, with this event key."""
-    return EVENT_NUMBER_PREFIX + event
-
-
-def device_key(device: bytes) -> bytes:
-    """The key of an attached device."""
-    return DEVICE_PREFIX + device
+PARTY: Final = Table("party/", PartyEntry, text("GLN"))
+"""Registered Global Location Numbers."""
+PRODUCT: Final = Table("product/", ProductEntry, text("GTIN"))
+"""Registered products."""
+PRODUCT_SHARE: Final = Table("product-share/", ShareEntry, text("GTIN") + binary("organization"))
+"""Keys for hidden serial numbers, sealed to the organizations they were shared with."""
+LOT: Final = Table("lot/", LotEntry, text("class"))
+"""Lots, and products without lots."""
+LOT_EXPIRY: Final = Table("lot-expiry/", NumberEntry, uint64("expiry") + text("class"))
+"""Lots in order of expiry."""
+ITEM: Final = Table("item/", ItemEntry, text("item"))
+"""Packs, containers and assets."""
+CONTAINER: Final = Table("container/", ContainerEntry, text("item"))
+"""The contents of each container."""
+EMPTIED: Final = Table("emptied/", EmptiedEntry, terminated("item") + uint32("generation"))
+"""The state of a container each time it was emptied."""
+HISTORY_PAGE: Final = Table("history/", PageEntry, terminated("item or class") + uint32("page"))
+"""Earlier events of an item or lot, in fixed-size pages."""
+HOLDING: Final = Table("holding/", HoldingEntry, terminated("class") + text("location"))
+"""The quantity of a lot at each location (see `ledger.supply.holdings`)."""
+STOCKED: Final = Table("stocked/", NumberEntry, text("member"))
+"""The number of lots that each member has in stock."""
+OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
+"""Linked lists of the lots made from a source: a lot, or any lot of a product (`01/GTIN/`).
+The entry with an empty class is the head of the list."""
+DISPENSING: Final = Table(
+    "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
+)
+"""Events in which a member dispensed part of a lot to a patient."""
+DISPENSING_COUNT: Final = Table("dispensings/", NumberEntry, terminated("class") + text("member"))
+"""The number of dispensing events for each lot and member."""
+SHIPMENT: Final = Table("shipment/", ShipmentEntry, uint64("shipment"))
+"""Shipments, by the number of their shipping event."""
+SHIPMENT_DUE: Final = Table("shipment-due/", NumberEntry, uint64("deadline") + uint64("shipment"))
+"""Open shipments, earliest deadline first."""
+SHIPMENT_FROM: Final = Table(
+    "shipment-from/", NumberEntry, terminated("sender") + uint64("shipment")
+)
+"""Open shipments, by sender."""
+SHIPMENT_TO: Final = Table("shipment-to/", NumberEntry, terminated("receiver") + uint64("shipment"))
+"""Open shipments, by receiver."""
+SHIPMENT_LOOSE: Final = Table(
+    "shipment-loose/", LooseEntry, terminated("receiver") + terminated("class") + uint64("shipment")
+)
+"""Unpacked amounts in transit."""
+EVENT: Final = Table("event/", EventEntry, uint64("number"))
+"""Captured EPCIS events."""
+EVENT_NUMBER: Final = Table(
+    "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
+)
+"""The number of the event that an organization captured under an event key."""
+EVENT_COUNT: Final = Table("events", NumberEntry, SINGLETON)
+"""The number of captured events."""
+ATTACHED_DEVICE: Final = Table("device/", AttachedEntry, binary("device"))
+"""The item that each measuring device is attached to."""

@@ -17,7 +17,13 @@ from chain.types import (
     PublicKey,
     Role,
 )
-from ledger.schema.encoding import entry_codec
+from chain.validators import Validators
+from ledger.schema.table import (
+    SINGLETON,
+    Table,
+    binary,
+    text,
+)
 
 StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"]
 """Kinds that an administrator enrols. Patients are registered, and appoint proxies."""
@@ -191,50 +197,21 @@ class SuspensionEntry(Record, frozen=True):
     since_ms: Milliseconds
 
 
-PARAMETERS: Final = entry_codec(Parameters, "parameters")
-ORGANIZATION: Final = entry_codec(OrganizationEntry, "organization")
-OWNER: Final = entry_codec(OwnerEntry, "owner")
-PRINCIPAL: Final = entry_codec(PrincipalEntry, "principal")
-SUSPENSION: Final = entry_codec(SuspensionEntry, "suspension")
-STAFF: Final = entry_codec(StaffEntry, "staff")
-DELEGATION: Final = entry_codec(DelegationEntry, "delegation")
-REKEYINGS: Final = entry_codec(RekeyingsEntry, "rekeyings")
-REKEYINGS_KEY: Final = b"rekeyings"
-PARAMETERS_KEY: Final = b"parameters"
-VALIDATORS_KEY: Final = b"validators"
-ORGANIZATION_PREFIX: Final = b"organization/"
-ORGANIZATION_OWNER_PREFIX: Final = b"organization-owner/"
-PRINCIPAL_PREFIX: Final = b"principal/"
-STAFF_PREFIX: Final = b"staff/"
-DELEGATION_PREFIX: Final = b"delegation/"
-SUSPENSION_PREFIX: Final = b"suspension/"
-
-
-def organization_key(member: str) -> bytes:
-    """The key of an organization."""
-    return ORGANIZATION_PREFIX + member.encode("ascii")
-
-
-def organization_owner_key(owner: bytes) -> bytes:
-    """The key that names the organization with the owner id `owner`."""
-    return ORGANIZATION_OWNER_PREFIX + owner
-
-
-def principal_key(principal: bytes) -> bytes:
-    """The key of a principal."""
-    return PRINCIPAL_PREFIX + principal
-
-
-def staff_prefix(owner: bytes) -> bytes:
-    """The prefix of the keys of an organization's staff, by its owner id; their ids follow."""
-    return STAFF_PREFIX + owner
-
-
-def delegation_key(service: bytes) -> bytes:
-    """The key that says to whom a service may lease keys."""
-    return DELEGATION_PREFIX + service
-
-
-def suspension_key(subject: bytes) -> bytes:
-    """The key for the suspension of a principal, or of an organization by its owner id."""
-    return SUSPENSION_PREFIX + subject
+PARAMETERS: Final = Table("parameters", Parameters, SINGLETON)
+"""The limits, timeouts and rules version for the next height."""
+VALIDATOR_SET: Final = Table("validators", Validators, SINGLETON)
+"""The validators for the next height."""
+ORGANIZATION: Final = Table("organization/", OrganizationEntry, text("member"))
+"""Current and former members."""
+OWNER: Final = Table("organization-owner/", OwnerEntry, binary("organization"))
+"""The member id for each owner id."""
+REKEYINGS: Final = Table("rekeyings", RekeyingsEntry, SINGLETON)
+"""The times at which members replaced their encryption keys or left."""
+PRINCIPAL: Final = Table("principal/", PrincipalEntry, binary("principal"))
+"""People, devices and services, with their public keys."""
+STAFF: Final = Table("staff/", StaffEntry, binary("organization") + binary("principal"))
+"""Each organization's staff, devices and services."""
+DELEGATION: Final = Table("delegation/", DelegationEntry, binary("service"))
+"""The kinds of staff that each service may lease keys to."""
+SUSPENSION: Final = Table("suspension/", SuspensionEntry, binary("organization or principal"))
+"""Suspended organizations and principals."""

@@ -6,8 +6,11 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import MemberId, Milliseconds, PrincipalId, RecordId
-from ledger.schema.encoding import entry_codec
 from ledger.schema.fields import Version
+from ledger.schema.table import (
+    Table,
+    binary,
+)
 
 
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
@@ -73,17 +76,7 @@ class MovedEntry(Record, frozen=True):
     moved_ms: Milliseconds
 
 
-PATIENT_LINKS: Final = entry_codec(PatientLinksEntry, "patient_links")
-MOVED: Final = entry_codec(MovedEntry, "moved")
-PATIENT_LINKS_PREFIX: Final = b"patient-links/"
-MOVED_PREFIX: Final = b"moved-record/"
-
-
-def patient_links_key(patient: bytes) -> bytes:
-    """The key of a patient's links."""
-    return PATIENT_LINKS_PREFIX + patient
-
-
-def moved_key(record: bytes) -> bytes:
-    """The key that says where `record` was before."""
-    return MOVED_PREFIX + record
+PATIENT_LINKS: Final = Table("patient-links/", PatientLinksEntry, binary("patient"))
+"""Links between patients that were merged or separated."""
+MOVED: Final = Table("moved-record/", MovedEntry, binary("record"))
+"""The previous id of each moved record."""

@@ -9,15 +9,15 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from chain.codec import Codec, Record
+from chain.codec import Record
 from chain.genesis import Positive
 from chain.types import Role, Unsigned
 from ledger.schema.consent import CONSENTS_IN_FORCE_MAX
+from ledger.schema.table import (
+    SINGLETON,
+    Table,
+)
 from ledger.state import EntryReader
-
-POLICIES_KEY: Final = b"policies"
-SUPPLY_POLICIES_KEY: Final = b"supply-policies"
-VOTING_RULES_KEY: Final = b"voting-rules"
 
 MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
@@ -70,11 +70,12 @@ class SupplyPolicies(Record, frozen=True):
     undo_ms: Unsigned = 30 * DAY_MS
 
 
-POLICIES: Final = Codec[Policies](Policies, name="policies", bytes_max=4_096)
-VOTING_RULES: Final = Codec[VotingRules](VotingRules, name="voting_rules", bytes_max=4_096)
-SUPPLY_POLICIES: Final = Codec[SupplyPolicies](
-    SupplyPolicies, name="supply_policies", bytes_max=4_096
-)
+POLICIES: Final = Table("policies", Policies, SINGLETON)
+"""Care and privacy policies. If absent, the defaults apply."""
+VOTING_RULES: Final = Table("voting-rules", VotingRules, SINGLETON)
+"""The voting threshold and period. If absent, the defaults apply."""
+SUPPLY_POLICIES: Final = Table("supply-policies", SupplyPolicies, SINGLETON)
+"""Supply chain policies. If absent, the defaults apply."""
 _DEFAULTS: Final = Policies()
 _VOTING_DEFAULTS: Final = VotingRules()
 _SUPPLY_DEFAULTS: Final = SupplyPolicies()
@@ -82,14 +83,14 @@ _SUPPLY_DEFAULTS: Final = SupplyPolicies()
 
 def policies(state: EntryReader) -> Policies:
     """The policies for care and privacy."""
-    return state.read(POLICIES_KEY, POLICIES) or _DEFAULTS
+    return POLICIES.get(state) or _DEFAULTS
 
 
 def voting_rules(state: EntryReader) -> VotingRules:
     """The rules for votes on proposals."""
-    return state.read(VOTING_RULES_KEY, VOTING_RULES) or _VOTING_DEFAULTS
+    return VOTING_RULES.get(state) or _VOTING_DEFAULTS
 
 
 def supply_policies(state: EntryReader) -> SupplyPolicies:
     """The policies for the supply chain."""
-    return state.read(SUPPLY_POLICIES_KEY, SUPPLY_POLICIES) or _SUPPLY_DEFAULTS
+    return SUPPLY_POLICIES.get(state) or _SUPPLY_DEFAULTS

@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Hash, MemberId, Milliseconds, PrincipalId, Unsigned
-from ledger.schema.encoding import entry_codec, number_bytes, time_bytes
+from ledger.schema.goods import NumberEntry
 from ledger.schema.supply_fields import (
     RECALLED_MAX,
     Disposal,
@@ -20,6 +20,14 @@ from ledger.schema.supply_fields import (
     SuspectReason,
     Totals,
     Verdict,
+)
+from ledger.schema.table import (
+    Table,
+    binary,
+    terminated,
+    text,
+    uint32,
+    uint64,
 )
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
@@ -220,99 +228,35 @@ class VerificationEntry(Record, frozen=True):
     note: Hash | None
 
 
-RECALL: Final = entry_codec(RecallEntry, "recall")
-COVERED: Final = entry_codec(CoveredEntry, "covered")
-ACKNOWLEDGEMENT: Final = entry_codec(AcknowledgementEntry, "acknowledgement")
-QUARANTINE: Final = entry_codec(QuarantineEntry, "quarantine")
-EXCURSION: Final = entry_codec(ExcursionEntry, "excursion")
-SUSPECT: Final = entry_codec(SuspectEntry, "suspect")
-SUSPICION: Final = entry_codec(SuspicionEntry, "suspicion")
-VERIFICATION: Final = entry_codec(VerificationEntry, "verification")
-RECALL_PREFIX: Final = b"recall/"
-RECALL_COVERED_PREFIX: Final = b"recall-covered/"
-RECALL_ACKNOWLEDGEMENT_PREFIX: Final = b"recall-acknowledgement/"
-QUARANTINE_PREFIX: Final = b"quarantine/"
-EXCURSION_PREFIX: Final = b"excursion/"
-EVENT_EXCURSION_PREFIX: Final = b"event-excursion/"
-SUSPECT_PREFIX: Final = b"suspect/"
-SUSPECT_HOLD_PREFIX: Final = b"suspect-hold/"
-SUSPICION_PREFIX: Final = b"suspicion/"
-VERIFICATION_PREFIX: Final = b"verification/"
-VERIFICATION_OPEN_PREFIX: Final = b"verification-open/"
-
-
-def recall_key(recall: bytes) -> bytes:
-    """The key of a recall."""
-    return RECALL_PREFIX + recall
-
-
-def recall_covered_prefix(recall: bytes) -> bytes:
-    """The prefix of the keys of everything that a recall covers."""
-    return RECALL_COVERED_PREFIX + recall
-
-
-def recall_covered_key(recall: bytes, position: int) -> bytes:
-    """The key of the lot or product that a recall covered as number `position`, from 0."""
-    return recall_covered_prefix(recall) + number_bytes(position)
-
-
-def recall_acknowledgement_key(recall: bytes, organization: bytes) -> bytes:
-    """The key of an organization's acknowledgement of a recall."""
-    return b"".join((RECALL_ACKNOWLEDGEMENT_PREFIX, recall, organization))
-
-
-def quarantines_prefix(subject: str) -> bytes:
-    """The prefix of the keys of all quarantines of a subject."""
-    return b"".join((QUARANTINE_PREFIX, subject.encode("ascii"), b"\0"))
-
-
-def quarantine_key(subject: str, organization: bytes) -> bytes:
-    """The key of the quarantine that an organization (its owner id) placed on a subject."""
-    return quarantines_prefix(subject) + organization
-
-
-def excursion_key(item: str) -> bytes:
-    """The key of an item's excursion."""
-    return EXCURSION_PREFIX + item.encode("ascii")
-
-
-def event_excursions_prefix(number: int) -> bytes:
-    """The prefix of the keys of all excursions that an event found."""
-    return EVENT_EXCURSION_PREFIX + time_bytes(number)
-
-
-def event_excursion_key(number: int, item: str) -> bytes:
-    """The key of an item's excursion in the index by event."""
-    return event_excursions_prefix(number) + item.encode("ascii")
-
-
-def suspect_key(report: bytes) -> bytes:
-    """The key of a report of a suspect item."""
-    return SUSPECT_PREFIX + report
-
-
-def verification_key(verification: bytes) -> bytes:
-    """The key of a question to a manufacturer."""
-    return VERIFICATION_PREFIX + verification
-
-
-def suspect_hold_key(item: str) -> bytes:
-    """The key of the latest report that held an item, a lot or a product."""
-    return SUSPECT_HOLD_PREFIX + item.encode()
-
-
-def suspicion_key(item: str) -> bytes:
-    """The key of an item's `SuspicionEntry`."""
-    return SUSPICION_PREFIX + item.encode("ascii")
-
-
-def verifications_open_prefix(manufacturer: bytes) -> bytes:
-    """The prefix of the keys of all questions that a manufacturer (its owner id) has not
-    answered."""
-    return VERIFICATION_OPEN_PREFIX + manufacturer
-
-
-def verification_open_key(manufacturer: bytes, requested_ms: int, verification: bytes) -> bytes:
-    """The key of an unanswered question, sorted by age."""
-    time = time_bytes(requested_ms)
-    return b"".join((verifications_open_prefix(manufacturer), time, verification))
+RECALL: Final = Table("recall/", RecallEntry, binary("recall"))
+"""Recalls, including closed ones."""
+RECALL_COVERED: Final = Table(
+    "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
+)
+"""The lots and products in a recall's scope, followed by the lots made from them."""
+ACKNOWLEDGEMENT: Final = Table(
+    "recall-acknowledgement/", AcknowledgementEntry, binary("recall") + binary("organization")
+)
+"""Organizations' responses to recalls."""
+QUARANTINE: Final = Table(
+    "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
+)
+"""Active quarantines."""
+EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
+"""The latest temperature excursion of each item."""
+EVENT_EXCURSION: Final = Table("event-excursion/", NumberEntry, uint64("event") + text("item"))
+"""The excursions that each event revealed."""
+SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))
+"""Reports of suspect items."""
+SUSPECT_HOLD: Final = Table("suspect-hold/", SuspectEntry, text("item or class"))
+"""The latest report that put a quality hold on an item, lot or product."""
+SUSPICION: Final = Table("suspicion/", SuspicionEntry, text("item"))
+"""The number of times each item was found to be genuine."""
+VERIFICATION: Final = Table("verification/", VerificationEntry, binary("verification"))
+"""Verification requests and the manufacturers' responses."""
+VERIFICATION_OPEN: Final = Table(
+    "verification-open/",
+    NumberEntry,
+    binary("manufacturer") + uint64("time") + binary("verification"),
+)
+"""Pending verification requests, by manufacturer, oldest first."""

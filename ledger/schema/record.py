@@ -6,13 +6,17 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, RecordId, Unsigned
-from ledger.schema.encoding import entry_codec, number_bytes
 from ledger.schema.fields import (
     AccessId,
     ConsentId,
     Epoch,
     KeyCommitment,
     Version,
+)
+from ledger.schema.table import (
+    Table,
+    binary,
+    uint32,
 )
 
 
@@ -165,71 +169,25 @@ class NoteEntry(Record, frozen=True):
     named_ms: Milliseconds
 
 
-CATEGORY: Final = entry_codec(CategoryEntry, "category")
-RECORD: Final = entry_codec(RecordEntry, "record")
-SCOPE: Final = entry_codec(ScopeEntry, "scope")
-EPOCH: Final = entry_codec(EpochEntry, "epoch")
-RELEASE: Final = entry_codec(ReleaseEntry, "release")
-NOTE: Final = entry_codec(NoteEntry, "note")
-CATEGORY_PREFIX: Final = b"category/"
-RECORD_PREFIX: Final = b"record/"
-RECORD_VERSION_PREFIX: Final = b"record-version/"
-SCOPE_PREFIX: Final = b"scope/"
-EPOCH_PREFIX: Final = b"epoch/"
-RELEASE_PREFIX: Final = b"release/"
-NOTE_PREFIX: Final = b"note/"
-
-
-def category_key(owner: bytes, category: bytes, author: bytes) -> bytes:
-    """The key for the current epoch of K(owner, category, author)."""
-    return b"".join((CATEGORY_PREFIX, owner, category, author))
-
-
-def categories_prefix(owner: bytes) -> bytes:
-    """The prefix of the keys of all categories of `owner`."""
-    return CATEGORY_PREFIX + owner
-
-
-def record_key(record: bytes) -> bytes:
-    """The key of a record's current version."""
-    return RECORD_PREFIX + record
-
-
-def records_prefix(owner: bytes) -> bytes:
-    """The prefix of the keys of all records of `owner`."""
-    return RECORD_PREFIX + owner
-
-
-def record_version_key(record: bytes, version: int) -> bytes:
-    """The key of an earlier version of a record."""
-    return record_versions_prefix(record) + number_bytes(version)
-
-
-def record_versions_prefix(record: bytes) -> bytes:
-    """The prefix of the keys of all earlier versions of `record`."""
-    return RECORD_VERSION_PREFIX + record
-
-
-def scope_key(patient: bytes) -> bytes:
-    """The key of a patient's `ScopeEntry`."""
-    return SCOPE_PREFIX + patient
-
-
-def epoch_key(owner: bytes, category: bytes, author: bytes, epoch: int) -> bytes:
-    """The key of one epoch of a category key."""
-    number = number_bytes(epoch)
-    return b"".join((EPOCH_PREFIX, owner, category, author, number))
-
-
-def release_key(
-    owner: bytes, category: bytes, author: bytes, epoch: int, organization: bytes
-) -> bytes:
-    """The key for the release of a category key; `organization` is the reader's owner id, or the id
-    of a patient or proxy."""
-    number = number_bytes(epoch)
-    return b"".join((RELEASE_PREFIX, owner, category, author, number, organization))
-
-
-def note_key(patient: bytes, digest: bytes) -> bytes:
-    """The key of a sealed note about a patient."""
-    return b"".join((NOTE_PREFIX, patient, digest))
+CATEGORY: Final = Table(
+    "category/", CategoryEntry, binary("owner") + binary("category") + binary("author")
+)
+"""The current epoch of each category key."""
+RECORD: Final = Table("record/", RecordEntry, binary("record"))
+"""The current version of each record."""
+RECORD_VERSION: Final = Table("record-version/", RecordEntry, binary("record") + uint32("version"))
+"""Earlier versions of records."""
+SCOPE: Final = Table("scope/", ScopeEntry, binary("patient"))
+"""Each patient's ended epochs and erased categories."""
+EPOCH: Final = Table(
+    "epoch/", EpochEntry, binary("owner") + binary("category") + binary("author") + uint32("epoch")
+)
+"""Every epoch of a category key, written from the first rotation or revocation onward."""
+RELEASE: Final = Table(
+    "release/",
+    ReleaseEntry,
+    binary("patient") + binary("category") + binary("author") + uint32("epoch") + binary("reader"),
+)
+"""Key grants: category keys sealed to a reader (an organization, a patient or a proxy)."""
+NOTE: Final = Table("note/", NoteEntry, binary("patient") + binary("hash"))
+"""Sealed notes about each patient, listed so that an erasure can find them."""

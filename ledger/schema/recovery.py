@@ -7,8 +7,12 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.keys import EncryptionKey
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, PublicKey
-from ledger.schema.encoding import entry_codec, time_bytes
 from ledger.schema.fields import Epoch
+from ledger.schema.table import (
+    Table,
+    binary,
+    uint64,
+)
 
 
 class PatientActivate(Record, frozen=True, tag="patient.activate"):
@@ -121,45 +125,31 @@ class HeldKeysEntry(Record, frozen=True):
     patients: Annotated[tuple[PrincipalId, ...], Meta(max_length=HELD_PATIENTS_MAX)]
 
 
-RECOVERY: Final = entry_codec(RecoveryEntry, "recovery")
-WAITING: Final = entry_codec(WaitingEntry, "waiting")
-GIVEN_KEYS: Final = entry_codec(GivenKeysEntry, "given_keys")
-KEY_CHANGE: Final = entry_codec(KeyChangeEntry, "key_change")
-HELD_KEYS: Final = entry_codec(HeldKeysEntry, "held_keys")
-RECOVERY_PREFIX: Final = b"recovery/"
-RECOVERY_WAITING_PREFIX: Final = b"recovery-waiting/"
-GIVEN_KEYS_PREFIX: Final = b"given-keys/"
+RECOVERY: Final = Table("recovery/", RecoveryEntry, binary("patient"))
+"""Each patient's latest recovery."""
+RECOVERY_WAITING: Final = Table(
+    "recovery-waiting/", WaitingEntry, binary("hospital") + uint64("deadline") + binary("patient")
+)
+"""Each hospital's pending recoveries, earliest deadline first."""
+GIVEN_KEYS: Final = Table(
+    "given-keys/",
+    GivenKeysEntry,
+    binary("hospital")
+    + uint64("time")
+    + binary("patient")
+    + binary("signer")
+    + binary("is recovery"),
+)
+"""The activations and recoveries signed by a hospital's staff. The key includes every field of the
+entry, so that no entry can overwrite another."""
+KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("patient or proxy"))
+"""The time of each person's latest encryption key change. Earlier key grants use an old key."""
+HELD_KEYS: Final = Table("held-keys/", HeldKeysEntry, binary("proxy"))
+"""The patients whose epochs must end when a proxy's key changes."""
 GIVEN_KEYS_CURSOR_BYTES: Final = 8 + 16 + 16 + 1
-KEY_CHANGE_PREFIX: Final = b"key-change/"
-HELD_KEYS_PREFIX: Final = b"held-keys/"
-
-
-def recovery_key(patient: bytes) -> bytes:
-    """The key of a patient's latest recovery."""
-    return RECOVERY_PREFIX + patient
-
-
-def waiting_prefix(hospital: bytes) -> bytes:
-    """The prefix of the keys of a hospital's recoveries that wait, by its owner id."""
-    return RECOVERY_WAITING_PREFIX + hospital
-
-
-def waiting_key(hospital: bytes, due_ms: int, patient: bytes) -> bytes:
-    """The key of a recovery that waits; those that are due first come first."""
-    return waiting_prefix(hospital) + due_ms.to_bytes(8, "big") + patient
 
 
 def given_keys_key(hospital: bytes, entry: GivenKeysEntry) -> bytes:
     """The key of `entry`, by time. It has every field, so that no entry hides another."""
-    cursor = time_bytes(entry.given_ms) + entry.patient + entry.actor + bytes([entry.is_recovery])
-    return GIVEN_KEYS_PREFIX + hospital + cursor
-
-
-def key_change_key(person: bytes) -> bytes:
-    """The key of a person's `KeyChangeEntry`."""
-    return KEY_CHANGE_PREFIX + person
-
-
-def held_keys_key(proxy: bytes) -> bytes:
-    """The key of a proxy's `HeldKeysEntry`."""
-    return HELD_KEYS_PREFIX + proxy
+    kind = bytes([entry.is_recovery])
+    return GIVEN_KEYS.key(hospital, entry.given_ms, entry.patient, entry.actor, kind)

@@ -7,10 +7,13 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.keys import EncryptionKey
 from chain.types import Hash, MemberId, Milliseconds
-from ledger.schema.encoding import entry_codec
 from ledger.schema.fields import ProposalId
 from ledger.schema.record import KeyRelease
 from ledger.schema.recovery import KeyReseal
+from ledger.schema.table import (
+    Table,
+    binary,
+)
 
 LOSS_MAX: Final = 1_000
 Loss = Annotated[str, Meta(max_length=LOSS_MAX)]
@@ -70,24 +73,9 @@ class FormerMemberEntry(Record, frozen=True):
     loss: Loss
 
 
-ADMISSION: Final = entry_codec(AdmissionEntry, "admission")
-HANDOVER: Final = entry_codec(HandoverEntry, "handover")
-FORMER_MEMBER: Final = entry_codec(FormerMemberEntry, "former_member")
-ADMISSION_PREFIX: Final = b"admission/"
-HANDOVER_PREFIX: Final = b"handover/"
-FORMER_MEMBER_PREFIX: Final = b"former-member/"
-
-
-def admission_key(owner: bytes) -> bytes:
-    """The key for the admission of the organization with this owner id."""
-    return ADMISSION_PREFIX + owner
-
-
-def handover_key(proposal: bytes) -> bytes:
-    """The key of the handover for a proposal."""
-    return HANDOVER_PREFIX + proposal
-
-
-def former_member_key(owner: bytes) -> bytes:
-    """The key that says that the organization with this owner id is no longer a member."""
-    return FORMER_MEMBER_PREFIX + owner
+ADMISSION: Final = Table("admission/", AdmissionEntry, binary("organization"))
+"""The time at which each organization was admitted by vote."""
+HANDOVER: Final = Table("handover/", HandoverEntry, binary("proposal"))
+"""The keys of a departing member, sealed to its successor."""
+FORMER_MEMBER: Final = Table("former-member/", FormerMemberEntry, binary("organization"))
+"""Organizations that were removed by vote. Each also has a permanent suspension."""

@@ -25,13 +25,8 @@ from ledger.schema.goods import (
     Packed,
     ProductEntry,
     Recalled,
-    container_key,
-    emptied_key,
-    item_key,
-    lot_key,
-    product_key,
 )
-from ledger.schema.quality import RECALL, recall_key
+from ledger.schema.quality import RECALL
 from ledger.schema.supply_fields import Hold, Status
 from ledger.state import EntryReader
 
@@ -77,13 +72,13 @@ class Custody(NamedTuple):
 
 def item_of(state: EntryReader, item: str) -> ItemEntry | None:
     """The entry of an item, corrected if its container was emptied since; None if it is unknown."""
-    entry = state.read(item_key(item), ITEM)
+    entry = state.read(ITEM.key(item), ITEM)
     return entry if entry is None or entry.packed is None else loosened(state, entry, entry.packed)
 
 
 def container_of(state: EntryReader, item: str) -> ContainerEntry:
     """The contents of an item that something was packed in."""
-    entry = state.read(container_key(item), CONTAINER)
+    entry = CONTAINER.get(state, item)
     assert entry is not None, "packing writes the entry"
     return entry
 
@@ -93,7 +88,7 @@ def loosened(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
     it, and with the container's holds and exposure."""
     if container_of(state, packed.container).filling == packed.filling:
         return entry
-    emptied = state.read(emptied_key(packed.container, packed.filling), EMPTIED)
+    emptied = EMPTIED.get(state, packed.container, packed.filling)
     assert emptied is not None, "emptying a container writes the entry"
     return replace(
         entry,
@@ -158,12 +153,12 @@ def gtin_of(item_class: str) -> str:
 
 def lot_of(state: EntryReader, item_class: str) -> LotEntry | None:
     """A lot, or a product without lots."""
-    return state.read(lot_key(item_class), LOT)
+    return LOT.get(state, item_class)
 
 
 def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:
     """The product of a pack or a lot; None if it is not registered."""
-    return state.read(product_key(gtin_of(item_class)), PRODUCT)
+    return PRODUCT.get(state, gtin_of(item_class))
 
 
 def class_holds(state: EntryReader, item_class: str) -> ClassHolds:
@@ -182,7 +177,7 @@ def in_force(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalle
 
 
 def _is_lifted(state: EntryReader, recall: bytes) -> bool:
-    entry = state.read(recall_key(recall), RECALL)
+    entry = RECALL.get(state, recall)
     assert entry is not None, "lots name recalls that exist"
     return entry.lifted
 

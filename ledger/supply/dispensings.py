@@ -7,12 +7,10 @@ of docs/ledger.md).
 
 from ledger.schema.goods import (
     DISPENSING,
-    NUMBER,
+    DISPENSING_COUNT,
     DispensingEntry,
     EventNumber,
     NumberEntry,
-    dispensing_key,
-    dispensings_key,
 )
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.tallies import Tally
@@ -28,9 +26,8 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
     """Removes event `number`, which was taken back, from the lots in `given`."""
     for item_class in given.classes():
-        listed = dispensing_key(item_class, context.organization, number)
         # What an event that was not binding named may have come to be since.
-        if context.state.read(listed, DISPENSING) is not None:
+        if DISPENSING.get(context.state, item_class, context.organization, number) is not None:
             _write(context, item_class, number, None)
 
 
@@ -38,8 +35,8 @@ def _write(
     context: EventContext, item_class: str, number: EventNumber, entry: DispensingEntry | None
 ) -> None:
     state, member = context.state, context.organization
-    state.write(dispensing_key(item_class, member, number), DISPENSING, entry)
-    counted = state.read(dispensings_key(item_class, member), NUMBER)
+    DISPENSING.put(state, item_class, member, number, entry=entry)
+    counted = DISPENSING_COUNT.get(state, item_class, member)
     count = (0 if counted is None else counted.number) + (-1 if entry is None else 1)
     after = NumberEntry(count) if count else None
-    state.write(dispensings_key(item_class, member), NUMBER, after)
+    DISPENSING_COUNT.put(state, item_class, member, entry=after)

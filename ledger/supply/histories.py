@@ -6,14 +6,7 @@ A page is written once, when it is full, so the cost of adding an event does not
 
 from typing import Final
 
-from ledger.schema.goods import (
-    EVENTS_AT_HAND_MAX,
-    PAGE,
-    EventNumber,
-    History,
-    PageEntry,
-    history_key,
-)
+from ledger.schema.goods import EVENTS_AT_HAND_MAX, HISTORY_PAGE, EventNumber, History, PageEntry
 from ledger.state import EntryReader, Overlay
 
 NO_HISTORY: Final = History((), 0)
@@ -26,7 +19,7 @@ def touched(state: Overlay, thing: str, history: History, number: EventNumber) -
         return history
     if len(events) < EVENTS_AT_HAND_MAX:
         return History((*events, number), history.pages)
-    state.write(history_key(thing, history.pages), PAGE, PageEntry(events))
+    HISTORY_PAGE.put(state, thing, history.pages, entry=PageEntry(events))
     return History((number,), history.pages + 1)
 
 
@@ -67,6 +60,6 @@ def earliest(
 
 
 def _page(state: EntryReader, thing: str, page: int) -> tuple[EventNumber, ...]:
-    entry = state.read(history_key(thing, page), PAGE)
+    entry = HISTORY_PAGE.get(state, thing, page)
     assert entry is not None, "pages are full and never removed"
     return entry.events

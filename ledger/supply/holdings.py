@@ -12,7 +12,7 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import HOLDING, NUMBER, HoldingEntry, NumberEntry, holding_key, stocked_key
+from ledger.schema.goods import HOLDING, STOCKED, HoldingEntry, NumberEntry
 from ledger.schema.supply_fields import Status
 from ledger.state import Overlay
 from ledger.supply.amounts import amount_of, millionths
@@ -48,15 +48,14 @@ def parts_of(place: str) -> tuple[str, str | None, Status]:
 def hold_amount(state: Overlay, item_class: str, place: str, *, held: bool) -> bool:
     """Holds the whole unpacked amount of a lot in `place`, or releases it. Returns whether that
     changed anything."""
-    key = holding_key(item_class, place)
-    entry = state.read(key, HOLDING)
+    entry = HOLDING.get(state, item_class, place)
     if entry is None or entry.amount is None:
         return False
     packed = 0 if entry.packed is None else millionths(entry.packed)
     loose = amount_of(millionths(entry.amount) - packed, entry.amount.unit) if held else None
     if entry.held == loose:
         return False
-    state.write(key, HOLDING, replace(entry, held=loose))
+    HOLDING.put(state, item_class, place, entry=replace(entry, held=loose))
     return True
 
 
@@ -127,7 +126,7 @@ class Moves:
         for at, (pieces, count, packed) in self._changes.items():
             if not (pieces or count or packed or at in self._judged):
                 continue
-            sums = left[at] = _sums(state.read(holding_key(*at), HOLDING))
+            sums = left[at] = _sums(HOLDING.get(state, *at))
             loose = sums.count - sums.packed
             sums.pieces += pieces
             sums.count += count
@@ -156,7 +155,7 @@ class Moves:
                 amount_of(held, unit),
             )
             is_stocked = bool(sums.pieces or sums.count)
-            state.write(holding_key(*at), HOLDING, after if is_stocked else None)
+            HOLDING.put(state, *at, entry=after if is_stocked else None)
             if is_stocked != sums.was_stocked:
                 _count_lot(state, at[1], 1 if is_stocked else -1)
 
@@ -166,9 +165,9 @@ def _count_lot(state: Overlay, place: str, change: int) -> None:
     in a bounded number of reads whether a member has any goods."""
     member, _, _ = parts_of(place)
     if member == place:
-        before = state.read(stocked_key(member), NUMBER)
+        before = STOCKED.get(state, member)
         lots = (0 if before is None else before.number) + change
-        state.write(stocked_key(member), NUMBER, NumberEntry(lots) if lots else None)
+        STOCKED.put(state, member, entry=NumberEntry(lots) if lots else None)
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import OUTCOME, OutcomeEntry, outcome_key
+from ledger.schema.goods import OUTCOME, OutcomeEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.naming import gtin_of, is_product, product_name
 
@@ -33,24 +33,22 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
     if len(pairs) > LINKS_MAX:
         raise Rejected("supply.too_many_lots", "outputs")
     for source, outcome in pairs:
-        key = outcome_key(source, outcome)
-        known = state.read(key, OUTCOME)
+        known = OUTCOME.get(state, source, outcome)
         if known is None:
-            begin = outcome_key(source, _END)
-            first = state.read(begin, OUTCOME) or OutcomeEntry(_END, 0)
-            state.write(begin, OUTCOME, OutcomeEntry(outcome, 0))
+            first = OUTCOME.get(state, source, _END) or OutcomeEntry(_END, 0)
+            OUTCOME.put(state, source, _END, entry=OutcomeEntry(outcome, 0))
             known = OutcomeEntry(first.next, 0)
         # A link of which no event is left stays in the list, which only leads forwards.
-        state.write(key, OUTCOME, replace(known, events=known.events + change))
+        OUTCOME.put(state, source, outcome, entry=replace(known, events=known.events + change))
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:
     """The link after `after` in the list of `source`: the lot to which it leads, and whether any
     event is left that made it. None at the end."""
-    entry = state.read(outcome_key(source, after), OUTCOME)
+    entry = OUTCOME.get(state, source, after)
     if entry is None or entry.next == _END:
         return None
-    found = state.read(outcome_key(source, entry.next), OUTCOME)
+    found = OUTCOME.get(state, source, entry.next)
     assert found is not None, "the list names entries that exist"
     return entry.next, found.events > 0
 

@@ -5,7 +5,7 @@ from typing import Final
 from chain.errors import Rejected
 from chain.types import PrincipalKind
 from ledger.request import Request
-from ledger.schema.goods import PARTY, PartyEntry, PartyRegister, party_key
+from ledger.schema.goods import PARTY, PartyEntry, PartyRegister
 
 REGISTRAR_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "service")
 
@@ -13,10 +13,9 @@ REGISTRAR_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "service")
 def register_party(request: Request, action: PartyRegister) -> None:
     """Registers a Global Location Number, which cannot move to another organization."""
     organization = registrar(request, "gln")
-    key = party_key(action.gln)
-    if request.state.read(key, PARTY) is not None:
+    if PARTY.get(request.state, action.gln) is not None:
         raise Rejected("party.exists", "gln")
-    request.state.write(key, PARTY, PartyEntry(organization))
+    PARTY.put(request.state, action.gln, entry=PartyEntry(organization))
 
 
 def registrar(request: Request, field: str) -> str:

@@ -7,15 +7,13 @@ from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
     PRODUCT,
-    SHARE,
+    PRODUCT_SHARE,
     ProductEntry,
     ProductRegister,
     ProductShare,
     ShareEntry,
-    product_key,
-    product_share_key,
 )
-from ledger.schema.identity import ORGANIZATION, organization_key
+from ledger.schema.identity import ORGANIZATION
 from ledger.supply.parties import registrar
 
 
@@ -24,8 +22,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
     organization = registrar(request, "gtin")
     if organization_of(request.state, organization).role != "manufacturer":
         raise Rejected("product.not_manufacturer", "gtin")
-    key = product_key(action.gtin)
-    if request.state.read(key, PRODUCT) is not None:
+    if PRODUCT.get(request.state, action.gtin) is not None:
         raise Rejected("product.exists", "gtin")
     entry = ProductEntry(
         organization,
@@ -38,22 +35,22 @@ def register_product(request: Request, action: ProductRegister) -> None:
         0,
         (),
     )
-    request.state.write(key, PRODUCT, entry)
+    PRODUCT.put(request.state, action.gtin, entry=entry)
 
 
 def share_product(request: Request, action: ProductShare) -> None:
     """The manufacturer seals the key for hidden serial numbers to another organization. Replaces an
     earlier share."""
     organization = registrar(request, "gtin")
-    product = request.state.read(product_key(action.gtin), PRODUCT)
+    product = PRODUCT.get(request.state, action.gtin)
     if product is None:
         raise Rejected("supply.unknown_product", "gtin")
     if product.manufacturer != organization:
         raise Rejected("supply.not_manufacturer", "gtin")
     if product.seals is None:
         raise Rejected("product.no_key", "gtin")
-    if request.state.read(organization_key(action.organization), ORGANIZATION) is None:
+    if ORGANIZATION.get(request.state, action.organization) is None:
         raise Rejected("product.unknown_organization", "organization")
     check_not_former(request.state, action.organization, "organization")
-    place = product_share_key(action.gtin, organization_owner(action.organization))
-    request.state.write(place, SHARE, ShareEntry(action.sealed, request.block.timestamp_ms))
+    place = PRODUCT_SHARE.key(action.gtin, organization_owner(action.organization))
+    request.state.write(place, PRODUCT_SHARE, ShareEntry(action.sealed, request.block.timestamp_ms))

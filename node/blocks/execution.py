@@ -15,7 +15,7 @@ from chain.validators import ValidatorSet
 from ledger.execute import Execution, admissible, execute, execute_admissible
 from ledger.prepare import Prepared
 from ledger.request import BlockContext
-from ledger.schema.identity import VALIDATORS_KEY
+from ledger.schema.identity import VALIDATOR_SET
 from ledger.state import DecodedState, decoded
 from node.blocks.mempool import Entry
 from storage.protocols import StagedState, Store
@@ -140,7 +140,7 @@ class Executor:
     ) -> Executed:
         staged = self._store.stage(execution.writes)
         # Who votes next is what this very block leaves in the state (rule 24 of docs/consensus.md).
-        changed = execution.writes.get(VALIDATORS_KEY)
+        changed = execution.writes.get(VALIDATOR_SET.key())
         following = validators if changed is None else ValidatorSet.decode(changed)
         leaves = [merkle_leaf(each.id, each.signature) for each in prepared]
         header = Header(

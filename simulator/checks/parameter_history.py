@@ -9,8 +9,8 @@ from bisect import bisect_right
 from typing import NamedTuple
 
 from chain.genesis import Genesis, Parameters
-from ledger.schema.consortium import PROPOSAL, PROPOSAL_PREFIX, RulesActivate
-from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY
+from ledger.schema.consortium import PROPOSAL, RulesActivate
+from ledger.schema.identity import PARAMETERS
 from simulator.runtime.machine import Committed, Machine
 
 
@@ -42,10 +42,10 @@ class ParameterHistory:
         if not machine.honest or height <= self._decided:
             return
         self._decided = height
-        for raw in committed.written(PARAMETERS_KEY):
+        for raw in committed.written(PARAMETERS.key()):
             self._since.append(height + 1)
             self._values.append(PARAMETERS.decode(raw))
-        for entry in map(PROPOSAL.decode, committed.written(PROPOSAL_PREFIX)):
+        for entry in map(PROPOSAL.decode, committed.written(PROPOSAL.prefix)):
             if entry.status == "enacted" and isinstance(entry.subject, RulesActivate):
                 self.activation = Activation(entry.subject, height)
 

@@ -19,7 +19,7 @@ from chain.genesis import Genesis
 from chain.keys import Domain, SigningKey
 from consensus.messages import MESSAGE, Message
 from consensus.votes import VOTE_RECORD, VoteRecord
-from ledger.schema.identity import VALIDATORS_KEY
+from ledger.schema.identity import VALIDATOR_SET
 from node.assembly import assemble, begin_chain
 from node.blocks.mempool import Mempool, MempoolLimits
 from node.member import MemberNode, Parts
@@ -58,7 +58,7 @@ CYCLE_CHANGES: Final = 32
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
 _OWN_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
 """What a block writes at one node and not at another: its votes, and when its files are made."""
-_VALIDATORS: Final = keyspace.STATE + VALIDATORS_KEY
+_VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
 _VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "mark"))
 _UNTOLD: Final = {Domain.STATUS, Domain.READINESS}
 _NEVER_MS: Final = 1 << 62

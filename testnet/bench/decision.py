@@ -15,15 +15,8 @@ from typing import Final
 from chain.keys import EncryptionKey, Suite
 from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id, organization_owner
-from ledger.schema.consent import (
-    CONSENT,
-    CONSENTS,
-    ConsentEntry,
-    ConsentsEntry,
-    consent_key,
-    consents_in_force_key,
-)
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.schema.policies import Policies
 from ledger.state import DecodedState
 from storage.leveldb import LevelKeyValues
@@ -78,7 +71,7 @@ def _entries() -> dict[bytes, bytes]:
         (ValidKey(b"k" * 32, None),),
         EncryptionKey(Suite.X25519.value, b"e" * 32),
     )
-    entries = {principal_key(_READER): PRINCIPAL.encode(reader)}
+    entries = {PRINCIPAL.key(_READER): PRINCIPAL.encode(reader)}
     entries |= _consents(_READER, in_force) | _consents(organization_owner(_HOSPITAL), in_force)
     for number in range((CONSENTS_ALL - 2 * in_force) // in_force + 1):
         entries |= _consents(number.to_bytes(16, "little"), in_force)
@@ -102,6 +95,6 @@ def _consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
         None,
         None,
     )
-    entries = {consent_key(each): CONSENT.encode(entry) for each in ids}
-    entries[consents_in_force_key(_PATIENT, grantee)] = CONSENTS.encode(ConsentsEntry(ids))
+    entries = {CONSENT.key(each): CONSENT.encode(entry) for each in ids}
+    entries[ACTIVE_CONSENTS.key(_PATIENT, grantee)] = ACTIVE_CONSENTS.encode(ConsentsEntry(ids))
     return entries

@@ -23,16 +23,9 @@ from gateway.records.permissions import Requester
 from gateway.records.record_index import IndexItem, RecordIndex
 from gateway.submitter import Submitter
 from ledger.ids import new_consent_id, organization_owner
-from ledger.schema.consent import (
-    CONSENT,
-    CONSENTS,
-    ConsentEntry,
-    ConsentsEntry,
-    consent_key,
-    consents_in_force_key,
-)
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
-from ledger.schema.record import RECORD, RecordContent, RecordEntry, record_key
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.record import RECORD, RecordContent, RecordEntry
 
 PATIENT_RESOURCES: Final = 68
 READER: Final = Requester(b"r" * 16, "TREAT")
@@ -125,7 +118,7 @@ class Hospital:
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)
         reader = PrincipalEntry(_OURS, "service", (ValidKey(b"k" * 32, None),), key)
-        self._staff = {principal_key(READER.principal): PRINCIPAL.encode(reader)}
+        self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
         self._state = _State(self._staff)
         store = SimpleNamespace(
             snapshot=lambda: nullcontext(self._state),
@@ -151,7 +144,7 @@ class Hospital:
             own = records_of(number)
             author = _OURS if own[0].author == organization_owner(_OURS) else _THEIRS
             entry = RecordEntry(1, author, READER.principal, bytes(32), written_ms(number), content)
-            keys = (record_key(each.record) for each in own)
+            keys = (RECORD.key(each.record) for each in own)
             self._state.update(dict.fromkeys(keys, RECORD.encode(entry)))
             if number % 20 == 9:
                 self._consent(pseudonym(number))
@@ -162,9 +155,9 @@ class Hospital:
         grantee = organization_owner(_OURS)
         consent = new_consent_id(patient, grantee, bytes(16))
         entry = ConsentEntry("permit", ("TREAT",), (), None, 0, None, patient, 0, None, None)
-        self._state[consent_key(consent)] = CONSENT.encode(entry)
-        in_force = CONSENTS.encode(ConsentsEntry((consent,)))
-        self._state[consents_in_force_key(patient, grantee)] = in_force
+        self._state[CONSENT.key(consent)] = CONSENT.encode(entry)
+        in_force = ACTIVE_CONSENTS.encode(ConsentsEntry((consent,)))
+        self._state[ACTIVE_CONSENTS.key(patient, grantee)] = in_force
 
     def close(self) -> None:
         """Closes the database."""

@@ -29,7 +29,7 @@ from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from ledger.access import patient_queries
 from ledger.ids import organization_owner, owner_of
-from ledger.schema.consent import ACCESS, ACCESS_PREFIX
+from ledger.schema.consent import ACCESS
 from node.api.server.app import make_app, serve
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
@@ -122,8 +122,8 @@ class CommandNode(Solo):
         owner = organization_owner(ME)
         with self.store.snapshot() as state:
             given = set()
-            for key, raw in state.scan(ACCESS_PREFIX):
-                access, entry = key[len(ACCESS_PREFIX) :], ACCESS.decode(raw)
+            for key, raw in state.scan(ACCESS.prefix):
+                access, entry = key[len(ACCESS.prefix) :], ACCESS.decode(raw)
                 patient = owner_of(access)
                 given |= {
                     (each.category, each.author, each.reader)

@@ -19,7 +19,7 @@ from client.wallets.wallet import Wallet, load_wallet, save_wallet
 from client.wire import SUBMISSION
 from ledger import queries
 from ledger.prepare import prepare
-from ledger.schema.identity import principal_key
+from ledger.schema.identity import PRINCIPAL
 from node.operator.errors import OperatorError
 from testnet import state
 from tests.client.harness import (
@@ -332,8 +332,8 @@ async def test_what_the_chain_rejects_is_given_up_and_put_afresh(clinic: Clinic)
     ledger.tip_ms = ledger.now_ms
     (intent,) = clinic.left_open
     assert intent.patient is not None
-    someone = ledger.entries[principal_key(clinic.wallet.principal)]
-    ledger.entries[principal_key(intent.patient.principal)] = someone
+    someone = ledger.entries[PRINCIPAL.key(clinic.wallet.principal)]
+    ledger.entries[PRINCIPAL.key(intent.patient.principal)] = someone
     printed = await clinic.put()
     assert len(printed["records"]) == 2
     second = f"patient-{printed['records'][0]['patient']}"

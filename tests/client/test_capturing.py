@@ -35,7 +35,6 @@ from client.wallets.wallet import Wallet, new_wallet
 from client.writing import CategoryTarget, event_target
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EVENT, EventContent, EventEntry, SupplyCapture
-from ledger.schema.goods import event_key as entry_key
 from ledger.schema.supply_fields import ItemGroup
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 
@@ -104,7 +103,7 @@ class Harness:
         return done, key
 
     def entry(self, number: int) -> EventEntry:
-        raw = self.ledger.get(entry_key(number))
+        raw = self.ledger.get(EVENT.key(number))
         assert raw is not None
         return EVENT.decode(raw)
 

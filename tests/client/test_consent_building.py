@@ -20,7 +20,7 @@ from ledger.access import patient_queries
 from ledger.ids import access_id, organization_owner
 from ledger.schema.care import CarePlanPropose, EmergencyOpen, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger
 
 HOSPITAL_B = organization_owner("hospital-b")
@@ -211,7 +211,7 @@ def test_a_care_plan_names_its_record_for_readers_only(harness: Harness) -> None
 def enrol(harness: Harness, wallet: Wallet) -> None:
     """Signed by hospital A's administrator, whose wallet this consortium does not keep."""
     entry = card(wallet)
-    harness.ledger.entries[principal_key(entry.id)] = PRINCIPAL.encode(
+    harness.ledger.entries[PRINCIPAL.key(entry.id)] = PRINCIPAL.encode(
         PrincipalEntry(
             "hospital-a", entry.kind, (ValidKey(entry.signing_key, None),), entry.encryption_key
         )

@@ -16,7 +16,7 @@ from client.reading import RecordReader, Retracted, open_record
 from client.submission import BundleSubmission, prepare_bundle
 from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet
-from ledger.schema.record import RECORD, record_key
+from ledger.schema.record import RECORD
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 
 QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
@@ -155,7 +155,7 @@ def test_an_attachment_from_anywhere_must_have_the_hash_of_the_chain(
     ledger: Ledger, submission: BundleSubmission
 ) -> None:
     record = submission.records[0].id
-    entry = RECORD.decode(ledger.entries[record_key(record)])
+    entry = RECORD.decode(ledger.entries[RECORD.key(record)])
     assert entry.content is not None
     raw = ledger.attachments[entry.content.ciphertext]
     key = submission.wallet.category_keys[0]
@@ -182,12 +182,12 @@ async def test_a_node_cannot_pass_off_another_entry(
     code: str,
 ) -> None:
     record = submission.records[0].id
-    entry = RECORD.decode(ledger.entries[record_key(record)])
+    entry = RECORD.decode(ledger.entries[RECORD.key(record)])
     assert entry.content is not None
     bent = msgspec.structs.replace(
         entry, content=msgspec.structs.replace(entry.content, **{field: value})
     )
-    ledger.entries[record_key(record)] = RECORD.encode(bent)
+    ledger.entries[RECORD.key(record)] = RECORD.encode(bent)
     with pytest.raises((Tampered, NotARecipient, ApiError)) as caught:
         await RecordReader(api, submission.wallet, "net").open(record)
     assert caught.value.code == code or caught.value.status == 404
@@ -200,7 +200,7 @@ async def test_a_record_under_another_records_entry_does_not_open(
     both = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries})
     made = put(both.encode(), consortium.wallets["hospital-a"], consortium, ledger, rng)
     first_id, second_id = (each.id for each in made.records)
-    ledger.entries[record_key(first_id)] = ledger.entries[record_key(second_id)]
+    ledger.entries[RECORD.key(first_id)] = ledger.entries[RECORD.key(second_id)]
     with pytest.raises(Tampered) as caught:
         await RecordReader(api, made.wallet, "net").open(first_id)
     assert caught.value.code == "content.wrong_place"

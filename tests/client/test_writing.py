@@ -20,7 +20,7 @@ from client.wallets.wallet import Wallet, card, new_wallet
 from client.writing import CategoryTarget, category_target
 from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.consent import ConsentRevoke
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey, principal_key
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 
 QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
@@ -240,7 +240,7 @@ def enrolled(harness: Harness) -> Wallet:
         (ValidKey(doctor.signing_key.public, None),),
         doctor.encryption_keys[0].public,
     )
-    harness.ledger.entries[principal_key(doctor.principal)] = PRINCIPAL.encode(entry)
+    harness.ledger.entries[PRINCIPAL.key(doctor.principal)] = PRINCIPAL.encode(entry)
     return doctor
 
 

@@ -36,7 +36,7 @@ from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, SUBMISSION, TOKEN_PATH, Submission
 from ledger.ids import organization_owner
-from ledger.schema.identity import principal_key
+from ledger.schema.identity import PRINCIPAL
 from node.api.server.calls import CHAIN_BYTES
 from testnet.goods import names
 from tests.fuzz.goods import HOOK_HOST, container, subscription, with_events, with_goods
@@ -190,7 +190,7 @@ def founded(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[
         "category": [key.name.category.hex()],
         "author": [service.author.hex()],
         "block": ["latest", "0", "1"],
-        "key": [principal_key(patient.principal).hex()],
+        "key": [PRINCIPAL.key(patient.principal).hex()],
         "hash": [sha256(put.attachments[0]).hexdigest(), note.hex()],
     }
     return wallets, known

@@ -1,36 +1,23 @@
 """Whatever the state says of one patient, a gateway serves all others, and this one as soon as the
 state is right."""
 
-from importlib import import_module
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from chain.codec import Codec
 from client.wallets.wallet import card, new_wallet
 from gateway import failures
 from ledger import queries
 from ledger.access import patient_queries
+from ledger.rules import TABLES
 from tests.gateway.following import log, soon
 from tests.gateway.harness import Harness, Hospitals
 from tests.gateway.test_containment import running, settled
 from tests.gateway.unusual_blocks import odd_values, set_entry
-from tests.ledger.test_documentation import ROOT, table
 
 TEXT = b'{"resourceType":"Condition"}'
 EXPECTED = {"access/", "category/", "consent/", "principal/", "record/", "scope/"}
 """Some of the kinds of entries that a patient has; the test finds the others by itself."""
-
-
-def codecs() -> dict[str, Codec[Any]]:
-    """The codec of each entry, by the name of its shape."""
-    return {
-        value.shape.__name__: value
-        for path in (ROOT / "ledger" / "schema").glob("*.py")
-        for value in vars(import_module(f"ledger.schema.{path.stem}")).values()
-        if isinstance(value, Codec) and isinstance(value.shape, type)
-    }
 
 
 async def story(harness: Harness) -> bytes:
@@ -65,9 +52,9 @@ async def test_an_odd_entry_of_one_patient_harms_no_other(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
-    shapes = codecs()
     tried = set()
-    for number, (prefix, _, entry, _) in enumerate(table("State")):
+    for number, codec in enumerate(TABLES.values()):
+        prefix = codec.prefix.decode()
         folder = tmp_path / str(number)
         folder.mkdir()
         harness = Harness(hospitals, folder)
@@ -78,7 +65,6 @@ async def test_an_odd_entry_of_one_patient_harms_no_other(
             if not found:
                 continue
             tried.add(prefix)
-            codec = shapes[entry]
             for key, _ in found:
                 set_entry(harness.solo, key, codec.encode(odd_values(codec.shape, 3)[-1]))
             async with running(harness) as gateway:

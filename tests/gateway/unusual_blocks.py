@@ -15,7 +15,7 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.prepare import Prepared
 from ledger.rules import Lane
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.identity import PRINCIPAL
 from storage import keyspace
 from tests.fuzz.strategies import values
 from tests.gateway.harness import Harness
@@ -87,7 +87,7 @@ def set_encryption_key(solo: Solo, principal: bytes, key: EncryptionKey) -> None
     """Changes a principal's key in the state."""
     entry = queries.principal(solo.store.state, principal)
     assert entry is not None
-    set_entry(solo, principal_key(principal), PRINCIPAL.encode(changed(entry, encryption_key=key)))
+    set_entry(solo, PRINCIPAL.key(principal), PRINCIPAL.encode(changed(entry, encryption_key=key)))
 
 
 def set_entry(solo: Solo, key: bytes, raw: bytes) -> None:

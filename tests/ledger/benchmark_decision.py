@@ -14,14 +14,7 @@ from pathlib import Path
 
 from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id
-from ledger.schema.consent import (
-    CONSENT,
-    CONSENTS,
-    ConsentEntry,
-    ConsentsEntry,
-    consent_key,
-    consents_in_force_key,
-)
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
 from ledger.schema.policies import Policies
 from ledger.state import DecodedState
 from storage.leveldb import LevelKeyValues
@@ -55,8 +48,8 @@ def consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
     entry = ConsentEntry(
         "permit", ("TREAT",), (GENERAL,), None, START_MS, None, ANNA, START_MS, None, None
     )
-    entries = {consent_key(each): CONSENT.encode(entry) for each in ids}
-    entries[consents_in_force_key(ANNA, grantee)] = CONSENTS.encode(ConsentsEntry(ids))
+    entries = {CONSENT.key(each): CONSENT.encode(entry) for each in ids}
+    entries[ACTIVE_CONSENTS.key(ANNA, grantee)] = ACTIVE_CONSENTS.encode(ConsentsEntry(ids))
     return entries
 
 

@@ -13,7 +13,7 @@ import time
 from itertools import islice
 from pathlib import Path
 
-from ledger.schema.goods import ITEM, History, ItemEntry, item_key
+from ledger.schema.goods import ITEM, History, ItemEntry
 from ledger.supply.queries.trace import trace
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
@@ -62,7 +62,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         store = LevelKeyValues.create(Path(folder) / "data")
         others = (
-            (item_key(f"01/09521141101018/21/{each:09}"), encoded) for each in range(ITEMS_ALL)
+            (ITEM.key(f"01/09521141101018/21/{each:09}"), encoded) for each in range(ITEMS_ALL)
         )
         while batch := list(islice(others, BATCH)):
             store.write_batch(batch, sync=False)

@@ -24,14 +24,8 @@ from ledger.genesis import genesis_writes
 from ledger.ids import new_record_id, organization_owner
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
-from ledger.schema.identity import (
-    PARAMETERS_KEY,
-    SUSPENSION,
-    PatientRegister,
-    SuspensionEntry,
-    suspension_key,
-)
-from ledger.schema.policies import POLICIES, POLICIES_KEY, Policies
+from ledger.schema.identity import PARAMETERS, SUSPENSION, PatientRegister, SuspensionEntry
+from ledger.schema.policies import POLICIES, Policies
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.versions import RULE_SETS
 
@@ -200,19 +194,19 @@ class Harness:
         block = self.next_block
         execution = execute(self.state, block, transactions)
         self.state.apply(execution.writes)
-        if PARAMETERS_KEY in execution.writes:
+        if PARAMETERS.key() in execution.writes:
             self.parameters = queries.parameters(self.state)
         self.height, self.timestamp_ms = block.height, block.timestamp_ms
         return execution
 
     def obey(self, policies: Policies) -> None:
         """Puts the consortium's policies into the state, as a vote would."""
-        self.state.entries[POLICIES_KEY] = POLICIES.encode(policies)
+        self.state.entries[POLICIES.key()] = POLICIES.encode(policies)
 
     def suspend(self, subject: bytes) -> None:
         """Suspends a principal, or an organization by its owner id, as a vote would."""
         entry = SuspensionEntry(self.timestamp_ms)
-        self.state.entries[suspension_key(subject)] = SUSPENSION.encode(entry)
+        self.state.entries[SUSPENSION.key(subject)] = SUSPENSION.encode(entry)
 
     def pass_time(self, ms: int) -> None:
         """The next block comes `ms` later than it would have."""

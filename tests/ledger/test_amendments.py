@@ -39,7 +39,7 @@ from tests.ledger.harness import (
     record_by,
 )
 from tests.support import next_release
-from tests.support.next_release import NoticePost, notice_key
+from tests.support.next_release import NoticePost
 
 THREE = ("admin-a", "admin-b", "admin-w")
 VALIDATORS = ("hospital-a", "hospital-b", "wholesaler")
@@ -203,7 +203,7 @@ class TestRules:
             early = harness.prepared("admin-a", DEVICE)
             harness.commit()
         assert harness.submit("admin-a", NOTICE) == OK
-        assert harness.state.get(notice_key(NOTICE.notice)) is not None
+        assert harness.state.get(next_release.NOTICE.key(NOTICE.notice)) is not None
         with pytest.raises(InvalidMessage, match=r"rules\.changed"):
             harness.commit(early)
         with pytest.raises(InvalidMessage, match=next_release.STRICTER):

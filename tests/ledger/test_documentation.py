@@ -1,10 +1,10 @@
 """docs/ledger.md says what the code does: actions, lanes, attachments, entries and their keys, and
 every invariant that is cited."""
 
+import ast
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, get_args
@@ -13,7 +13,7 @@ import pytest
 
 from ledger.access.patient_queries import local_log
 from ledger.actions import Action
-from ledger.rules import RULES
+from ledger.rules import RULES, TABLES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
@@ -44,23 +44,6 @@ FOLDERS: Final = ("ledger", "node", "gateway", "client", "simulator", "tests", "
 _CITATION: Final = re.compile(r"\b[Ii]nvariants?\s+(\d+(?:(?:,\s+|\s+and\s+|\s+to\s+)\d+)*)")
 
 
-def table(heading: str) -> list[list[str]]:
-    """The rows of the first table below `heading`, without its head; cells without backticks."""
-    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    rows = [line for line in section.splitlines() if line.startswith("|")]
-    return [[cell.strip().strip("`") for cell in row.split("|")[1:-1]] for row in rows[2:]]
-
-
-def keys() -> dict[str, bytes]:
-    """Every constant of `ledger.schema` that is a key, or what keys begin with, by its name."""
-    return {
-        name: value
-        for path in (ROOT / "ledger" / "schema").glob("*.py")
-        for name, value in vars(import_module(f"ledger.schema.{path.stem}")).items()
-        if name.endswith(("_KEY", "_PREFIX")) and isinstance(value, bytes)
-    }
-
-
 def cited(text: str) -> Iterator[int]:
     """The numbers of the invariants that a text cites: "invariants 2, 3 and 7 to 9"."""
     for numbers in _CITATION.findall(text):
@@ -69,49 +52,37 @@ def cited(text: str) -> Iterator[int]:
             yield from range(first, (last or [first])[0] + 1)
 
 
-class AnyAction:
-    """Has every field, and one of everything in it."""
-
-    def __getattr__(self, name: str) -> "AnyAction":
-        return AnyAction()
-
-    def __iter__(self) -> "Iterator[AnyAction]":
-        yield AnyAction()
-
-
-def test_every_action_is_listed_with_its_lane_and_its_attachments_and_no_other() -> None:
-    listed = {tag: (attachments, lane) for tag, _, _, attachments, lane in table("Actions")}
-    expected = {}
-    for kind in get_args(Action):
-        rule = RULES[kind]
-        names = [name.replace("[0]", "[]") for name, _ in rule.attachments(AnyAction())]
-        expected[kind.__struct_config__.tag] = (", ".join(names), rule.lane.name.lower())
-    assert listed == expected
-    assert len(table("Actions")) == len(listed)
+def test_every_action_is_documented() -> None:
+    assert set(RULES) == set(get_args(Action))
+    assert not [kind for kind in RULES if not kind.__doc__]
 
 
 def test_every_key_is_listed_and_no_other() -> None:
-    assert sorted(row[0] for row in table("State")) == sorted(
-        value.decode("ascii") for value in keys().values()
-    )
+    """`TABLES` has every table that the schema declares, and each has a description."""
+    described = {}
+    for path in (ROOT / "ledger" / "schema").glob("*.py"):
+        for node, following in pairwise([*ast.parse(path.read_text()).body, ast.Pass()]):
+            match node:
+                case ast.AnnAssign(target=ast.Name(name), value=ast.Call(ast.Name("Table"))):
+                    assert name not in described
+                    described[name] = isinstance(following, ast.Expr)
+    assert described == dict.fromkeys(TABLES, True)
 
 
 def test_no_key_begins_with_another() -> None:
     """Else an entry of one kind could stand under a key of another, or in its range."""
-    for one, following in pairwise(sorted(keys().values())):
+    for one, following in pairwise(sorted(each.prefix for each in TABLES.values())):
         assert not following.startswith(one)
 
 
 def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is read and written under each key, in stories that touch all of them."""
-    seen: dict[str, set[str]] = defaultdict(set)
-    prefixes = [prefix for prefix, *_ in table("State")]
+    seen: dict[bytes, set[type]] = defaultdict(set)
 
     def watch(method: Callable[..., Any]) -> Callable[..., Any]:
         def watched(self: object, key: bytes, codec: Any, *entry: Any) -> Any:
-            for prefix in prefixes:
-                if key.startswith(prefix.encode("ascii")):
-                    seen[prefix].add(codec.shape.__name__)
+            table = next(each for each in TABLES.values() if key.startswith(each.prefix))
+            seen[table.prefix].add(codec.shape)
             return method(self, key, codec, *entry)
 
         return watched
@@ -127,7 +98,7 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
     assert decide(Harness(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
-    assert seen == {prefix: {entry} for prefix, _, entry, _ in table("State")}
+    assert seen == {each.prefix: {each.shape} for each in TABLES.values()}
 
 
 def a_year_of_goods(chain: SupplyHarness) -> None:

@@ -29,7 +29,6 @@ from ledger.schema.record import (
     RecordPut,
     RecordRetract,
     ScopeEntry,
-    scope_key,
 )
 from ledger.state import decoded
 from tests.ledger import harness as harness_module
@@ -396,7 +395,7 @@ def test_so_many_erased_categories_that_only_the_whole_is_left(harness: Harness)
             for number in range(SCOPED_CATEGORIES_MAX)
         ),
     )
-    harness.state.entries[scope_key(ANNA)] = SCOPE.encode(state)
+    harness.state.entries[SCOPE.key(ANNA)] = SCOPE.encode(state)
     harness.submit("anna", erasure(category=IMAGING))
     assert harness.submit("admin-a", APPROVAL).code == "erasure.too_many_categories"
     everything_else = case_of("anna", "all")

@@ -16,15 +16,8 @@ from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry
 from ledger.schema.fields import Side
-from ledger.schema.identity import (
-    SUSPENSION,
-    SUSPENSION_PREFIX,
-    KeyRotate,
-    PrincipalEnrol,
-    SuspensionEntry,
-    suspension_key,
-)
-from ledger.schema.policies import DAY_MS, VOTING_RULES, VOTING_RULES_KEY, VotingRules
+from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnrol, SuspensionEntry
+from ledger.schema.policies import DAY_MS, VOTING_RULES, VotingRules
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract
 from tests.ledger.consent_harness import (
     ANNA,
@@ -252,9 +245,9 @@ def test_no_member_decides_alone(harness: Harness) -> None:
 
 
 def test_the_threshold_and_the_time_come_from_the_state(harness: Harness) -> None:
-    assert VOTING_RULES_KEY not in harness.state.entries
+    assert VOTING_RULES.key() not in harness.state.entries
     rules = VotingRules(1, 2, DAY_MS)
-    harness.state.entries[VOTING_RULES_KEY] = VOTING_RULES.encode(rules)
+    harness.state.entries[VOTING_RULES.key()] = VOTING_RULES.encode(rules)
     assert decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r")) == OK
     entry = standing(harness, "out")
     assert (entry.status, entry.expires_ms - entry.opened_ms) == ("enacted", DAY_MS)
@@ -385,7 +378,7 @@ def test_no_key_moves_to_it_and_its_consents_count_again_afterwards(harness: Har
 
 def test_the_entry_says_since_when_and_the_others_go_on(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
-    entry = harness.state.entries[suspension_key(organization_owner("hospital-b"))]
+    entry = harness.state.entries[SUSPENSION.key(organization_owner("hospital-b"))]
     assert SUSPENSION.decode(entry) == SuspensionEntry(harness.timestamp_ms)
     for sender in ("doctor-a", "gateway-a"):
         assert harness.submit(sender, put(record_of("anna", sender))) == OK
@@ -412,8 +405,8 @@ def test_where_nobody_is_suspended_a_block_looks_once(harness: Harness) -> None:
     watched = harness.state = Watched(harness.state.entries)
     puts = [harness.prepared("doctor-a", put(record_of("anna", str(n)), str(n))) for n in range(9)]
     assert harness.commit(*puts).results == (OK,) * 9
-    assert watched.scanned.count(SUSPENSION_PREFIX) == 1
-    assert not [each for each in watched.asked if each.startswith(SUSPENSION_PREFIX)]
+    assert watched.scanned.count(SUSPENSION.prefix) == 1
+    assert not [each for each in watched.asked if each.startswith(SUSPENSION.prefix)]
 
 
 def test_proposals_are_listed_page_by_page(harness: Harness) -> None:

@@ -14,7 +14,7 @@ from ledger.governance import governance_queries
 from ledger.governance.membership import READY_HEIGHTS_MAX, READY_MS_MAX
 from ledger.prepare import check_signed_within, prepare
 from ledger.schema.consortium import NodeAnnounce
-from ledger.schema.identity import ORGANIZATION, VALIDATORS_KEY, organization_key
+from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
 from tests.ledger.governance_harness import (
     ADMINISTRATORS,
     admission,
@@ -67,11 +67,11 @@ def grow(harness: Harness, heights: int) -> None:
 
 
 def test_a_member_announces_its_node_and_votes_no_more_than_before(harness: Harness) -> None:
-    before = harness.state.entries[VALIDATORS_KEY]
+    before = harness.state.entries[VALIDATOR_SET.key()]
     assert node(harness, "regulator") is None
     assert harness.submit("admin-r", announcement(harness, "regulator")) == OK
     assert node(harness, "regulator") == node_of("regulator")
-    assert harness.state.entries[VALIDATORS_KEY] == before
+    assert harness.state.entries[VALIDATOR_SET.key()] == before
     assert harness.submit("admin-r", announcement(harness, "regulator", 1)) == OK
     assert node(harness, "regulator") == node_of("regulator", 1)
 
@@ -149,7 +149,7 @@ def test_two_changes_in_one_block_both_count(harness: Harness) -> None:
         harness.prepared("admin-b", announcement(harness, "hospital-b", 1)),
     )
     assert execution.results == (OK, OK)
-    changed = execution.writes[VALIDATORS_KEY]
+    changed = execution.writes[VALIDATOR_SET.key()]
     assert changed is not None
     validators = ValidatorSet.decode(changed)
     for member in ("hospital-a", "hospital-b"):
@@ -312,10 +312,10 @@ def test_there_are_so_many_seats_and_no_more(harness: Harness) -> None:
         Validator(f"member-{number}", key(f"{number}").public)
         for number in range(VALIDATORS_MAX - 1)
     )
-    harness.state.entries[VALIDATORS_KEY] = ValidatorSet(seats).encode()
+    harness.state.entries[VALIDATOR_SET.key()] = ValidatorSet(seats).encode()
     assert harness.submit("admin-a", admission("in", "regulator")) == OK
     full = ValidatorSet((*seats, Validator("last", key("last").public)))
-    harness.state.entries[VALIDATORS_KEY] = full.encode()
+    harness.state.entries[VALIDATOR_SET.key()] = full.encode()
     assert harness.submit("admin-a", admission("1", "regulator")) == Result(
         "validator.too_many", "actions[0].subject"
     )
@@ -453,7 +453,7 @@ def test_a_vote_weighs_what_it_takes_to_check(harness: Harness) -> None:
 
 
 def test_what_else_the_organization_is_stays_as_it_was(harness: Harness) -> None:
-    raw = harness.state.entries[organization_key("regulator")]
+    raw = harness.state.entries[ORGANIZATION.key("regulator")]
     announced(harness)
-    entry = ORGANIZATION.decode(harness.state.entries[organization_key("regulator")])
+    entry = ORGANIZATION.decode(harness.state.entries[ORGANIZATION.key("regulator")])
     assert ORGANIZATION.encode(replace(entry, node=None)) == raw

@@ -14,9 +14,9 @@ from ledger.genesis import genesis_writes
 from ledger.governance import organizations
 from ledger.ids import organization_owner
 from ledger.prepare import check_signed_within
-from ledger.schema.consortium import PROPOSAL_PREFIX, VOTE_PREFIX
-from ledger.schema.identity import VALIDATORS_KEY, PrincipalEnrol
-from ledger.schema.succession import ADMISSION_PREFIX
+from ledger.schema.consortium import PROPOSAL, VOTE
+from ledger.schema.identity import VALIDATOR_SET, PrincipalEnrol
+from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import fields_of, odd_values, replaced, spots_of
 from tests.ledger.governance_harness import (
     admission,
@@ -96,10 +96,10 @@ def test_members_admitted_one_by_one_have_the_entries_of_a_genesis_with_all() ->
     entries = {
         name: value
         for name, value in harness.state.entries.items()
-        if not name.startswith((PROPOSAL_PREFIX, VOTE_PREFIX, ADMISSION_PREFIX))
+        if not name.startswith((PROPOSAL.prefix, VOTE.prefix, ADMISSION.prefix))
     }
     assert entries == genesis_writes(everybody)
-    assert entries[VALIDATORS_KEY] != genesis_writes(founded)[VALIDATORS_KEY]
+    assert entries[VALIDATOR_SET.key()] != genesis_writes(founded)[VALIDATOR_SET.key()]
 
 
 THEIRS = members()[0].node

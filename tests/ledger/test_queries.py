@@ -8,7 +8,7 @@ from chain.genesis import GenesisPrincipal, Parameters
 from ledger import queries
 from ledger.genesis import genesis_writes
 from ledger.ids import new_record_id, organization_owner, owner_of
-from ledger.schema.record import RecordAmend, record_key, record_version_key
+from ledger.schema.record import RECORD, RECORD_VERSION, RecordAmend
 from ledger.state import DECODED_ENTRIES_MAX, DecodedState
 from tests.ledger.harness import (
     ENCRYPTION,
@@ -25,7 +25,7 @@ from tests.ledger.harness import (
     record_of,
 )
 
-RECORD = record_of("anna", "x-ray")
+X_RAY = record_of("anna", "x-ray")
 
 
 def test_genesis_stands_in_the_first_state(harness: Harness) -> None:
@@ -62,9 +62,9 @@ def test_what_is_not_there_is_none(harness: Harness) -> None:
     assert queries.sender_keys(harness.state, nobody, START_MS) == ()
     assert queries.category(harness.state, nobody, GENERAL, nobody) is None
     assert queries.categories_of(harness.state, nobody, limit=9) == ()
-    assert queries.record(harness.state, RECORD) is None
-    assert queries.record_version(harness.state, RECORD, 1) is None
-    assert queries.record_versions(harness.state, RECORD, limit=9) == ()
+    assert queries.record(harness.state, X_RAY) is None
+    assert queries.record_version(harness.state, X_RAY, 1) is None
+    assert queries.record_versions(harness.state, X_RAY, limit=9) == ()
     assert queries.records_of(harness.state, nobody, limit=9) == ()
 
 
@@ -109,23 +109,23 @@ def test_records_of_an_owner_come_in_pages_and_are_nobody_elses(harness: Harness
 def test_versions_come_in_pages_and_in_the_order_of_numbers(harness: Harness) -> None:
     harness.register("anna")
     amendments = [
-        RecordAmend(RECORD, version, GENERAL, 0, digest(str(version)), digest("k"))
+        RecordAmend(X_RAY, version, GENERAL, 0, digest(str(version)), digest("k"))
         for version in range(2, 301)
     ]
-    assert harness.submit("doctor-a", put(RECORD), *amendments).ok
+    assert harness.submit("doctor-a", put(X_RAY), *amendments).ok
     found: list[int] = []
     while page := queries.record_versions(
-        harness.state, RECORD, limit=70, after=found[-1] if found else 0
+        harness.state, X_RAY, limit=70, after=found[-1] if found else 0
     ):
         assert len(page) <= 70
         found += [entry.version for entry in page]
     assert found == list(range(1, 301))
     for version in (1, 256, 300):
-        entry = queries.record_version(harness.state, RECORD, version)
+        entry = queries.record_version(harness.state, X_RAY, version)
         assert entry is not None
         assert entry.version == version
-    assert queries.record_version(harness.state, RECORD, 0) is None
-    assert queries.record_version(harness.state, RECORD, 301) is None
+    assert queries.record_version(harness.state, X_RAY, 0) is None
+    assert queries.record_version(harness.state, X_RAY, 301) is None
 
 
 def test_categories_of_an_owner_come_in_pages(harness: Harness) -> None:
@@ -148,8 +148,8 @@ def test_categories_of_an_owner_come_in_pages(harness: Harness) -> None:
 def test_a_record_id_begins_with_its_owner() -> None:
     record = new_record_id(person("anna"), bytes(16))
     assert owner_of(record) == person("anna")
-    assert record_key(record) == b"record/" + record
-    assert record_version_key(record, 258) == b"record-version/" + record + b"\x00\x00\x01\x02"
+    assert RECORD.key(record) == b"record/" + record
+    assert RECORD_VERSION.key(record, 258) == b"record-version/" + record + b"\x00\x00\x01\x02"
     with pytest.raises(AssertionError):
         new_record_id(person("anna"), bytes(15))
     with pytest.raises(AssertionError):

@@ -9,9 +9,9 @@ from ledger.schema.goods import (
     CONTAINER,
     EVENT,
     EVENTS_AT_HAND_MAX,
+    HISTORY_PAGE,
     ITEM,
     LOT,
-    PAGE,
     ContainerEntry,
     EventContent,
     EventEntry,
@@ -20,11 +20,6 @@ from ledger.schema.goods import (
     LotEntry,
     PageEntry,
     SupplyCapture,
-    container_key,
-    event_key,
-    history_key,
-    item_key,
-    lot_key,
 )
 from ledger.schema.supply_fields import ItemGroup
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
@@ -92,7 +87,7 @@ class Tale:
             "before": None,
             "content": CONTENT,
         }
-        self._put(event_key(number), EVENT, EventEntry(**{**entry, **more}))
+        self._put(EVENT.key(number), EVENT, EventEntry(**{**entry, **more}))
         self.actions[number] = SupplyCapture(
             number.to_bytes(32, "big"), None, kind, action, step, None, (), True, number,  # type: ignore[arg-type]
             (ItemGroup("", named),) if named else (), (), parent,
@@ -117,7 +112,7 @@ class Tale:
 
     def empty(self, parent: str) -> int:
         self._put(
-            container_key(parent), CONTAINER, ContainerEntry(1, 0, 0, 0, (), (), 0, (), None, (), 0)
+            CONTAINER.key(parent), CONTAINER, ContainerEntry(1, 0, 0, 0, (), (), 0, (), None, (), 0)
         )
         return self.tell(
             "unpacking", parent, kind="aggregation", action="DELETE", parent=parent, items=()
@@ -145,14 +140,14 @@ class Tale:
             pages, at_hand = pages - 1, EVENTS_AT_HAND_MAX
         for page in range(pages):
             events = numbers[page * EVENTS_AT_HAND_MAX : (page + 1) * EVENTS_AT_HAND_MAX]
-            self._put(history_key(thing, page), PAGE, PageEntry(tuple(events)))
+            self._put(HISTORY_PAGE.key(thing, page), HISTORY_PAGE, PageEntry(tuple(events)))
         history = History(tuple(numbers[-at_hand:]), pages)
         if "/10/" in thing:
             entry = LotEntry("09521141101018", None, None, 0, None, 0, (), history)
-            self._put(lot_key(thing), LOT, entry)
+            self._put(LOT.key(thing), LOT, entry)
         else:
             item = ItemEntry("", "manufacturer", None, None, "active", 0, 0, False, history)
-            self._put(item_key(thing), ITEM, item)
+            self._put(ITEM.key(thing), ITEM, item)
 
 
 def numbers(found: Trace) -> list[int]:

@@ -20,8 +20,8 @@ from ledger import actions
 from ledger.actions import Action
 from ledger.request import Request
 from ledger.rules import RULES, Lane, Rule
-from ledger.schema.encoding import entry_codec
 from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.table import Table, binary
 from ledger.versions import RULE_SETS, RuleSet
 from ledger.wellformed import check_action
 from node import software
@@ -54,18 +54,14 @@ class CountedBatch(TransactionBatch, frozen=True):
     count: int
 
 
-NOTICE: Final = entry_codec(NoticeEntry, "notice")
+NOTICE: Final = Table("notice/", NoticeEntry, binary("notice"))
 _ACTION: Final = Codec[Action](Action | NoticePost, name="action", bytes_max=ACTION_BYTES_MAX)
 _BATCH: Final = CODECS[Kind.TRANSACTIONS]
 _COUNTED: Final = Codec[CountedBatch](CountedBatch, name=_BATCH.name, bytes_max=9 << 20)
 
 
-def notice_key(notice: bytes) -> bytes:
-    return b"notice/" + notice
-
-
 def _post(request: Request, action: NoticePost) -> None:
-    request.state.write(notice_key(action.notice), NOTICE, NoticeEntry(request.block.timestamp_ms))
+    NOTICE.put(request.state, action.notice, entry=NoticeEntry(request.block.timestamp_ms))
 
 
 def _check(action: Action, field: str) -> None:

@@ -36,7 +36,7 @@ from gateway.records.writing import Destination
 from gateway.submitter import Submitter
 from ledger.ids import event_category
 from ledger.rules import weight_of
-from ledger.schema.goods import PARTY, PRODUCT, EventContent, SupplyCapture, party_key, product_key
+from ledger.schema.goods import PARTY, PRODUCT, EventContent, SupplyCapture
 from ledger.schema.supply_fields import NAMES_MAX
 from ledger.state import StateReader, decoded
 
@@ -188,14 +188,14 @@ def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
     """The organizations that own the Global Location Numbers in `event`, as far as the ledger knows
     them."""
     view = decoded(state)
-    found = {gln: view.read(party_key(gln), PARTY) for gln in parties_named(event)}
+    found = {gln: PARTY.get(view, gln) for gln in parties_named(event)}
     return {gln: entry.organization for gln, entry in found.items() if entry is not None}
 
 
 def manufacturers_of(state: StateReader, event: Event) -> Mapping[str, str]:
     """The manufacturers of the products in `event`, as far as the ledger knows them."""
     view = decoded(state)
-    found = {gtin: view.read(product_key(gtin), PRODUCT) for gtin in products_named(event)}
+    found = {gtin: PRODUCT.get(view, gtin) for gtin in products_named(event)}
     return {gtin: entry.manufacturer for gtin, entry in found.items() if entry is not None}
 
 

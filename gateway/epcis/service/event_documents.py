@@ -16,7 +16,7 @@ from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents
 from gateway.submitter import Submitter
 from ledger.queries import principal
-from ledger.schema.goods import EVENT, EventEntry, event_key
+from ledger.schema.goods import EVENT, EventEntry
 from ledger.state import DecodedState, decoded
 from ledger.supply.queries.items import event_number
 
@@ -99,7 +99,7 @@ class EventDocuments:
         """The ledger's entries, and for each of their keys whether its seals have been fetched."""
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
-            entries = {number: state.read(event_key(number), EVENT) for number in numbers}
+            entries = {number: EVENT.get(state, number) for number in numbers}
         names = {document_name(each) for each in entries.values() if each is not None}
         return entries, {name: self._keyring.is_fetched(name) for name in names}
 

@@ -15,7 +15,7 @@ from client.epcis.events import Event
 from client.epcis.facts import serials_named
 from client.errors import NotARecipient, Tampered
 from gateway.submitter import Submitter
-from ledger.schema.goods import PRODUCT, SHARE, product_key, product_share_key
+from ledger.schema.goods import PRODUCT, PRODUCT_SHARE
 from ledger.state import decoded
 from node.backend import Busy
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
@@ -59,12 +59,12 @@ class ProductKeys:
         state = decoded(self._submitter.backend.store.state)
         found: dict[str, bytes | None] = {}
         for gtin in gtins:
-            product = state.read(product_key(gtin), PRODUCT)
+            product = PRODUCT.get(state, gtin)
             if product is None or product.seals is None:
                 continue
             digest: bytes | None = product.seals
             if product.manufacturer != self._submitter.member:
-                share = state.read(product_share_key(gtin, self._submitter.owner), SHARE)
+                share = PRODUCT_SHARE.get(state, gtin, self._submitter.owner)
                 digest = None if share is None else share.sealed
             found[gtin] = None if digest is None else self._opened(gtin, digest)
         return found

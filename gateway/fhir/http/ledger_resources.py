@@ -55,21 +55,15 @@ from ledger.access.care_relationships import is_grantee, may_know_of
 from ledger.ids import grantee_of, new_case_id, owner_of
 from ledger.schema.consent import (
     ACCESS,
-    ACCESS_REQUEST_PREFIX,
+    ACCESS_REQUEST,
     CONSENT,
-    CONSENT_PREFIX,
     DISPUTE,
-    REQUEST,
     AccessEntry,
     AccessRequest,
     ConsentEntry,
     RequestEntry,
-    access_dispute_key,
-    access_key,
-    access_request_key,
-    consent_key,
 )
-from ledger.schema.record import RECORD, RecordEntry, record_key
+from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState, EntryReader
 from node.api.auth.access import Scope
 
@@ -155,7 +149,7 @@ class _ResourceBuilder:
             self.party(entry.actor),
             observer,
             signer=self.party(entry.signer),
-            dispute=self._state.read(access_dispute_key(access), DISPUTE),
+            dispute=DISPUTE.get(self._state, access),
             type_of=self._type_of,
         )
 
@@ -198,17 +192,17 @@ def _named(
     """The Consent or AuditEvent with this id."""
     if resource_type == "AuditEvent":
         access = to_access(fhir_id)
-        logged = None if access is None else state.read(access_key(access), ACCESS)
+        logged = None if access is None else ACCESS.get(state, access)
         if access is not None and logged is not None and builder.may_see_access(access, logged):
             yield _Candidate(access, builder.access(access, logged))
         return
     consent, request = to_consent(fhir_id), to_case(fhir_id)
     if consent is not None:
-        granted = state.read(consent_key(consent), CONSENT)
+        granted = CONSENT.get(state, consent)
         if granted is not None and builder.may_see_consent(consent):
             yield _Candidate(consent, builder.consent(consent, granted))
     if request is not None:
-        asked = state.read(access_request_key(request), REQUEST)
+        asked = ACCESS_REQUEST.get(state, request)
         if asked is not None and builder.may_see_request(request, asked):
             yield _Candidate(request, builder.request(request, asked))
 
@@ -226,18 +220,16 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
     match resource_type:
         case "AuditEvent":
             access = to_access(fhir_id)
-            return access is not None and state.read(access_key(access), ACCESS) is not None
+            return access is not None and ACCESS.get(state, access) is not None
         case "Provenance":
             named = to_provenance(fhir_id)
-            entry = None if named is None else state.read(record_key(named[0]), RECORD)
+            entry = None if named is None else RECORD.get(state, named[0])
             return named is not None and entry is not None and named[1] <= entry.version
         case _:
             consent, request = to_consent(fhir_id), to_case(fhir_id)
             if consent is not None:
-                return state.read(consent_key(consent), CONSENT) is not None
-            return (
-                request is not None and state.read(access_request_key(request), REQUEST) is not None
-            )
+                return CONSENT.get(state, consent) is not None
+            return request is not None and ACCESS_REQUEST.get(state, request) is not None
 
 
 # A Consent that is posted becomes a request to the patient.
@@ -282,7 +274,7 @@ def requested_consent(context: RequestContext, request: AccessRequest) -> Ledger
     """The Consent for a committed request. Blocks."""
     with context.call.backend.store.snapshot() as snapshot:
         state = DecodedState(snapshot)
-        entry = state.read(access_request_key(request.request), REQUEST)
+        entry = ACCESS_REQUEST.get(state, request.request)
         assert entry is not None, "it was committed"
         return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
 
@@ -369,12 +361,12 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
     """The consents of `owner` (empty: of everybody), and the requests for them."""
-    for key, raw in view.state.scan(CONSENT_PREFIX + owner):
-        consent = key.removeprefix(CONSENT_PREFIX)
+    for key, raw in view.state.scan(CONSENT.prefix + owner):
+        consent = key.removeprefix(CONSENT.prefix)
         if builder.may_see_consent(consent):
             yield _Candidate(consent, builder.consent(consent, CONSENT.decode(raw)))
-    for key, raw in view.state.scan(ACCESS_REQUEST_PREFIX + owner):
-        request, asked = key.removeprefix(ACCESS_REQUEST_PREFIX), REQUEST.decode(raw)
+    for key, raw in view.state.scan(ACCESS_REQUEST.prefix + owner):
+        request, asked = key.removeprefix(ACCESS_REQUEST.prefix), ACCESS_REQUEST.decode(raw)
         if builder.may_see_request(request, asked):
             yield _Candidate(request, builder.request(request, asked))
 

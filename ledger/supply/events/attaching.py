@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import PrincipalId
-from ledger.schema.goods import ATTACHED, CONTAINER, AttachedEntry, container_key, device_key
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.goods import ATTACHED_DEVICE, CONTAINER, AttachedEntry
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.packing import pack, parent_of, take_out, unpack
@@ -25,20 +25,20 @@ def attach(context: EventContext) -> None:
     devices = list(container.devices)
     for index, device in enumerate(context.action.devices):
         field = f"devices[{index}]"
-        principal = state.read(principal_key(device), PRINCIPAL)
+        principal = PRINCIPAL.get(state, device)
         if principal is None or principal.kind != "device":
             raise Rejected("supply.unknown_device", field)
-        if state.read(device_key(device), ATTACHED) is not None:
+        if ATTACHED_DEVICE.get(state, device) is not None:
             raise Rejected("supply.device_attached", field)
         since_ms = context.action.event_time_ms
-        state.write(device_key(device), ATTACHED, AttachedEntry(parent, since_ms))
+        ATTACHED_DEVICE.put(state, device, entry=AttachedEntry(parent, since_ms))
         devices.append(device)
     if len(devices) > DEVICES_MAX:
         raise Rejected("supply.too_many_devices", "devices")
     if context.action.devices and container.reported_ms is None:
         container = replace(container, reported_ms=context.action.event_time_ms)
     container = replace(container, devices=tuple(sorted(devices)))
-    state.write(container_key(parent), CONTAINER, container)
+    CONTAINER.put(state, parent, entry=container)
 
 
 def detach(context: EventContext) -> None:
@@ -68,12 +68,12 @@ def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...
     for index, device in enumerate(devices):
         if device not in container.devices:
             raise Rejected("supply.device_not_attached", f"devices[{index}]")
-        state.write(device_key(device), ATTACHED, None)
+        ATTACHED_DEVICE.put(state, device, entry=None)
     left = tuple(each for each in container.devices if each not in devices)
     container = replace(container, devices=left)
     if not left:
         container = replace(container, reported_ms=None, outside=())
-    state.write(container_key(parent), CONTAINER, container)
+    CONTAINER.put(state, parent, entry=container)
 
 
 def _release(context: EventContext, parent: str) -> None:
@@ -84,9 +84,7 @@ def _release(context: EventContext, parent: str) -> None:
 
 def _owns(context: EventContext) -> bool:
     """True if the event names devices, and all belong to the organization."""
-    found = [
-        context.state.read(principal_key(device), PRINCIPAL) for device in context.action.devices
-    ]
+    found = [PRINCIPAL.get(context.state, device) for device in context.action.devices]
     return bool(found) and all(
         each is not None and each.organization == context.organization for each in found
     )

@@ -15,16 +15,13 @@ from ledger.records.scopes import check_fresh
 from ledger.request import Request
 from ledger.schema.goods import (
     EVENT,
-    EVENTS_KEY,
-    NUMBER,
+    EVENT_COUNT,
+    EVENT_NUMBER,
     EventEntry,
     NumberEntry,
     SupplyCapture,
-    event_key,
-    event_number_key,
-    event_numbers_prefix,
 )
-from ledger.schema.record import CATEGORY, category_key
+from ledger.schema.record import CATEGORY
 from ledger.supply.events import (
     attaching,
     commissioning,
@@ -62,7 +59,7 @@ def capture(request: Request, action: SupplyCapture) -> None:
     if organization is None or request.principal.kind not in CAPTURER_KINDS:
         raise Rejected("supply.not_capturer", "event")
     _check_content(request, action)
-    number = (request.state.read(EVENTS_KEY, NUMBER) or _NOTHING).number + 1
+    number = (EVENT_COUNT.get(request.state) or _NOTHING).number + 1
     rule = rule_of(action)
     context = EventContext(request, organization, action, rule, number)
     _check_new(context)
@@ -82,8 +79,7 @@ def capture(request: Request, action: SupplyCapture) -> None:
 def _check_content(request: Request, action: SupplyCapture) -> None:
     """Requires that the document is sealed under a current category key of the organization."""
     content = action.content
-    place = category_key(request.author, content.category, request.author)
-    category = request.state.read(place, CATEGORY)
+    category = CATEGORY.get(request.state, request.author, content.category, request.author)
     if category is None:
         raise Rejected("category.not_open", "content.category")
     if category.epoch != content.epoch:
@@ -98,15 +94,15 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
 def _check_new(context: EventContext) -> None:
     """Refuses an id that another event, or another error declaration, of the organization has."""
     field = "event" if context.action.declaration is None else "declaration"
-    if context.state.read(_number_key(context), NUMBER) is not None:
+    if context.state.read(_number_key(context), EVENT_NUMBER) is not None:
         raise Rejected("supply.event_exists", field)
 
 
 def _stands_elsewhere(context: EventContext) -> bool:
     """True if another organization has captured the same event, with the same effect."""
     state, facts = context.state, facts_of(context.action)
-    for _, found in state.scan(event_numbers_prefix(_own_key(context.action)), NUMBER):
-        entry = state.read(event_key(found.number), EVENT)
+    for _, found in state.scan(EVENT_NUMBER.prefix_for(_own_key(context.action)), EVENT_NUMBER):
+        entry = EVENT.get(state, found.number)
         assert entry is not None, "the index names events that exist"
         if entry.binding and entry.error is None and entry.facts == facts:
             return True
@@ -115,7 +111,7 @@ def _stands_elsewhere(context: EventContext) -> bool:
 
 def _number_key(context: EventContext) -> bytes:
     action = context.action
-    return event_number_key(_own_key(action), context.request.author, binding=action.binding)
+    return EVENT_NUMBER.key(_own_key(action), context.request.author, action.binding)
 
 
 def _own_key(action: SupplyCapture) -> bytes:
@@ -208,6 +204,6 @@ def _record(context: EventContext, error: int | None) -> None:
     )
     # Last, because `holds.next_event` computes the number of this event from `EVENTS_KEY`.
     number = NumberEntry(context.number)
-    state.write(event_key(context.number), EVENT, entry)
-    state.write(_number_key(context), NUMBER, number)
-    state.write(EVENTS_KEY, NUMBER, number)
+    EVENT.put(state, context.number, entry=entry)
+    state.write(_number_key(context), EVENT_NUMBER, number)
+    EVENT_COUNT.put(state, entry=number)

@@ -15,17 +15,13 @@ from ledger.schema.goods import (
     HOLDING,
     ITEM,
     LOT,
-    NUMBER,
+    LOT_EXPIRY,
     History,
     HoldingEntry,
     ItemEntry,
     LotEntry,
     NumberEntry,
     ProductEntry,
-    holding_key,
-    item_key,
-    lot_expiry_key,
-    lot_key,
 )
 from ledger.schema.supply_fields import (
     ClassQuantities,
@@ -72,7 +68,7 @@ def class_of(gtin: str, lot: LotFacts | None) -> str:
 
 def label(context: EventContext, item: str) -> ItemEntry:
     """The entry of a container or an asset that gets a new label."""
-    known = context.state.read(item_key(item), ITEM)
+    known = context.state.read(ITEM.key(item), ITEM)
     new = ItemEntry("", context.organization, None, None, "active", 0, 0, False, NO_HISTORY)
     if known is None:
         return new
@@ -114,8 +110,7 @@ def unmake(
 
     context.each(groups, items_field, take_back)
     for index, quantity in enumerate(quantities):
-        place = holding_key(quantity.item_class, context.organization)
-        holding = context.state.read(place, HOLDING)
+        holding = HOLDING.get(context.state, quantity.item_class, context.organization)
         loose.pour(quantity.item_class, quantity.amount)
         if _loose_in(holding) < loose.amounts[quantity.item_class]:
             raise Rejected("supply.not_enough", f"{quantities_field}[{index}].amount")
@@ -147,9 +142,9 @@ def _shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally)
         history=context.history(item_class, lot.history),
     )
     if lot.expires_ms is not None and not shrunk.pieces and amount is None:
-        context.state.write(lot_expiry_key(lot.expires_ms, item_class), NUMBER, None)
+        LOT_EXPIRY.put(context.state, lot.expires_ms, item_class, entry=None)
         shrunk = replace(shrunk, expires_ms=None)
-    context.state.write(lot_key(item_class), LOT, shrunk)
+    LOT.put(context.state, item_class, entry=shrunk)
 
 
 class _Maker:
@@ -171,7 +166,7 @@ class _Maker:
             self._label(item)
             return
         pack = self._packs.get(gtin) or self._first(gtin)
-        key = item_key(item)
+        key = ITEM.key(item)
         known = context.state.read(key, ITEM)
         if known is not None:
             if known.status != "undone":
@@ -194,7 +189,7 @@ class _Maker:
                 lot = LotEntry(None, expires_ms, None, 0, None, 0, (), NO_HISTORY)
                 self._lots[item_class] = lot
                 if expires_ms is not None:
-                    context.state.write(lot_expiry_key(expires_ms, item_class), NUMBER, _LISTED)
+                    LOT_EXPIRY.put(context.state, expires_ms, item_class, entry=_LISTED)
             entry = replace(entry, lot=item_class)
             self._pieces.count(item_class)
         context.write(item, entry)
@@ -225,7 +220,7 @@ class _Maker:
                 before = 0 if lot.amount is None else millionths(lot.amount)
                 amount = amount_of(before + self._loose.amounts[item_class], unit)
                 grown = replace(grown, unit=unit, amount=amount)
-            context.state.write(lot_key(item_class), LOT, grown)
+            LOT.put(context.state, item_class, entry=grown)
         context.check_lots(len(self._lots))
         context.moves.carry(self._pieces, NOWHERE, context.organization)
         context.moves.pour(self._loose, NOWHERE, context.organization)
@@ -267,7 +262,7 @@ class _Maker:
         if expires_ms is not None and lot.expires_ms != expires_ms:
             self._check_expiry(lot, product, expires_ms)
             lot = replace(lot, expires_ms=expires_ms)
-            context.state.write(lot_expiry_key(expires_ms, item_class), NUMBER, _LISTED)
+            LOT_EXPIRY.put(context.state, expires_ms, item_class, entry=_LISTED)
         self._lots[item_class] = lot
         return lot
 

@@ -19,9 +19,6 @@ from ledger.schema.goods import (
     History,
     ItemEntry,
     SupplyCapture,
-    container_key,
-    item_key,
-    lot_key,
 )
 from ledger.schema.policies import SupplyPolicies, supply_policies
 from ledger.schema.supply_fields import EVENT_LOTS_MAX, Hold, ItemGroups, Status
@@ -156,7 +153,7 @@ class EventContext:
                 self.check_class(item_class, f"{field}.item_class")
             tally.pour(item_class, quantity.amount)
             history = self.history(item_class, lot.history)
-            self.state.write(lot_key(item_class), LOT, replace(lot, history=history))
+            LOT.put(self.state, item_class, entry=replace(lot, history=history))
         parent = self.action.parent
         if parent is None or self.rule.effect in _PACKING:
             return tally
@@ -175,7 +172,7 @@ class EventContext:
 
     def known(self, item: str) -> ItemEntry:
         """The entry of an item, whatever its status. Refuses an unknown one."""
-        entry = self.state.read(item_key(item), ITEM)
+        entry = self.state.read(ITEM.key(item), ITEM)
         if entry is None or entry.status == "undone":
             raise Rejected("supply.unknown_item")
         packed = entry.packed
@@ -203,11 +200,11 @@ class EventContext:
     def write(self, item: str, entry: ItemEntry) -> None:
         """Writes an item, with this event in its history."""
         history = touched(self.state, item, entry.history, self.number)
-        self.state.write(item_key(item), ITEM, replace(entry, history=history))
+        self.state.write(ITEM.key(item), ITEM, replace(entry, history=history))
 
     def container(self, item: str) -> ContainerEntry:
         """The contents of an item."""
-        return self.state.read(container_key(item), CONTAINER) or EMPTY
+        return CONTAINER.get(self.state, item) or EMPTY
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
         """Counts an item and everything in it."""

@@ -11,15 +11,7 @@ from typing import Final
 from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
-from ledger.schema.goods import (
-    ATTACHED,
-    HOLDING,
-    SHIPMENT,
-    ItemEntry,
-    device_key,
-    holding_key,
-    shipment_key,
-)
+from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
 from ledger.supply.amounts import millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.tallies import Tally
@@ -37,8 +29,7 @@ def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
     """Requires that the organization has the amounts that an event names, and returns them."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
-        place = holding_key(quantity.item_class, context.organization)
-        holding = context.state.read(place, HOLDING)
+        holding = HOLDING.get(context.state, quantity.item_class, context.organization)
         wanted, there, held = amounts.amounts.get(quantity.item_class, 0), 0, 0
         if holding is not None and holding.amount is not None:
             there = millionths(holding.amount)
@@ -100,7 +91,7 @@ class Witness:
             raise Rejected("supply.not_custodian")
         if not self._party:
             raise Rejected("supply.in_transit")
-        shipment = context.state.read(shipment_key(outer.shipment), SHIPMENT)
+        shipment = SHIPMENT.get(context.state, outer.shipment)
         assert shipment is not None, "items in transit are in a shipment"
         if context.organization not in {shipment.sender, shipment.receiver}:
             raise Rejected("supply.not_custodian")
@@ -112,7 +103,7 @@ def _measured(context: EventContext) -> dict[str, None]:
     for reading in context.action.readings:
         if reading.device is None:
             continue
-        attached = context.state.read(device_key(reading.device), ATTACHED)
+        attached = ATTACHED_DEVICE.get(context.state, reading.device)
         if attached is not None:
             found[attached.container] = None
     return found

@@ -18,11 +18,8 @@ from ledger.schema.goods import (
     EmptiedEntry,
     ItemEntry,
     Packed,
-    container_key,
-    emptied_key,
-    item_key,
 )
-from ledger.schema.quality import EXCURSION, excursion_key
+from ledger.schema.quality import EXCURSION
 from ledger.schema.supply_fields import MIXED_LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.custody import exposure_inside, gtin_of
 from ledger.supply.events.commissioning import label
@@ -72,7 +69,7 @@ class Filling:
 
     def _open(self, parent: str) -> None:
         context = self._context
-        known = context.state.read(item_key(parent), ITEM)
+        known = context.state.read(ITEM.key(parent), ITEM)
         is_new = known is None or known.status in {"decommissioned", "undone"}
         if is_new and not gtin_of(parent):
             self._entry = label(context, parent)
@@ -140,7 +137,7 @@ class Filling:
             loose=self._loose,
             worst_ms=self._worst_ms or 0,
         )
-        context.state.write(container_key(self._parent), CONTAINER, container)
+        CONTAINER.put(context.state, self._parent, entry=container)
         context.write(self._parent, replace(self._entry, contains=True))
 
 
@@ -187,7 +184,7 @@ class Emptying:
         )
         context.write(item, freed)
         if parent.holds & HELD_EXCURSION:
-            excursion = context.state.read(excursion_key(self._parent), EXCURSION)
+            excursion = EXCURSION.get(context.state, self._parent)
             if excursion is not None:
                 place_excursion(context.state, item, excursion)
 
@@ -239,7 +236,7 @@ class Emptying:
             container.cleared_ms,
             context.number,
         )
-        context.state.write(emptied_key(self._parent, container.filling), EMPTIED, emptied)
+        EMPTIED.put(context.state, self._parent, container.filling, entry=emptied)
         self._write(
             replace(
                 container,
@@ -267,7 +264,7 @@ class Emptying:
         contents."""
         context, entry = self._context, self._entry
         if not entry.lot and is_empty(container):
-            context.state.write(excursion_key(self._parent), EXCURSION, None)
+            EXCURSION.put(context.state, self._parent, entry=None)
             entry = replace(entry, holds=entry.holds & ~HELD_EXCURSION)
-        context.state.write(container_key(self._parent), CONTAINER, container)
+        CONTAINER.put(context.state, self._parent, entry=container)
         context.write(self._parent, replace(entry, contains=True))

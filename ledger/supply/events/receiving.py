@@ -9,13 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import (
-    LOOSE,
-    LooseEntry,
-    ShipmentEntry,
-    shipment_loose_key,
-    shipments_loose_prefix,
-)
+from ledger.schema.goods import SHIPMENT_LOOSE, LooseEntry, ShipmentEntry
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Witness, see_amounts
@@ -123,8 +117,8 @@ class Arrivals:
         """Takes up to `wanted` millionths from the oldest shipments, and returns how many it
         found."""
         state, found, looked = self._context.state, 0, 0
-        prefix = shipments_loose_prefix(receiver, item_class)
-        for key, entry in list(state.scan(prefix, LOOSE)):
+        prefix = SHIPMENT_LOOSE.prefix_for(receiver, item_class)
+        for key, entry in list(state.scan(prefix, SHIPMENT_LOOSE)):
             arrival = self._arrival(int.from_bytes(key[len(prefix) :], "big"))
             if self._returning and arrival.shipment.sender != self._context.organization:
                 continue
@@ -136,7 +130,7 @@ class Arrivals:
             )
             assert taken is not None, "`part` is positive"
             arrival.loose.pour(item_class, taken)
-            state.write(key, LOOSE, None if left is None else LooseEntry(left))
+            state.write(key, SHIPMENT_LOOSE, None if left is None else LooseEntry(left))
             found += part
             looked += 1
             if found == wanted or looked == LOOSE_SHIPMENTS_MAX:
@@ -204,14 +198,14 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.moves.pour(loose, context.organization, way)
     for content in loose.contents():
         assert content.amount is not None, "`loose` has amounts only"
-        place = shipment_loose_key(receiver, content.item_class, number)
-        there, still = context.state.read(place, LOOSE), Tally()
+        place = SHIPMENT_LOOSE.key(receiver, content.item_class, number)
+        there, still = context.state.read(place, SHIPMENT_LOOSE), Tally()
         still.pour(content.item_class, content.amount)
         if there is not None:
             still.pour(content.item_class, there.amount)
         amount = amount_of(still.amounts[content.item_class], content.amount.unit)
         assert amount is not None, "the sum is positive"
-        context.state.write(place, LOOSE, LooseEntry(amount))
+        context.state.write(place, SHIPMENT_LOOSE, LooseEntry(amount))
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())
     is_open.add(loose.contents())

@@ -9,19 +9,16 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.governance.succession import check_not_former
 from ledger.schema.goods import (
-    LOOSE,
-    NUMBER,
     SHIPMENT,
+    SHIPMENT_DUE,
+    SHIPMENT_FROM,
+    SHIPMENT_LOOSE,
+    SHIPMENT_TO,
     LooseEntry,
     NumberEntry,
     ShipmentEntry,
-    shipment_due_key,
-    shipment_from_key,
-    shipment_key,
-    shipment_loose_key,
-    shipment_to_key,
 )
-from ledger.schema.identity import ORGANIZATION, organization_key
+from ledger.schema.identity import ORGANIZATION
 from ledger.state import Overlay
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
@@ -38,7 +35,7 @@ def ship(context: EventContext) -> None:
             raise Rejected("supply.no_receiver", "receiver")
         finish_all(context, "exported", before=("active",))
         return
-    if context.state.read(organization_key(receiver), ORGANIZATION) is None:
+    if ORGANIZATION.get(context.state, receiver) is None:
         raise Rejected("supply.unknown_receiver", "receiver")
     check_not_former(context.state, receiver, "receiver")
     may_be_held = context.ships_held
@@ -65,8 +62,8 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
     number, state = context.number, context.state
     for quantity in loose.contents():
         assert quantity.amount is not None, "`loose` has amounts only"
-        place = shipment_loose_key(receiver, quantity.item_class, number)
-        state.write(place, LOOSE, LooseEntry(quantity.amount))
+        place = SHIPMENT_LOOSE.key(receiver, quantity.item_class, number)
+        state.write(place, SHIPMENT_LOOSE, LooseEntry(quantity.amount))
     carried.add(loose.contents())
     contents = carried.contents()
     context.check_lots(len(contents))
@@ -88,7 +85,7 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
 
 def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
     """The shipment with this number."""
-    shipment = state.read(shipment_key(number), SHIPMENT)
+    shipment = SHIPMENT.get(state, number)
     assert shipment is not None, "items in transit are in a shipment"
     return shipment
 
@@ -97,11 +94,10 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
     """Writes a shipment, and its three index entries while something of it is in transit."""
     is_open = bool(shipment.open or shipment.items)
     due = NumberEntry(shipment.due_ms) if is_open else None
-    place = shipment_due_key(shipment.due_ms, number)
-    state.write(shipment_key(number), SHIPMENT, shipment)
-    state.write(place, NUMBER, NumberEntry(number) if is_open else None)
-    state.write(shipment_from_key(shipment.sender, number), NUMBER, due)
-    state.write(shipment_to_key(shipment.receiver, number), NUMBER, due)
+    SHIPMENT.put(state, number, entry=shipment)
+    SHIPMENT_DUE.put(state, shipment.due_ms, number, entry=NumberEntry(number) if is_open else None)
+    SHIPMENT_FROM.put(state, shipment.sender, number, entry=due)
+    SHIPMENT_TO.put(state, shipment.receiver, number, entry=due)
 
 
 def take_back(context: EventContext, number: int) -> None:
@@ -121,6 +117,6 @@ def take_back(context: EventContext, number: int) -> None:
     context.moves.carry(carried, way, context.organization)
     context.moves.pour(loose, way, context.organization)
     for item_class in loose.amounts:
-        context.state.write(shipment_loose_key(shipment.receiver, item_class, number), LOOSE, None)
+        SHIPMENT_LOOSE.put(context.state, shipment.receiver, item_class, number, entry=None)
     write_shipment(context.state, number, replace(shipment, open=(), items=0, void=True))
     context.shipment = number

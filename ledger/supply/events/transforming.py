@@ -5,7 +5,7 @@ a GTIN must be products of the organization. The ratio between inputs and output
 because the units of different products cannot be compared.
 """
 
-from ledger.schema.goods import LOT, LotEntry, lot_key
+from ledger.schema.goods import LOT, LotEntry
 from ledger.supply.custody import lot_of
 from ledger.supply.events.commissioning import make, unmake
 from ledger.supply.events.event_context import EventContext
@@ -42,7 +42,7 @@ def _link(context: EventContext, used: list[str], made: list[str], change: int) 
     shared = shared_lot(context.organization, transformation)
     if lot_of(state, shared) is None:
         entry = LotEntry(None, None, None, 0, None, 0, (), NO_HISTORY)
-        state.write(lot_key(shared), LOT, entry)
+        LOT.put(state, shared, entry=entry)
     if change > 0 and made:
         context.check_class(shared, "transformation")
     link(state, used, [shared], change)

@@ -12,14 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import (
-    EVENT,
-    EVENTS_AT_HAND_MAX,
-    NUMBER,
-    EventEntry,
-    event_key,
-    event_number_key,
-)
+from ledger.schema.goods import EVENT, EVENT_NUMBER, EVENTS_AT_HAND_MAX, EventEntry
 from ledger.supply.events.attaching import attach, take_off
 from ledger.supply.events.commissioning import unmake
 from ledger.supply.events.event_context import EventContext
@@ -46,16 +39,15 @@ def undo(context: EventContext) -> int | None:
     If there is none, the declaration is rejected or, if it is not binding, recorded as a statement.
     """
     action = context.action
-    key = event_number_key(action.event, context.request.author, binding=action.binding)
-    number = context.state.read(key, NUMBER)
+    number = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)
     if number is None:
         if not action.binding:
             return None
         raise Rejected("supply.unknown_event", "event")
-    entry = context.state.read(event_key(number.number), EVENT)
+    entry = EVENT.get(context.state, number.number)
     assert entry is not None, "the index names events that exist"
     _check(context, entry)
-    context.state.write(event_key(number.number), EVENT, replace(entry, error=context.number))
+    EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
     if entry.binding:
         context.guard = _Guard(context, number.number).check
         _reverse(context, number.number, entry)
@@ -97,7 +89,7 @@ class _Guard:
     def _is_taken_back(self, number: int) -> bool:
         found = self._taken_back.get(number)
         if found is None:
-            entry = self._context.state.read(event_key(number), EVENT)
+            entry = EVENT.get(self._context.state, number)
             assert entry is not None, "histories name events"
             found = self._taken_back[number] = entry.error is not None
         return found

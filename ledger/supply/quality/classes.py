@@ -10,8 +10,8 @@ import msgspec
 
 from chain.errors import Rejected
 from ledger.request import Request
-from ledger.schema.goods import LOT, PRODUCT, LotEntry, Recalled, lot_key, product_key
-from ledger.schema.quality import RECALL, recall_key
+from ledger.schema.goods import LOT, PRODUCT, LotEntry, Recalled
+from ledger.schema.quality import RECALL
 from ledger.schema.supply_fields import SupplyId
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import in_force, lot_of, product_of
@@ -27,7 +27,7 @@ was made from it."""
 
 def lot_or_new(request: Request, item_class: str) -> LotEntry:
     """The entry of a lot; an empty one if nothing of it was commissioned."""
-    entry = request.state.read(lot_key(item_class), LOT)
+    entry = LOT.get(request.state, item_class)
     if entry is not None:
         return entry
     gtin = gtin_of(item_class)
@@ -39,7 +39,7 @@ def recall_class(request: Request, item_class: str, recall: SupplyId, field: str
     """Adds a recall of the sender's organization to a lot or a product that it names."""
     recalled, opener = Recalled(recall, None), request.organization or ""
     if is_product(item_class):
-        key = product_key(item_class.removeprefix("01/"))
+        key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
         assert product is not None, "its maker was asked for"
         recalls = with_recall(request.state, product.recalls, recalled, opener, field)
@@ -48,7 +48,7 @@ def recall_class(request: Request, item_class: str, recall: SupplyId, field: str
         lot = lot_or_new(request, item_class)
         recalls = with_recall(request.state, lot.recalls, recalled, opener, field)
         recalled_lot = msgspec.structs.replace(lot, recalls=recalls)
-        request.state.write(lot_key(item_class), LOT, recalled_lot)
+        LOT.put(request.state, item_class, entry=recalled_lot)
 
 
 def own_holds(state: EntryReader, item_class: str) -> int:
@@ -61,7 +61,7 @@ def own_holds(state: EntryReader, item_class: str) -> int:
 def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> None:
     """Sets or clears one bit of the holds of a lot or a product."""
     if is_product(item_class):
-        key = product_key(item_class.removeprefix("01/"))
+        key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
         assert product is not None, "its maker was asked for"
         holds = _with_bit(product.holds, bit, held=held)
@@ -69,7 +69,7 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
     else:
         lot = lot_or_new(request, item_class)
         changed = msgspec.structs.replace(lot, holds=_with_bit(lot.holds, bit, held=held))
-        request.state.write(lot_key(item_class), LOT, changed)
+        LOT.put(request.state, item_class, entry=changed)
 
 
 def with_recall(
@@ -78,7 +78,7 @@ def with_recall(
     """`recalls` with another one, by the organization `opener`, and without those that were
     lifted."""
     kept = in_force(state, recalls)
-    entries = [state.read(recall_key(each.recall), RECALL) for each in kept]
+    entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])
     if own >= RECALLS_OF_ONE_MAX or len(kept) >= RECALLS_MAX:
         raise Rejected("recall.too_many", field)

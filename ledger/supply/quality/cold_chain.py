@@ -12,18 +12,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import (
-    ATTACHED,
-    CONTAINER,
-    ITEM,
-    ContainerEntry,
-    ItemEntry,
-    Span,
-    container_key,
-    device_key,
-    item_key,
-)
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.goods import ATTACHED_DEVICE, CONTAINER, ITEM, ContainerEntry, ItemEntry, Span
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.quality import ExcursionEntry
 from ledger.schema.supply_fields import Reading
 from ledger.state import EntryReader, Overlay
@@ -59,7 +49,7 @@ def measure(context: EventContext) -> None:
         if reading.to_ms > context.now_ms + context.policies.future_ms:
             raise Rejected("supply.future_event", f"{field}.to_ms")
         device = reading.device
-        attached = None if device is None else context.state.read(device_key(device), ATTACHED)
+        attached = None if device is None else ATTACHED_DEVICE.get(context.state, device)
         is_there = attached is not None and attached.container in around
         if attached is not None and is_there and _is_signed(context, reading):
             if reading.to_ms > attached.since_ms:
@@ -76,7 +66,7 @@ def measure(context: EventContext) -> None:
 def _is_signed(context: EventContext, reading: Reading) -> bool:
     """True if the device signed its reading, or a service of its organization."""
     request, device = context.request, reading.device
-    principal = None if device is None else context.state.read(principal_key(device), PRINCIPAL)
+    principal = None if device is None else PRINCIPAL.get(context.state, device)
     assert principal is not None, "attached devices are enrolled"
     serves = request.principal.kind == "service"
     return request.sender == device or (serves and principal.organization == context.organization)
@@ -154,7 +144,7 @@ def take(state: Overlay, item: str, reading: Reading) -> None:
     reported_ms = container.reported_ms
     measured = replace(container, reported_ms=max(reported_ms or 0, reading.to_ms))
     if limits is None:
-        state.write(container_key(item), CONTAINER, measured)
+        CONTAINER.put(state, item, entry=measured)
         return
     gap = _is_gap(limits, reported_ms, reading.from_ms)
     outside = _exceeds(reading, limits)
@@ -165,8 +155,8 @@ def take(state: Overlay, item: str, reading: Reading) -> None:
         spans, more_ms = added(container.outside, since_ms, reading.to_ms)
         measured = replace(measured, outside=spans)
         entry = replace(entry, exposure_ms=entry.exposure_ms + more_ms)
-        state.write(item_key(item), ITEM, entry)
-    state.write(container_key(item), CONTAINER, measured)
+        state.write(ITEM.key(item), ITEM, entry)
+    CONTAINER.put(state, item, entry=measured)
     if outside:
         _raise_worst(state, entry, measured)
     _hold_if_exceeded(state, item, reading, limits, outside=outside, gap=gap, since_ms=since_ms)
@@ -209,7 +199,7 @@ def _hold_if_exceeded(
 
 def check_silence(state: Overlay, item: str, now_ms: int) -> None:
     """Holds an item whose devices were silent for too long. Called before anything is taken out."""
-    entry, container = item_of(state, item), state.read(container_key(item), CONTAINER)
+    entry, container = item_of(state, item), CONTAINER.get(state, item)
     if entry is None or container is None or not container.devices:
         return
     limits = limits_of(state, entry, container)
@@ -256,5 +246,5 @@ def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) ->
         more_ms = worst_ms - entry.packed.exposure_ms
         if more_ms <= around.worst_ms:
             return
-        state.write(container_key(place), CONTAINER, replace(around, worst_ms=more_ms))
+        CONTAINER.put(state, place, entry=replace(around, worst_ms=more_ms))
         entry, worst_ms = outer, outer.exposure_ms + more_ms

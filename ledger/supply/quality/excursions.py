@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.request import Request
-from ledger.schema.goods import CONTAINER, HELD_EXCURSION, ITEM, container_key, item_key
-from ledger.schema.quality import EXCURSION, ExcursionDispose, ExcursionEntry, excursion_key
+from ledger.schema.goods import CONTAINER, HELD_EXCURSION, ITEM
+from ledger.schema.quality import EXCURSION, ExcursionDispose, ExcursionEntry
 from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import is_empty
 from ledger.supply.quality.holds import lift_hold
@@ -29,7 +29,7 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
         raise Rejected("excursion.not_permitted", "item")
     if not found.entry.holds & HELD_EXCURSION:
         raise Rejected("excursion.unknown", "item")
-    known = request.state.read(excursion_key(action.item), EXCURSION)
+    known = EXCURSION.get(request.state, action.item)
     if known is None or known.disposal == "release":
         known = _brought(request, found)
     if known.disposal is not None:
@@ -40,7 +40,7 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
         disposed_ms=request.block.timestamp_ms,
         note=action.note,
     )
-    request.state.write(excursion_key(action.item), EXCURSION, decided)
+    EXCURSION.put(request.state, action.item, entry=decided)
     if action.disposal == "release":
         lift_hold(request.state, action.item, HELD_EXCURSION)
         _forget(request, action.item)
@@ -51,12 +51,12 @@ def _forget(request: Request, item: str) -> None:
     because theirs is relative to it; `cleared_ms` marks where they start again."""
     entry = item_of(request.state, item)
     assert entry is not None, "it was there a moment ago"
-    container = request.state.read(container_key(item), CONTAINER)
+    container = CONTAINER.get(request.state, item)
     if container is None or is_empty(container):
-        request.state.write(item_key(item), ITEM, replace(entry, exposure_ms=0))
+        request.state.write(ITEM.key(item), ITEM, replace(entry, exposure_ms=0))
         return
     cleared = replace(container, worst_ms=-entry.exposure_ms, cleared_ms=entry.exposure_ms)
-    request.state.write(container_key(item), CONTAINER, cleared)
+    CONTAINER.put(request.state, item, entry=cleared)
 
 
 def _brought(request: Request, found: Custody) -> ExcursionEntry:

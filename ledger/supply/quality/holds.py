@@ -11,16 +11,13 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
-    EVENTS_KEY,
+    EVENT_COUNT,
     HELD_EXCURSION,
     ITEM,
-    NUMBER,
     EventNumber,
     NumberEntry,
-    container_key,
-    item_key,
 )
-from ledger.schema.quality import EXCURSION, ExcursionEntry, event_excursion_key, excursion_key
+from ledger.schema.quality import EVENT_EXCURSION, EXCURSION, ExcursionEntry
 from ledger.schema.supply_fields import Hold, Item
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, holds_in, item_of
@@ -65,13 +62,13 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
     entry = item_of(state, item)
     assert entry is not None, "the caller has checked"
     # The item and the counts of all containers around it change together.
-    state.write(item_key(item), ITEM, replace(entry, holds=holds))
+    state.write(ITEM.key(item), ITEM, replace(entry, holds=holds))
     change = int(holds != 0) - int(entry.holds != 0)
     while change and entry.packed is not None:
         place = entry.packed.container
         container = container_of(state, place)
         counted = replace(container, held=container.held + change)
-        state.write(container_key(place), CONTAINER, counted)
+        CONTAINER.put(state, place, entry=counted)
         outer = item_of(state, place)
         assert outer is not None, "containers are commissioned"
         entry = outer
@@ -79,7 +76,7 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
 
 def next_event(state: EntryReader) -> EventNumber:
     """The number of the event that is being executed: `capture` writes it last."""
-    events = state.read(EVENTS_KEY, NUMBER)
+    events = EVENT_COUNT.get(state)
     return 1 if events is None else events.number + 1
 
 
@@ -89,9 +86,8 @@ def place_excursion(state: Overlay, item: Item, excursion: ExcursionEntry) -> No
     An earlier excursion entry is kept until the manufacturer releases the item, so a decision to
     destroy it is final.
     """
-    known = state.read(excursion_key(item), EXCURSION)
+    known = EXCURSION.get(state, item)
     if known is None or known.disposal == "release":
-        state.write(excursion_key(item), EXCURSION, excursion)
-        found = event_excursion_key(next_event(state), item)
-        state.write(found, NUMBER, NumberEntry(0))
+        EXCURSION.put(state, item, entry=excursion)
+        EVENT_EXCURSION.put(state, next_event(state), item, entry=NumberEntry(0))
     place_hold(state, item, HELD_EXCURSION)

@@ -20,14 +20,7 @@ from ledger.schema.goods import (
     HELD_BY_MAKER,
     HELD_BY_REGULATOR,
 )
-from ledger.schema.quality import (
-    QUARANTINE,
-    QuarantineEntry,
-    QuarantinePlace,
-    QuarantineRelease,
-    quarantine_key,
-    quarantines_prefix,
-)
+from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantinePlace, QuarantineRelease
 from ledger.schema.supply_fields import Right
 from ledger.supply.custody import custody_of, item_of
 from ledger.supply.holdings import hold_amount
@@ -61,12 +54,11 @@ def place(request: Request, action: QuarantinePlace) -> None:
     rights = _rights(request, action.subject, organization)
     if not rights:
         raise Rejected("quarantine.not_permitted", "subject")
-    key = quarantine_key(action.subject, request.author)
-    if request.state.read(key, QUARANTINE) is not None:
+    if QUARANTINE.get(request.state, action.subject, request.author) is not None:
         raise Rejected("quarantine.in_force", "subject")
     now_ms = request.block.timestamp_ms
     entry = QuarantineEntry(organization, rights[0], action.reason, now_ms, action.note)
-    request.state.write(key, QUARANTINE, entry)
+    QUARANTINE.put(request.state, action.subject, request.author, entry=entry)
     if is_class(action.subject):
         change_holds(request, action.subject, bit=BITS[rights[0]], held=True)
     else:
@@ -84,7 +76,7 @@ def release(request: Request, action: QuarantineRelease) -> None:
     organization = signs_for(request, PERSON_KINDS)
     if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
         raise Rejected("quarantine.not_permitted", "subject")
-    key = quarantine_key(action.subject, organization_owner(action.organization))
+    key = QUARANTINE.key(action.subject, organization_owner(action.organization))
     entry = request.state.read(key, QUARANTINE)
     by_event = _is_held_by_event(request, action.subject, organization)
     amount_released = is_class(action.subject) and hold_amount(
@@ -128,7 +120,7 @@ def _is_held_by_event(request: Request, subject: str, organization: str) -> bool
 
 
 def _placed(request: Request, subject: str) -> list[Right]:
-    prefix = quarantines_prefix(subject)
+    prefix = QUARANTINE.prefix_for(subject)
     return [entry.right for _, entry in request.state.scan(prefix, QUARANTINE)]
 
 

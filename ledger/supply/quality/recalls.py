@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import LOT, PRODUCT, Recalled, lot_key, product_key
+from ledger.schema.goods import LOT, PRODUCT, Recalled
 from ledger.schema.quality import (
     ACKNOWLEDGEMENT,
-    COVERED,
     RECALL,
+    RECALL_COVERED,
     AcknowledgementEntry,
     Ahead,
     CoveredEntry,
@@ -26,9 +26,6 @@ from ledger.schema.quality import (
     RecallClose,
     RecallEntry,
     RecallOpen,
-    recall_acknowledgement_key,
-    recall_covered_key,
-    recall_key,
 )
 from ledger.state import Overlay
 from ledger.supply.custody import lot_of
@@ -53,7 +50,7 @@ def open_recall(request: Request, action: RecallOpen) -> None:
     organization = signs_for(request, QUALITY_KINDS)
     if organization is None:
         raise Rejected("recall.not_permitted", "recall")
-    known = request.state.read(recall_key(action.recall), RECALL)
+    known = RECALL.get(request.state, action.recall)
     if known is None:
         entry = _open(request, action, organization)
     elif (
@@ -65,10 +62,10 @@ def open_recall(request: Request, action: RecallOpen) -> None:
     else:
         raise Rejected("recall.exists", "recall")
     # Before it is followed: a lot is held by the recalls that exist.
-    request.state.write(recall_key(action.recall), RECALL, entry)
+    RECALL.put(request.state, action.recall, entry=entry)
     if entry.ahead is not None:
         followed = _follow(request.state, action.recall, entry, entry.ahead)
-        request.state.write(recall_key(action.recall), RECALL, followed)
+        RECALL.put(request.state, action.recall, entry=followed)
 
 
 def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntry:
@@ -82,7 +79,7 @@ def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntr
             raise Rejected("recall.not_permitted", field)
         recall_class(request, item_class, action.recall, field)
         covered = CoveredEntry(item_class, None)
-        request.state.write(recall_covered_key(action.recall, index), COVERED, covered)
+        RECALL_COVERED.put(request.state, action.recall, index, entry=covered)
     return RecallEntry(
         organization,
         action.scope,
@@ -102,7 +99,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
     for _ in range(FOLLOWED_MAX):
         if position == covered:
             return replace(entry, covered=covered, ahead=None)
-        source = state.read(recall_covered_key(recall, position), COVERED)
+        source = RECALL_COVERED.get(state, recall, position)
         assert source is not None, "positions are filled in order"
         found = next_outcome(state, _links_of(source), outcome)
         if found is None:
@@ -115,9 +112,9 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
             assert lot is not None, "transformations write the lots that they make"
             recalled = Recalled(recall, origin)
             recalls = with_recall(state, lot.recalls, recalled, entry.organization, "scope")
-            state.write(lot_key(outcome), LOT, replace(lot, recalls=recalls))
-            key = recall_covered_key(recall, covered)
-            state.write(key, COVERED, CoveredEntry(outcome, origin))
+            LOT.put(state, outcome, entry=replace(lot, recalls=recalls))
+            key = RECALL_COVERED.key(recall, covered)
+            state.write(key, RECALL_COVERED, CoveredEntry(outcome, origin))
             covered += 1
     return replace(entry, covered=covered, ahead=Ahead(position, outcome))
 
@@ -131,7 +128,7 @@ def _links_of(covered: CoveredEntry) -> str:
 
 def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
     lot, gtin = lot_of(state, item_class), gtin_of(item_class)
-    product = None if gtin is None else state.read(product_key(gtin), PRODUCT)
+    product = None if gtin is None else PRODUCT.get(state, gtin)
     on_lot = () if lot is None else lot.recalls
     on_product = () if product is None else product.recalls
     return any(each.recall == recall for each in on_lot + on_product)
@@ -150,8 +147,7 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
         action.notified,
         request.block.timestamp_ms,
     )
-    key = recall_acknowledgement_key(action.recall, request.author)
-    request.state.write(key, ACKNOWLEDGEMENT, entry)
+    ACKNOWLEDGEMENT.put(request.state, action.recall, request.author, entry=entry)
 
 
 def close(request: Request, action: RecallClose) -> None:
@@ -168,11 +164,11 @@ def close(request: Request, action: RecallClose) -> None:
     elif entry.lifted or not action.lift:
         raise Rejected("recall.closed", "recall")
     ended = replace(entry, closed_ms=closed_ms, lifted=action.lift)
-    request.state.write(recall_key(action.recall), RECALL, ended)
+    RECALL.put(request.state, action.recall, entry=ended)
 
 
 def _read(request: Request, recall: bytes) -> RecallEntry:
-    entry = request.state.read(recall_key(recall), RECALL)
+    entry = RECALL.get(request.state, recall)
     if entry is None:
         raise Rejected("recall.unknown", "recall")
     return entry

@@ -12,7 +12,7 @@ from chain.types import PrincipalKind
 from ledger.authority import is_regulator
 from ledger.governance.succession import acting_for
 from ledger.request import Request
-from ledger.schema.goods import CONTAINER, PRODUCT, ItemEntry, container_key, product_key
+from ledger.schema.goods import CONTAINER, PRODUCT, ItemEntry
 from ledger.state import EntryReader
 from ledger.supply.custody import Custody, custody_of, lot_of
 from ledger.supply.naming import gtin_of, is_class, is_product
@@ -69,7 +69,7 @@ def check_serial(state: EntryReader, item: str, field: str) -> None:
 def maker_of_class(state: EntryReader, item_class: str) -> str | None:
     """The manufacturer of a lot or product, or its successor; None if it is not registered."""
     gtin = gtin_of(item_class)
-    product = None if gtin is None else state.read(product_key(gtin), PRODUCT)
+    product = None if gtin is None else PRODUCT.get(state, gtin)
     if product is None:
         return None
     return acting_for(state, product.manufacturer) or product.manufacturer
@@ -83,7 +83,7 @@ def maker_of_all(state: EntryReader, classes: Iterable[str]) -> str | None:
 
 def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ...]:
     """The lots of an item and of everything in it; none for an empty container."""
-    container = state.read(container_key(item), CONTAINER)
+    container = CONTAINER.get(state, item)
     inside = () if container is None else container.contents
     own = (entry.lot,) if entry.lot else ()
     return (*own, *(each.item_class for each in inside))

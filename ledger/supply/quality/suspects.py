@@ -17,13 +17,11 @@ from ledger.request import Request
 from ledger.schema.goods import HELD_SUSPECT
 from ledger.schema.quality import (
     SUSPECT,
+    SUSPECT_HOLD,
     SUSPICION,
     SuspectEntry,
     SuspectReport,
     SuspicionEntry,
-    suspect_hold_key,
-    suspect_key,
-    suspicion_key,
 )
 from ledger.schema.supply_fields import SuspectReason
 from ledger.state import EntryReader
@@ -49,7 +47,7 @@ def report(request: Request, action: SuspectReport) -> None:
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("suspect.not_permitted", "report")
-    if request.state.read(suspect_key(action.report), SUSPECT) is not None:
+    if SUSPECT.get(request.state, action.report) is not None:
         raise Rejected("suspect.exists", "report")
     check_serial(request.state, action.item, "item")
     entry = _keep(request, action.report, organization, action.item, action.reason, action.note)
@@ -74,7 +72,7 @@ def _hold(request: Request, report: SuspectEntry) -> None:
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:
         place_hold(request.state, report.item, HELD_SUSPECT)
-    request.state.write(suspect_hold_key(report.item), SUSPECT, report)
+    SUSPECT_HOLD.put(request.state, report.item, entry=report)
 
 
 def doubt(
@@ -93,7 +91,7 @@ def clear(request: Request, item: str) -> None:
     hold."""
     before = suspicions_cleared(request, item)
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
-    request.state.write(suspicion_key(item), SUSPICION, entry)
+    SUSPICION.put(request.state, item, entry=entry)
     if not is_held_as_suspect(request.state, item):
         return
     if is_class(item):
@@ -112,7 +110,7 @@ def is_held_as_suspect(state: EntryReader, item: str) -> bool:
 
 def suspicions_cleared(request: Request, item: str) -> int:
     """How often the item was found genuine."""
-    entry = request.state.read(suspicion_key(item), SUSPICION)
+    entry = SUSPICION.get(request.state, item)
     return 0 if entry is None else entry.cleared
 
 
@@ -127,5 +125,5 @@ def _keep(
     now_ms = request.block.timestamp_ms
     cleared = suspicions_cleared(request, item)
     entry = SuspectEntry(organization, item, reason, now_ms, cleared, note)
-    request.state.write(suspect_key(report), SUSPECT, entry)
+    SUSPECT.put(request.state, report, entry=entry)
     return entry

@@ -10,14 +10,13 @@ from chain.errors import Rejected
 from ledger.governance.succession import acting_for, check_not_former
 from ledger.ids import organization_owner
 from ledger.request import Request
-from ledger.schema.goods import NUMBER, NumberEntry
+from ledger.schema.goods import NumberEntry
 from ledger.schema.quality import (
     VERIFICATION,
+    VERIFICATION_OPEN,
     VerificationEntry,
     VerificationRequest,
     VerificationRespond,
-    verification_key,
-    verification_open_key,
 )
 from ledger.supply.custody import item_of
 from ledger.supply.quality.roles import (
@@ -35,7 +34,7 @@ def ask(request: Request, action: VerificationRequest) -> None:
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("verification.not_permitted", "verification")
-    if request.state.read(verification_key(action.verification), VERIFICATION) is not None:
+    if VERIFICATION.get(request.state, action.verification) is not None:
         raise Rejected("verification.exists", "verification")
     check_serial(request.state, action.item, "item")
     entry = item_of(request.state, action.item)
@@ -54,14 +53,14 @@ def ask(request: Request, action: VerificationRequest) -> None:
         responded_ms=None,
         note=None,
     )
-    request.state.write(verification_key(action.verification), VERIFICATION, asked)
-    waiting = verification_open_key(organization_owner(maker), now_ms, action.verification)
-    request.state.write(waiting, NUMBER, NumberEntry(0))
+    VERIFICATION.put(request.state, action.verification, entry=asked)
+    waiting = VERIFICATION_OPEN.key(organization_owner(maker), now_ms, action.verification)
+    request.state.write(waiting, VERIFICATION_OPEN, NumberEntry(0))
 
 
 def respond(request: Request, action: VerificationRespond) -> None:
     """The manufacturer answers. Software may do so, but only a person clears a suspect item."""
-    asked = request.state.read(verification_key(action.verification), VERIFICATION)
+    asked = VERIFICATION.get(request.state, action.verification)
     if asked is None:
         raise Rejected("verification.unknown", "verification")
     maker = signs_for(request, SITE_KINDS)
@@ -73,10 +72,9 @@ def respond(request: Request, action: VerificationRespond) -> None:
     answer = msgspec.structs.replace(
         asked, manufacturer=maker, verdict=action.verdict, responded_ms=now_ms, note=action.note
     )
-    request.state.write(verification_key(action.verification), VERIFICATION, answer)
+    VERIFICATION.put(request.state, action.verification, entry=answer)
     owner = organization_owner(asked.manufacturer)
-    waiting = verification_open_key(owner, asked.requested_ms, action.verification)
-    request.state.write(waiting, NUMBER, None)
+    VERIFICATION_OPEN.put(request.state, owner, asked.requested_ms, action.verification, entry=None)
     _take_effect(request, action, answer)
 
 

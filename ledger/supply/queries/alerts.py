@@ -11,33 +11,23 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.schema.goods import (
+    DISPENSING_COUNT,
     HOLDING,
-    LOT_EXPIRY_PREFIX,
-    NUMBER,
+    LOT_EXPIRY,
     SHIPMENT,
-    dispensings_key,
-    holding_key,
-    lot_expiry_key,
-    shipment_key,
-    shipments_from_prefix,
-    shipments_to_prefix,
+    SHIPMENT_FROM,
+    SHIPMENT_TO,
 )
 from ledger.schema.policies import DAY_MS
 from ledger.schema.quality import (
     ACKNOWLEDGEMENT,
     EXCURSION,
-    EXCURSION_PREFIX,
     QUARANTINE,
-    QUARANTINE_PREFIX,
     RECALL,
-    RECALL_PREFIX,
     SUSPECT,
-    SUSPECT_PREFIX,
     VERIFICATION,
+    VERIFICATION_OPEN,
     RecallEntry,
-    recall_acknowledgement_key,
-    verification_key,
-    verifications_open_prefix,
 )
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
@@ -123,14 +113,14 @@ def alerts(
 
 def _recalls(view: _View, after: bytes) -> _Found:
     """Open recalls; closed ones are skipped."""
-    for key, raw in view.state.scan(RECALL_PREFIX, after):
+    for key, raw in view.state.scan(RECALL.prefix, after):
         entry = RECALL.decode(raw)
         if entry.closed_ms is None:
             yield key, _of_recall(view, key, entry)
 
 
 def _of_recall(view: _View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert, ...]:
-    recall = key[len(RECALL_PREFIX) :]
+    recall = key[len(RECALL.prefix) :]
     lots: dict[SupplyAlertKind, dict[str, None]] = {}
     for count, (_, lot) in enumerate(covered_lots(view.state, recall)):
         if count >= LOTS_READ_MAX:
@@ -143,10 +133,10 @@ def _of_recall(view: _View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert
                 lots.setdefault("recall.incoming", {})[lot] = None
             elif each.state == IN_TRANSIT and each.member == view.member:
                 lots.setdefault("recall.outgoing", {})[lot] = None
-        given = decoded(view.state).read(dispensings_key(lot, view.member), NUMBER)
+        given = DISPENSING_COUNT.get(decoded(view.state), lot, view.member)
         if given is not None:
             lots.setdefault("recall.dispensed", {})[lot] = None
-    said = recall_acknowledgement_key(recall, organization_owner(view.member))
+    said = ACKNOWLEDGEMENT.key(recall, organization_owner(view.member))
     if decoded(view.state).read(said, ACKNOWLEDGEMENT) is not None:
         lots.pop("recall.dispensed", None)
     return tuple(
@@ -160,17 +150,17 @@ def _details(found: dict[str, None]) -> tuple[str, ...]:
 
 
 def _outgoing(view: _View, after: bytes) -> _Found:
-    return _shipments(view, shipments_from_prefix(view.member), after)
+    return _shipments(view, SHIPMENT_FROM.prefix_for(view.member), after)
 
 
 def _incoming(view: _View, after: bytes) -> _Found:
-    return _shipments(view, shipments_to_prefix(view.member), after)
+    return _shipments(view, SHIPMENT_TO.prefix_for(view.member), after)
 
 
 def _shipments(view: _View, prefix: bytes, after: bytes) -> _Found:
     for key, _ in view.state.scan(prefix, after):
         number = int.from_bytes(key[len(prefix) :], "big")
-        entry = decoded(view.state).read(shipment_key(number), SHIPMENT)
+        entry = SHIPMENT.get(decoded(view.state), number)
         assert entry is not None, "the index names shipments that exist"
         told = []
         parties = (entry.sender, entry.receiver)
@@ -184,14 +174,14 @@ def _shipments(view: _View, prefix: bytes, after: bytes) -> _Found:
 
 def _expiring(view: _View, after: bytes) -> _Found:
     """Lots that expire up to 90 days from now, sorted by expiry."""
-    end = lot_expiry_key(view.at_ms + 90 * DAY_MS + 1, "")
-    for key, _ in view.state.scan(LOT_EXPIRY_PREFIX, after):
+    end = LOT_EXPIRY.key(view.at_ms + 90 * DAY_MS + 1, "")
+    for key, _ in view.state.scan(LOT_EXPIRY.prefix, after):
         if key >= end:
             return
-        start = len(LOT_EXPIRY_PREFIX)
+        start = len(LOT_EXPIRY.prefix)
         expires_ms = int.from_bytes(key[start : start + TIME_BYTES], "big")
         lot = key[start + TIME_BYTES :].decode("ascii")
-        held = decoded(view.state).read(holding_key(lot, view.member), HOLDING)
+        held = HOLDING.get(decoded(view.state), lot, view.member)
         kind = _expiry(expires_ms - view.at_ms)
         yield key, () if held is None else (SupplyAlert(kind, lot, expires_ms, ()),)
 
@@ -204,7 +194,7 @@ def _expiry(left_ms: int) -> SupplyAlertKind:
 
 def _quarantines(view: _View, after: bytes) -> _Found:
     owner = organization_owner(view.member)
-    for key, raw in view.state.scan(QUARANTINE_PREFIX, after):
+    for key, raw in view.state.scan(QUARANTINE.prefix, after):
         subject, entry = subject_of(key), QUARANTINE.decode(raw)
         if key[-OWNER_BYTES:] == owner or _has(view, subject):
             told = SupplyAlert("quarantine", subject, entry.placed_ms, (entry.organization,))
@@ -214,8 +204,8 @@ def _quarantines(view: _View, after: bytes) -> _Found:
 
 
 def _excursions(view: _View, after: bytes) -> _Found:
-    for key, raw in view.state.scan(EXCURSION_PREFIX, after):
-        item, entry = key[len(EXCURSION_PREFIX) :].decode("ascii"), EXCURSION.decode(raw)
+    for key, raw in view.state.scan(EXCURSION.prefix, after):
+        item, entry = key[len(EXCURSION.prefix) :].decode("ascii"), EXCURSION.decode(raw)
         details = (entry.custodian,)
         if entry.disposal is None and _is_partys(view, item):
             yield key, (SupplyAlert("excursion", item, entry.since_ms, details),)
@@ -227,11 +217,11 @@ def _excursions(view: _View, after: bytes) -> _Found:
 
 
 def _suspects(view: _View, after: bytes) -> _Found:
-    for key, raw in view.state.scan(SUSPECT_PREFIX, after):
+    for key, raw in view.state.scan(SUSPECT.prefix, after):
         entry = SUSPECT.decode(raw)
         ours = entry.organization == view.member or _is_partys(view, entry.item)
         if ours and is_open(view.state, entry):
-            report = key[len(SUSPECT_PREFIX) :].hex()
+            report = key[len(SUSPECT.prefix) :].hex()
             details = (entry.item, entry.organization)
             yield key, (SupplyAlert("suspect", report, entry.reported_ms, details),)
         else:
@@ -239,10 +229,10 @@ def _suspects(view: _View, after: bytes) -> _Found:
 
 
 def _verifications(view: _View, after: bytes) -> _Found:
-    prefix = verifications_open_prefix(organization_owner(view.member))
+    prefix = VERIFICATION_OPEN.prefix_for(organization_owner(view.member))
     for key, _ in view.state.scan(prefix, after):
         waiting = key[len(prefix) + TIME_BYTES :]
-        entry = decoded(view.state).read(verification_key(waiting), VERIFICATION)
+        entry = VERIFICATION.get(decoded(view.state), waiting)
         assert entry is not None, "the index names verifications that exist"
         details = (entry.item, entry.organization)
         alert = SupplyAlert("verification", waiting.hex(), entry.requested_ms, details)
@@ -255,7 +245,7 @@ def _has(view: _View, subject: str) -> bool:
         found = custody_of(decoded(view.state), subject)
         return found is not None and found.status == "active" and found.custodian == view.member
     held = (
-        decoded(view.state).read(holding_key(lot, view.member), HOLDING)
+        HOLDING.get(decoded(view.state), lot, view.member)
         for lot in islice(lots_of(view.state, (subject,)), LOTS_READ_MAX)
     )
     return any(each is not None for each in held)

@@ -4,7 +4,7 @@ covers."""
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ledger.schema.goods import HOLDING, LOT_PREFIX, holdings_prefix, lot_key
+from ledger.schema.goods import HOLDING, LOT
 from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader
 from ledger.supply.holdings import parts_of
@@ -37,7 +37,7 @@ class Whereabouts(NamedTuple):
 
 def whereabouts(state: StateReader, item_class: str, after: str = "") -> Iterator[Whereabouts]:
     """All places of a lot, sorted, above the place `after`."""
-    prefix = holdings_prefix(item_class)
+    prefix = HOLDING.prefix_for(item_class)
     start = prefix + after.encode("ascii") if after else b""
     for key, raw in state.scan(prefix, start):
         place = key[len(prefix) :].decode("ascii")
@@ -74,9 +74,9 @@ def lots_of(state: StateReader, scope: Sequence[str], after: str = "") -> Iterat
 
 
 def _lots_of_product(state: StateReader, gtin: str, after: str) -> Iterator[str]:
-    prefix = lot_key(lots_stem(gtin))
-    start = lot_key(after) if after.startswith(lots_stem(gtin)) else b""
+    prefix = LOT.key(lots_stem(gtin))
+    start = LOT.key(after) if after.startswith(lots_stem(gtin)) else b""
     if after > lots_stem(gtin) and not start:
         return
     for key, _ in state.scan(prefix, start):
-        yield key[len(LOT_PREFIX) :].decode("ascii")
+        yield key[len(LOT.prefix) :].decode("ascii")

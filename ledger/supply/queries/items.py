@@ -9,38 +9,24 @@ from typing import Final, NamedTuple
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
     EVENT,
+    EVENT_NUMBER,
     HOLDING,
     ITEM,
     LOT,
-    LOT_EXPIRY_PREFIX,
-    NUMBER,
+    LOT_EXPIRY,
     PARTY,
     PRODUCT,
-    SHARE,
+    PRODUCT_SHARE,
     SHIPMENT,
-    SHIPMENT_DUE_PREFIX,
+    SHIPMENT_DUE,
+    SHIPMENT_FROM,
+    SHIPMENT_TO,
     EventEntry,
     History,
     LotEntry,
     ProductEntry,
     ShareEntry,
     ShipmentEntry,
-    event_key,
-    event_number_key,
-    holding_key,
-    holdings_prefix,
-    item_key,
-    lot_expiry_key,
-    lot_key,
-    party_key,
-    product_key,
-    product_shares_prefix,
-    shipment_due_key,
-    shipment_from_key,
-    shipment_key,
-    shipment_to_key,
-    shipments_from_prefix,
-    shipments_to_prefix,
 )
 from ledger.schema.supply_fields import Amount, Hold, Status
 from ledger.state import StateReader, decoded
@@ -80,7 +66,7 @@ def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
         return None
     receiver = None
     if custody.shipment is not None:
-        entry = reader.read(shipment_key(custody.shipment), SHIPMENT)
+        entry = SHIPMENT.get(reader, custody.shipment)
         assert entry is not None, "items in transit are in a shipment"
         receiver = entry.receiver
     return ItemView(custody, holds_on(reader, custody, now_ms), receiver)
@@ -88,24 +74,24 @@ def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
 
 def lot(state: StateReader, item_class: str) -> LotEntry | None:
     """A lot, or a product without lots."""
-    return decoded(state).read(lot_key(item_class), LOT)
+    return LOT.get(decoded(state), item_class)
 
 
 def product(state: StateReader, gtin: str) -> ProductEntry | None:
     """The product with this GTIN."""
-    return decoded(state).read(product_key(gtin), PRODUCT)
+    return PRODUCT.get(decoded(state), gtin)
 
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
     """The organizations, by owner id, with which the key for hidden serial numbers was shared. At
     most one entry for each member."""
-    prefix = product_shares_prefix(gtin)
-    return tuple((key[len(prefix) :], SHARE.decode(raw)) for key, raw in state.scan(prefix))
+    prefix = PRODUCT_SHARE.prefix_for(gtin)
+    return tuple((key[len(prefix) :], PRODUCT_SHARE.decode(raw)) for key, raw in state.scan(prefix))
 
 
 def organization_at(state: StateReader, gln: str) -> str | None:
     """The organization that registered a Global Location Number."""
-    entry = decoded(state).read(party_key(gln), PARTY)
+    entry = PARTY.get(decoded(state), gln)
     return None if entry is None else entry.organization
 
 
@@ -113,8 +99,8 @@ def holders(
     state: StateReader, item_class: str, limit: int, after: str = ""
 ) -> tuple[tuple[str, Holder], ...]:
     """Up to `limit` of (place, quantity) of a lot, by place, above the place `after`."""
-    prefix = holdings_prefix(item_class)
-    start = holding_key(item_class, after) if after else b""
+    prefix = HOLDING.prefix_for(item_class)
+    start = HOLDING.key(item_class, after) if after else b""
     found = []
     for key, raw in islice(state.scan(prefix, start), limit):
         place = key[len(prefix) :].decode("ascii")
@@ -126,7 +112,7 @@ def holders(
 
 def event(state: StateReader, number: int) -> EventEntry | None:
     """The event with this number."""
-    return decoded(state).read(event_key(number), EVENT)
+    return EVENT.get(decoded(state), number)
 
 
 def event_number(
@@ -134,8 +120,7 @@ def event_number(
 ) -> int | None:
     """The number of the event with the key `event` that an organization captured, as `binding` or
     as a mere statement."""
-    key = event_number_key(event, organization_owner(organization), binding=binding)
-    entry = decoded(state).read(key, NUMBER)
+    entry = EVENT_NUMBER.get(decoded(state), event, organization_owner(organization), binding)
     return None if entry is None else entry.number
 
 
@@ -153,29 +138,29 @@ def history_upwards(state: StateReader, thing: str, limit: int, after: int = 0) 
 
 def _history(state: StateReader, thing: str) -> History:
     reader = decoded(state)
-    entry = reader.read(item_key(thing), ITEM) or reader.read(lot_key(thing), LOT)
+    entry = ITEM.get(reader, thing) or LOT.get(reader, thing)
     return NO_HISTORY if entry is None else entry.history
 
 
 def shipment(state: StateReader, number: int) -> ShipmentEntry | None:
     """The shipment that event `number` shipped."""
-    return decoded(state).read(shipment_key(number), SHIPMENT)
+    return SHIPMENT.get(decoded(state), number)
 
 
 def shipments_from(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
     """Up to `limit` open shipments from `member`, above number `after`."""
-    start = shipment_from_key(member, after) if after else b""
-    return _shipments(state, shipments_from_prefix(member), start, limit)
+    start = SHIPMENT_FROM.key(member, after) if after else b""
+    return _shipments(state, SHIPMENT_FROM.prefix_for(member), start, limit)
 
 
 def shipments_to(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
     """Up to `limit` open shipments to `member`, above number `after`."""
-    start = shipment_to_key(member, after) if after else b""
-    return _shipments(state, shipments_to_prefix(member), start, limit)
+    start = SHIPMENT_TO.key(member, after) if after else b""
+    return _shipments(state, SHIPMENT_TO.prefix_for(member), start, limit)
 
 
 def overdue(
@@ -183,9 +168,9 @@ def overdue(
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
     """Up to `limit` open shipments that were due before `at_ms`, the earliest first, after `after`
     (due time, number)."""
-    start = b"" if after is None else shipment_due_key(*after)
-    end = shipment_due_key(at_ms, 0)
-    return _shipments(state, SHIPMENT_DUE_PREFIX, start, limit, end)
+    start = b"" if after is None else SHIPMENT_DUE.key(*after)
+    end = SHIPMENT_DUE.key(at_ms, 0)
+    return _shipments(state, SHIPMENT_DUE.prefix, start, limit, end)
 
 
 def _shipments(
@@ -207,10 +192,10 @@ def lots_expiring(
 ) -> tuple[tuple[int, str], ...]:
     """Up to `limit` of (expiry, lot) that expire before `before_ms`, the earliest first, after
     `after`."""
-    start = b"" if after is None else lot_expiry_key(*after)
+    start = b"" if after is None else LOT_EXPIRY.key(*after)
     found = []
-    for key, _ in islice(state.scan(LOT_EXPIRY_PREFIX, start), limit):
-        rest = key[len(LOT_EXPIRY_PREFIX) :]
+    for key, _ in islice(state.scan(LOT_EXPIRY.prefix, start), limit):
+        rest = key[len(LOT_EXPIRY.prefix) :]
         expires_ms = int.from_bytes(rest[:_NUMBER_BYTES], "big")
         if expires_ms >= before_ms:
             break

@@ -14,33 +14,20 @@ from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import organizations, predecessors
 from ledger.schema.quality import (
     ACKNOWLEDGEMENT,
+    EVENT_EXCURSION,
     EXCURSION,
-    EXCURSION_PREFIX,
     QUARANTINE,
-    QUARANTINE_PREFIX,
     RECALL,
-    RECALL_PREFIX,
     SUSPECT,
-    SUSPECT_PREFIX,
     SUSPICION,
     VERIFICATION,
+    VERIFICATION_OPEN,
     AcknowledgementEntry,
     ExcursionEntry,
     QuarantineEntry,
     RecallEntry,
     SuspectEntry,
     VerificationEntry,
-    event_excursions_prefix,
-    excursion_key,
-    quarantine_key,
-    quarantines_prefix,
-    recall_acknowledgement_key,
-    recall_key,
-    suspect_key,
-    suspicion_key,
-    verification_key,
-    verification_open_key,
-    verifications_open_prefix,
 )
 from ledger.state import StateReader, decoded
 from ledger.supply.queries.items import event_number
@@ -65,14 +52,14 @@ class Suspect(NamedTuple):
 
 def recall(state: StateReader, recall: bytes) -> RecallEntry | None:
     """The recall with this id."""
-    return decoded(state).read(recall_key(recall), RECALL)
+    return RECALL.get(decoded(state), recall)
 
 
 def recalls(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RecallEntry], ...]:
     """Up to `limit` of (recall id, entry), closed ones included, by id."""
-    return _page(state, RECALL_PREFIX, RECALL, limit, after)
+    return _page(state, RECALL.prefix, RECALL, limit, after)
 
 
 def acknowledgements(
@@ -84,9 +71,7 @@ def acknowledgements(
     return tuple(
         (
             each.id,
-            view.read(
-                recall_acknowledgement_key(recall, organization_owner(each.id)), ACKNOWLEDGEMENT
-            ),
+            ACKNOWLEDGEMENT.get(view, recall, organization_owner(each.id)),
         )
         for each in organizations(state)
     )
@@ -97,31 +82,31 @@ def quarantines(
 ) -> tuple[Quarantine, ...]:
     """Up to `limit` quarantines in force, by subject, above (subject, organization)."""
     subject, organization = after
-    start = quarantine_key(subject, organization_owner(organization)) if subject else b""
-    found = islice(state.scan(QUARANTINE_PREFIX, start), limit)
+    start = QUARANTINE.key(subject, organization_owner(organization)) if subject else b""
+    found = islice(state.scan(QUARANTINE.prefix, start), limit)
     return tuple(Quarantine(subject_of(key), QUARANTINE.decode(raw)) for key, raw in found)
 
 
 def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, ...]:
     """The quarantines on one item, lot or product, without those on the containers around it."""
-    return tuple(QUARANTINE.decode(raw) for _, raw in state.scan(quarantines_prefix(subject)))
+    return tuple(QUARANTINE.decode(raw) for _, raw in state.scan(QUARANTINE.prefix_for(subject)))
 
 
 def subject_of(key: bytes) -> str:
     """The item or class in a `quarantine/` key."""
-    return key[len(QUARANTINE_PREFIX) : -OWNER_BYTES - 1].decode("ascii")
+    return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")
 
 
 def excursion(state: StateReader, item: str) -> ExcursionEntry | None:
     """The latest excursion of an item, decided or not."""
-    return decoded(state).read(excursion_key(item), EXCURSION)
+    return EXCURSION.get(decoded(state), item)
 
 
 def excursions(
     state: StateReader, limit: int, after: str = ""
 ) -> tuple[tuple[str, ExcursionEntry], ...]:
     """Up to `limit` of (item, latest excursion), by item."""
-    found = _page(state, EXCURSION_PREFIX, EXCURSION, limit, after.encode("ascii"))
+    found = _page(state, EXCURSION.prefix, EXCURSION, limit, after.encode("ascii"))
     return tuple((item.decode("ascii"), entry) for item, entry in found)
 
 
@@ -130,19 +115,19 @@ def excursions_of_event(state: StateReader, event: bytes, organization: str) -> 
     number = event_number(state, event, organization, binding=True)
     if number is None:
         return ()
-    prefix = event_excursions_prefix(number)
+    prefix = EVENT_EXCURSION.prefix_for(number)
     return tuple(key[len(prefix) :].decode("ascii") for key, _ in state.scan(prefix))
 
 
 def suspect(state: StateReader, report: bytes) -> Suspect | None:
     """The report with this id."""
-    entry = decoded(state).read(suspect_key(report), SUSPECT)
+    entry = SUSPECT.get(decoded(state), report)
     return None if entry is None else _suspect(state, report, entry)
 
 
 def suspects(state: StateReader, limit: int, after: bytes = b"") -> tuple[Suspect, ...]:
     """Up to `limit` reports, by id."""
-    found = _page(state, SUSPECT_PREFIX, SUSPECT, limit, after)
+    found = _page(state, SUSPECT.prefix, SUSPECT, limit, after)
     return tuple(_suspect(state, report, entry) for report, entry in found)
 
 
@@ -152,13 +137,13 @@ def _suspect(state: StateReader, report: bytes, entry: SuspectEntry) -> Suspect:
 
 def is_open(state: StateReader, entry: SuspectEntry) -> bool:
     """True until the manufacturer's quality unit finds the item genuine after the report."""
-    cleared = decoded(state).read(suspicion_key(entry.item), SUSPICION)
+    cleared = SUSPICION.get(decoded(state), entry.item)
     return entry.cleared == (0 if cleared is None else cleared.cleared)
 
 
 def verification(state: StateReader, verification: bytes) -> VerificationEntry | None:
     """The question with this id, and its answer if there is one."""
-    return decoded(state).read(verification_key(verification), VERIFICATION)
+    return VERIFICATION.get(decoded(state), verification)
 
 
 def verifications_open(
@@ -170,8 +155,8 @@ def verifications_open(
 
     def cursors(member: str) -> Iterator[bytes]:
         owner = organization_owner(member)
-        prefix = verifications_open_prefix(owner)
-        start = b"" if last is None else verification_open_key(owner, last.requested_ms, after)
+        prefix = VERIFICATION_OPEN.prefix_for(owner)
+        start = b"" if last is None else VERIFICATION_OPEN.key(owner, last.requested_ms, after)
         return (key[len(prefix) :] for key, _ in state.scan(prefix, start))
 
     found = []

@@ -22,25 +22,14 @@ from ledger.schema.goods import (
     LotEntry,
     Recalled,
     ShipmentEntry,
-    container_key,
-    event_key,
-    lot_key,
-    product_key,
-    shipment_key,
 )
 from ledger.schema.quality import (
     EXCURSION,
     QUARANTINE,
     RECALL,
-    SUSPECT,
+    SUSPECT_HOLD,
     VERIFICATION,
-    VERIFICATION_PREFIX,
     VerificationEntry,
-    excursion_key,
-    quarantines_prefix,
-    recall_key,
-    suspect_hold_key,
-    verification_key,
 )
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, EntryReader, StateReader, decoded
@@ -88,10 +77,10 @@ def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
     custody = custody_of(base, item)
     if custody is None:
         return None
-    lot = base.read(lot_key(custody.entry.lot), LOT) if custody.entry.lot else None
+    lot = LOT.get(base, custody.entry.lot) if custody.entry.lot else None
     shipment = None
     if custody.shipment is not None:
-        entry = base.read(shipment_key(custody.shipment), SHIPMENT)
+        entry = SHIPMENT.get(base, custody.shipment)
         shipment = None if entry is None else (custody.shipment, entry)
     return Where(
         custody,
@@ -100,7 +89,7 @@ def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
         holds_on(base, custody, now_ms),
         tuple(_reasons(base, custody, lot, now_ms)),
         shipment,
-        base.read(container_key(item), CONTAINER),
+        CONTAINER.get(base, item),
         latest_events(base, item, custody),
     )
 
@@ -110,7 +99,7 @@ def latest_events(
 ) -> tuple[tuple[int, EventEntry], ...]:
     """The latest events of an item with their numbers, the newest first."""
     numbers = latest(state, item, custody.entry.history, EVENTS_SHOWN)
-    read = ((number, state.read(event_key(number), EVENT)) for number in numbers)
+    read = ((number, EVENT.get(state, number)) for number in numbers)
     return tuple((number, event) for number, event in read if event is not None)
 
 
@@ -134,7 +123,7 @@ def class_reasons(
 ) -> Iterator[Reason]:
     """Why every piece of a lot is held."""
     gtin = gtin_of(item_class)
-    product = state.read(product_key(gtin), PRODUCT)
+    product = PRODUCT.get(state, gtin)
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:
         yield Reason("expired", item_class, since_ms=lot.expires_ms)
     yield from _marked(state, item_class, lot.holds)
@@ -146,7 +135,7 @@ def class_reasons(
 
 def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) -> Iterator[Reason]:
     for recall, source in [(each.recall, each.source) for each in in_force(state, recalls)]:
-        entry = state.read(recall_key(recall), RECALL)
+        entry = RECALL.get(state, recall)
         assert entry is not None, "lots name recalls that exist"
         yield Reason(
             "recalled",
@@ -162,13 +151,13 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
     if holds & HELD_SUSPECT:
         yield _reported(state, subject)
     if holds & HELD_EXCURSION:
-        entry = state.read(excursion_key(subject), EXCURSION)
+        entry = EXCURSION.get(state, subject)
         custodian, since_ms = (None, None) if entry is None else (entry.custodian, entry.since_ms)
         yield Reason("excursion", subject, custodian, since_ms)
     if holds & HELD_QUARANTINED:
         placed = [
             QUARANTINE.decode(raw)
-            for _, raw in islice(state.scan(quarantines_prefix(subject)), QUARANTINES_SHOWN_MAX)
+            for _, raw in islice(state.scan(QUARANTINE.prefix_for(subject)), QUARANTINES_SHOWN_MAX)
         ]
         for each in placed:
             yield Reason("quarantined", subject, each.organization, each.placed_ms, each.reason)
@@ -181,7 +170,7 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
 
 def _reported(state: DecodedState, subject: str) -> Reason:
     """The report that holds `subject`; without details if it was about a container around it."""
-    report = state.read(suspect_hold_key(subject), SUSPECT)
+    report = SUSPECT_HOLD.get(state, subject)
     if report is None or not is_open(state, report):
         return Reason("suspect", subject)
     return Reason("suspect", subject, report.organization, report.reported_ms, report.reason)
@@ -193,7 +182,7 @@ def _said_against(state: DecodedState, item: str) -> Reason | None:
     entry = item_of(state, item)
     assert entry is not None, "it was there a moment ago"
     for number in latest(state, item, entry.history, EVENTS_SHOWN):
-        event = state.read(event_key(number), EVENT)
+        event = EVENT.get(state, number)
         word = None if event is None or not event.binding else word_against(event)
         if event is not None and word is not None:
             return Reason("quarantined", item, event.organization, event.recorded_ms, word)
@@ -204,8 +193,8 @@ def verifications(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
     """Up to `limit` questions to manufacturers, by id, after `after`."""
-    start = verification_key(after) if after else b""
+    start = VERIFICATION.key(after) if after else b""
     return tuple(
-        (key[len(VERIFICATION_PREFIX) :], VERIFICATION.decode(raw))
-        for key, raw in islice(state.scan(VERIFICATION_PREFIX, start), limit)
+        (key[len(VERIFICATION.prefix) :], VERIFICATION.decode(raw))
+        for key, raw in islice(state.scan(VERIFICATION.prefix, start), limit)
     )

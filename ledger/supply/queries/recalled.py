@@ -7,23 +7,8 @@ dispensings, so the cost depends on the number of lots and members and not on th
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from ledger.schema.goods import (
-    DISPENSING,
-    NUMBER,
-    EventEntry,
-    dispensing_key,
-    dispensing_prefix,
-    dispensings_prefix,
-)
-from ledger.schema.quality import (
-    COVERED,
-    RECALL,
-    AcknowledgementEntry,
-    CoveredEntry,
-    recall_covered_key,
-    recall_covered_prefix,
-    recall_key,
-)
+from ledger.schema.goods import DISPENSING, DISPENSING_COUNT, EventEntry
+from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgementEntry, CoveredEntry
 from ledger.schema.supply_fields import EXPONENT_MIN, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
@@ -87,10 +72,10 @@ def covered(
 ) -> Iterator[tuple[int, CoveredEntry]]:
     """The lots and products that a recall names, and then the lots that were made from them, each
     with its position, from `position` on."""
-    prefix = recall_covered_prefix(recall)
-    after = recall_covered_key(recall, position - 1) if position else b""
+    prefix = RECALL_COVERED.prefix_for(recall)
+    after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
-        yield int.from_bytes(key[len(prefix) :], "big"), COVERED.decode(raw)
+        yield int.from_bytes(key[len(prefix) :], "big"), RECALL_COVERED.decode(raw)
 
 
 def covered_lots(
@@ -98,7 +83,7 @@ def covered_lots(
 ) -> Iterator[tuple[int, str]]:
     """Every lot that a recall covers, once, with the position of the entry that covers it; above
     the lot `after` at `position`."""
-    entry = decoded(state).read(recall_key(recall), RECALL)
+    entry = RECALL.get(decoded(state), recall)
     scope = () if entry is None else entry.scope
     for at, each in covered(state, recall, position):
         name, seen = each.item_class, after if at == position else ""
@@ -110,9 +95,9 @@ def covered_lots(
 
 def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
     """The members whose patients got some of a lot, and by how many events."""
-    prefix = dispensings_prefix(lot)
+    prefix = DISPENSING_COUNT.prefix_for(lot)
     for key, raw in state.scan(prefix):
-        yield key[len(prefix) :].decode("ascii"), NUMBER.decode(raw).number
+        yield key[len(prefix) :].decode("ascii"), DISPENSING_COUNT.decode(raw).number
 
 
 def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...], bool]:
@@ -168,8 +153,8 @@ def dispensings(
     for looked_at, (position, lot) in enumerate(_from(state, recall, after)):
         if looked_at > LOTS_READ_MAX:
             return DispensingsPage(tuple(found), place)
-        prefix = dispensing_prefix(lot, member)
-        start = dispensing_key(lot, member, after.number) if lot == after.lot else b""
+        prefix = DISPENSING.prefix_for(lot, member)
+        start = DISPENSING.key(lot, member, after.number) if lot == after.lot else b""
         for key, raw in state.scan(prefix, start):
             if len(found) == limit:
                 return DispensingsPage(tuple(found), place)

@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from ledger.schema.goods import LOT, lot_key
+from ledger.schema.goods import LOT
 from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of, millionths
@@ -32,7 +32,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
     reader = decoded(state)
     found: dict[str, Stock] = {}
     for lot in lots_of(state, (item_class,)):
-        entry = reader.read(lot_key(lot), LOT)
+        entry = LOT.get(reader, lot)
         if entry is None:
             continue
         expires_ms, holds = entry.expires_ms, holds_of_class(reader, lot, now_ms)

@@ -19,18 +19,13 @@ from chain.types import Hash, Unsigned
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
+    HISTORY_PAGE,
     ITEM,
     LOT,
-    PAGE,
     EventEntry,
     EventNumber,
     History,
     SupplyCapture,
-    container_key,
-    event_key,
-    history_key,
-    item_key,
-    lot_key,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import StateReader, decoded
@@ -199,7 +194,7 @@ class _Tracer:
         """The container in which `thing` was packed before event `first`, and since which event."""
         before = numbers_before(self.state, thing, history, first)
         for number in islice(before, LOOK_BACK_MAX):
-            event = decoded(self.state).read(event_key(number), EVENT)
+            event = EVENT.get(decoded(self.state), number)
             if event is not None and _moves(event) and event.parent != thing:
                 is_in = event.action == "ADD" and event.parent is not None
                 return (event.parent or "", number) if is_in else None
@@ -218,7 +213,7 @@ class _Tracer:
         return _Packing(container, start, last, emptied=False)
 
     def _was_emptied(self, container: str) -> bool:
-        entry = decoded(self.state).read(container_key(container), CONTAINER)
+        entry = CONTAINER.get(decoded(self.state), container)
         return entry is not None and entry.filling > 0
 
     def _events(
@@ -226,7 +221,7 @@ class _Tracer:
     ) -> Iterator[tuple[int, EventEntry]]:
         state = decoded(self.state)
         for number in numbers_between(state, thing, history, first, last):
-            event = state.read(event_key(number), EVENT)
+            event = EVENT.get(state, number)
             if event is not None:
                 yield number, event
 
@@ -258,10 +253,10 @@ def trace(state: StateReader, thing: str, action_at: ActionAt, after: int = 0) -
 def history_of(state: StateReader, thing: str) -> History | None:
     """The history of an item or a lot; None if it is unknown."""
     base = decoded(state)
-    item = base.read(item_key(thing), ITEM)
+    item = ITEM.get(base, thing)
     if item is not None:
         return item.history
-    lot = base.read(lot_key(thing), LOT)
+    lot = LOT.get(base, thing)
     return None if lot is None else lot.history
 
 
@@ -273,7 +268,7 @@ def numbers_between(
     base = decoded(state)
 
     def page(index: int) -> tuple[int, ...]:
-        found = base.read(history_key(thing, index), PAGE)
+        found = HISTORY_PAGE.get(base, thing, index)
         return () if found is None else found.events
 
     low, high = 0, history.pages
@@ -297,7 +292,7 @@ def numbers_before(state: StateReader, thing: str, history: History, first: int)
     for index in range(history.pages, -1, -1):
         numbers = history.events
         if index < history.pages:
-            found = base.read(history_key(thing, index), PAGE)
+            found = HISTORY_PAGE.get(base, thing, index)
             numbers = () if found is None else found.events
         yield from reversed(numbers[: bisect_left(numbers, first)])
 

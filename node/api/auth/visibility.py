@@ -12,11 +12,11 @@ from typing import Final
 from ledger.access.care_relationships import may_know_of
 from ledger.identity.proxies import PROXY_KINDS, covers, in_force
 from ledger.ids import OWNER_BYTES
-from ledger.schema.consent import APPOINTMENT, proxy_key
+from ledger.schema.consent import APPOINTMENT
 from ledger.schema.fields import Power
-from ledger.schema.goods import EVENT_NUMBER_PREFIX, EVENT_PREFIX
-from ledger.schema.identity import ORGANIZATION_PREFIX, PRINCIPAL_PREFIX, REKEYINGS_KEY
-from ledger.schema.record import EPOCH_PREFIX, SCOPE_PREFIX
+from ledger.schema.goods import EVENT, EVENT_NUMBER
+from ledger.schema.identity import ORGANIZATION, PRINCIPAL, REKEYINGS
+from ledger.schema.record import EPOCH, SCOPE
 from ledger.state import decoded
 from node.api.auth.access import Scope
 from node.api.server.calls import Call
@@ -25,14 +25,14 @@ from node.api.server.problems import Problem, not_found
 from storage.protocols import StateSnapshot
 
 _COMMON: Final = (
-    EVENT_PREFIX,
-    EVENT_NUMBER_PREFIX,
-    ORGANIZATION_PREFIX,
-    PRINCIPAL_PREFIX,
-    REKEYINGS_KEY,
+    EVENT.prefix,
+    EVENT_NUMBER.prefix,
+    ORGANIZATION.prefix,
+    PRINCIPAL.prefix,
+    REKEYINGS.key(),
 )
 """Entries of the state that all staff may read by key: what their own command line needs."""
-_BY_PATIENT: Final = (EPOCH_PREFIX, SCOPE_PREFIX)
+_BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
 """The same, for those who may see the patient whose id follows."""
 
 
@@ -68,7 +68,7 @@ def acts_for(
     category: bytes | None = None,
 ) -> bool:
     """True if `proxy` has `power`, or the power to read, over `category` or (None) all of them."""
-    entry = decoded(state).read(proxy_key(patient, proxy), APPOINTMENT)
+    entry = APPOINTMENT.get(decoded(state), patient, proxy)
     categories = () if category is None else (category,)
     return (
         entry is not None
@@ -82,7 +82,7 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
     caller = call.authenticated.principal
 
     def is_appointed(state: StateSnapshot) -> bool:
-        entry = decoded(state).read(proxy_key(patient, caller), APPOINTMENT)
+        entry = APPOINTMENT.get(decoded(state), patient, caller)
         return entry is not None and in_force(entry, call.api.next_block_ms(state.header))
 
     return caller == patient or await read_state(call, is_appointed)

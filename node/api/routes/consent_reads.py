@@ -15,7 +15,7 @@ from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import grantee_of, logged_ms, owner_of
 from ledger.schema.consent import AccessEntry, ConsentEntry
 from ledger.schema.fields import Period, Purpose
-from ledger.schema.identity import OWNER, PrincipalEntry, organization_owner_key
+from ledger.schema.identity import OWNER, PrincipalEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.visibility import check_owner, may_see
 from node.api.routes.documents import (
@@ -72,7 +72,7 @@ async def consent(call: Call) -> web.Response:
 def _consent_document(state: StateReader, consent: bytes, entry: ConsentEntry) -> ConsentDocument:
     grantee = grantee_of(consent)
     clinician = queries.principal(state, grantee)
-    named = clinician or decoded(state).read(organization_owner_key(grantee), OWNER)
+    named = clinician or OWNER.get(decoded(state), grantee)
     assert named is not None, "a consent is for a clinician or an organization"
     member = queries.organization(state, named.organization)
     assert member is not None, "organizations are never removed"

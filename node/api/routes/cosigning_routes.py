@@ -28,8 +28,8 @@ from ledger import queries
 from ledger.authority import organization_of
 from ledger.identity import key_changes, recoveries
 from ledger.identity.patients import REGISTRAR_KINDS
-from ledger.schema.consent import APPOINTMENT, proxy_key
-from ledger.schema.recovery import RECOVERY, recovery_key
+from ledger.schema.consent import APPOINTMENT
+from ledger.schema.recovery import RECOVERY
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PUBLIC, Access, Scope, scoped
 from node.api.server.bodies import read_document
@@ -169,12 +169,12 @@ def _effective_ms(state: StateReader, cosigning: Cosigning) -> int | None:
     view, card, patient = decoded(state), cosigning.card, cosigning.patient
     assert card is not None, "a signature is of a card"
     if cosigning.purpose == "proxy.appoint":
-        entry = view.read(proxy_key(patient, card.id), APPOINTMENT)
+        entry = APPOINTMENT.get(view, patient, card.id)
         return entry.valid_from_ms if entry and entry.appointed_ms > cosigning.opened_ms else None
     principal = queries.principal(view, patient)
     if principal is not None and principal.encryption_key == card.encryption_key:
         return key_changes.changed_ms(view, patient)
-    recovery = view.read(recovery_key(patient), RECOVERY)
+    recovery = RECOVERY.get(view, patient)
     return recovery.due_ms if recovery and recovery.signing_key == card.signing_key else None
 
 

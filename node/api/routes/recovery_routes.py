@@ -10,7 +10,7 @@ from chain.types import MemberId, Milliseconds
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes, recoveries
 from ledger.identity.persons import links_of
-from ledger.schema.recovery import RECOVERY, RecoveryEntry, recovery_key
+from ledger.schema.recovery import RECOVERY, RecoveryEntry
 from ledger.state import decoded
 from node.api.auth.access import Scope, scoped
 from node.api.auth.visibility import check_owner
@@ -45,7 +45,7 @@ async def recovery(call: Call) -> web.Response:
 
     def read(state: StateSnapshot) -> tuple[RecoveryDocument, bool]:
         view, at_ms = decoded(state), call.api.next_block_ms(state.header)
-        entry = view.read(recovery_key(owner), RECOVERY)
+        entry = RECOVERY.get(view, owner)
         is_concerned = recoveries.may_object(view, owner, caller.principal, at_ms) or (
             entry is not None
             and entry.status == "objected"

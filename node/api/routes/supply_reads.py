@@ -17,7 +17,7 @@ from client.scanned import Scanned, scan
 from ledger.actions import decode_action
 from ledger.ids import organization_owner
 from ledger.queries import organization, organizations
-from ledger.schema.goods import ITEM, SupplyCapture, item_key
+from ledger.schema.goods import ITEM, SupplyCapture
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import gtin_of, holds_of_class
 from ledger.supply.naming import is_lot, is_product, names_in
@@ -321,7 +321,7 @@ def _items_of(
     base = decoded(state)
     found = []
     for name in names_in(action.items):
-        entry = base.read(item_key(name), ITEM)
+        entry = ITEM.get(base, name)
         if entry is not None and dispensing.lot in classes_in(base, name, entry):
             found.append(name)
     if not found and action.parent is not None:

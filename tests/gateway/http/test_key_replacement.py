@@ -19,7 +19,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.ids import owner_of
 from ledger.schema.identity import KeyRotate
-from ledger.schema.record import RELEASE, release_key
+from ledger.schema.record import RELEASE
 from ledger.state import decoded
 from node.operator.errors import CommitTimeout
 from tests.cli.member_commands import FAST, settings
@@ -165,7 +165,7 @@ def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
     place = (owner_of(record), target.category, target.author, entry.content.epoch)
     epoch = patient_queries.epoch(state, *place)
     assert epoch is not None
-    release = state.read(release_key(*place, wallet.author), RELEASE)
+    release = RELEASE.get(state, *place, wallet.author)
     raw = harness.solo.attachments.read(epoch.seals if release is None else release.sealed)
     try:
         open_category_key(

@@ -24,8 +24,8 @@ from ledger.access import patient_queries
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, ProposalVote, Subject
-from ledger.schema.goods import EVENT, event_key
-from ledger.schema.succession import HANDOVER, handover_key
+from ledger.schema.goods import EVENT
+from ledger.schema.succession import HANDOVER
 from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
 from tests.gateway.harness import Hospitals
@@ -70,7 +70,7 @@ async def hand_over(harness: Harness, proposal: bytes, wallet: Wallet, successor
 
 
 def is_accepted(harness: Harness, proposal: bytes) -> bool:
-    entry = decoded(harness.solo.store.state).read(handover_key(proposal), HANDOVER)
+    entry = HANDOVER.get(decoded(harness.solo.store.state), proposal)
     return entry is not None and entry.accepted
 
 
@@ -287,7 +287,7 @@ async def test_events_for_all_members_reach_a_newcomer_and_no_former_member(
         await EpcisClient(harness.a).captured(made(3))
         await settled(clinic)
         assert await EpcisClient(clinic).ids("") == [event_id(2), event_id(3)]
-    last, owner = decoded(harness.solo.store.state).read(event_key(3), EVENT), organization_owner(A)
+    last, owner = EVENT.get(decoded(harness.solo.store.state), 3), organization_owner(A)
     name = CategoryName(owner, last.content.category, owner, last.content.epoch)
     assert organization_owner(B) not in harness.a.gateway.keyring.recipients(name)
 

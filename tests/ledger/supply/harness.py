@@ -17,7 +17,7 @@ from ledger.schema.goods import (
     ProductRegister,
     SupplyCapture,
 )
-from ledger.schema.policies import SUPPLY_POLICIES, SUPPLY_POLICIES_KEY, SupplyPolicies
+from ledger.schema.policies import SUPPLY_POLICIES, SupplyPolicies
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import (
     Amount,
@@ -237,7 +237,7 @@ class SupplyHarness(Harness):
 
     def supply_obeys(self, policies: SupplyPolicies) -> None:
         """Puts the policies of the supply chain into the state, as a vote would."""
-        self.state.entries[SUPPLY_POLICIES_KEY] = SUPPLY_POLICIES.encode(policies)
+        self.state.entries[SUPPLY_POLICIES.key()] = SUPPLY_POLICIES.encode(policies)
 
 
 def reading(

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
-from ledger.schema.goods import ATTACHED, HELD_BY_EVENT, HELD_EXCURSION, Span, device_key
+from ledger.schema.goods import ATTACHED_DEVICE, HELD_BY_EVENT, HELD_EXCURSION, Span
 from ledger.schema.identity import PrincipalEnrol
-from ledger.schema.quality import EXCURSION, ExcursionEntry, excursion_key
+from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.supply.quality.cold_chain import added
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person
 from tests.ledger.supply.harness import (
@@ -46,7 +46,7 @@ def report(chain: SupplyHarness, first: int, last: int, *items: str, **fields: i
 
 
 def excursion(chain: SupplyHarness, item: str) -> ExcursionEntry | None:
-    raw = chain.state.entries.get(excursion_key(item))
+    raw = chain.state.entries.get(EXCURSION.key(item))
     return None if raw is None else EXCURSION.decode(raw)
 
 
@@ -223,9 +223,9 @@ def test_devices_are_enrolled_at_one_place_and_few(cold: SupplyHarness) -> None:
     assert cold.attach("rival", PALLET, "rival-logger").code == "supply.not_custodian"
     assert cold.detach("maker", "urn:box", LOGGER) == Result("supply.device_not_attached", field)
     assert cold.detach("maker", PALLET) == OK
-    assert device_key(person(LOGGER)) not in cold.state.entries
+    assert ATTACHED_DEVICE.key(person(LOGGER)) not in cold.state.entries
     assert cold.attach("maker", "urn:box", LOGGER, event_time_ms=at(9)) == OK
-    attached = ATTACHED.decode(cold.state.entries[device_key(person(LOGGER))])
+    attached = ATTACHED_DEVICE.decode(cold.state.entries[ATTACHED_DEVICE.key(person(LOGGER))])
     assert (attached.container, attached.since_ms) == ("urn:box", at(9))
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from chain.block import OK, Result
-from ledger.schema.goods import ProductRegister, lot_expiry_key
+from ledger.schema.goods import LOT_EXPIRY, ProductRegister
 from ledger.schema.supply_fields import LotFacts
 from ledger.supply.queries import items
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness, groups, lot, pack, quantities
@@ -44,7 +44,7 @@ def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyHarness) 
     entry = items.lot(chain.state, lot())
     assert entry is not None
     assert (entry.gtin, entry.pieces, entry.expires_ms) == (GTIN, 2, expires_ms)
-    assert lot_expiry_key(expires_ms, lot()) in chain.state.entries
+    assert LOT_EXPIRY.key(expires_ms, lot()) in chain.state.entries
     assert entry.history.events == (1, 2)
     assert chain.commission("maker", pack("3"), expires_ms=expires_ms + 1) == Result(
         "supply.lot_expiry_differs", "actions[0].lot.expires_ms"

@@ -4,7 +4,7 @@ out."""
 import pytest
 
 from chain.block import OK
-from ledger.schema.goods import DISPENSING_PREFIX, DISPENSINGS_PREFIX
+from ledger.schema.goods import DISPENSING, DISPENSING_COUNT
 from ledger.schema.supply_fields import Amount, EventAction
 from ledger.supply.queries import recalled
 from ledger.supply.queries.recalled import (
@@ -211,7 +211,7 @@ def test_a_dispensing_that_was_an_error_is_none(chain: SupplyHarness) -> None:
     left = [
         key
         for key in chain.state.entries
-        if key.startswith((DISPENSING_PREFIX, DISPENSINGS_PREFIX))
+        if key.startswith((DISPENSING.prefix, DISPENSING_COUNT.prefix))
     ]
     assert left == []
 

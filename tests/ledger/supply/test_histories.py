@@ -3,7 +3,7 @@
 import pytest
 
 from chain.block import OK
-from ledger.schema.goods import history_key
+from ledger.schema.goods import HISTORY_PAGE
 from ledger.supply.queries import items
 from tests.ledger.supply.harness import SupplyHarness, pack
 
@@ -21,8 +21,8 @@ def test_all_events_of_a_thing_are_found(chain: SupplyHarness, events: int) -> N
     assert items.history(state, ONE, limit=99) == numbers[::-1]
     assert len(chain.stands(ONE).entry.history.events) <= 16
     pages = (events - 1) // 16
-    assert history_key(ONE, pages) not in state.entries
-    assert all(history_key(ONE, page) in state.entries for page in range(pages))
+    assert HISTORY_PAGE.key(ONE, pages) not in state.entries
+    assert all(HISTORY_PAGE.key(ONE, page) in state.entries for page in range(pages))
     for limit in (1, 7, 20):
         assert items.history_upwards(state, ONE, limit) == numbers[:limit]
         assert items.history(state, ONE, limit) == numbers[::-1][:limit]

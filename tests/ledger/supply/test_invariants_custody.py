@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from ledger.schema.goods import CONTAINER, CONTAINER_PREFIX, HELD_QUARANTINED, SupplyCapture
+from ledger.schema.goods import CONTAINER, HELD_QUARANTINED, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState
 from ledger.supply.custody import custody_of
@@ -386,8 +386,8 @@ class Custody(RuleBasedStateMachine):
     @invariant()
     def containers_sum_up_what_lies_in_them(self) -> None:
         state = self.chain.state
-        for key, raw in state.scan(CONTAINER_PREFIX):
-            name, entry = key[len(CONTAINER_PREFIX) :].decode(), CONTAINER.decode(raw)
+        for key, raw in state.scan(CONTAINER.prefix):
+            name, entry = key[len(CONTAINER.prefix) :].decode(), CONTAINER.decode(raw)
             if name not in self.things:
                 assert entry.contents == ()
                 continue

@@ -2,13 +2,7 @@
 
 from chain.block import OK, Result
 from ledger.ids import organization_owner
-from ledger.schema.goods import (
-    SHARE,
-    PartyRegister,
-    ProductRegister,
-    ProductShare,
-    product_share_key,
-)
+from ledger.schema.goods import PRODUCT_SHARE, PartyRegister, ProductRegister, ProductShare
 from ledger.supply.queries import items
 from tests.ledger.harness import digest
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
@@ -58,8 +52,8 @@ def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyHarness) -> None:
 def test_the_manufacturer_shares_a_products_key(chain: SupplyHarness) -> None:
     share = ProductShare(COLD, "wholesaler", digest("sealed"))
     assert chain.submit("maker-service", share) == OK
-    raw = chain.state.entries[product_share_key(COLD, organization_owner("wholesaler"))]
-    assert SHARE.decode(raw).sealed == digest("sealed")
+    raw = chain.state.entries[PRODUCT_SHARE.key(COLD, organization_owner("wholesaler"))]
+    assert PRODUCT_SHARE.decode(raw).sealed == digest("sealed")
     assert chain.submit("rival-service", share) == Result(
         "supply.not_manufacturer", "actions[0].gtin"
     )

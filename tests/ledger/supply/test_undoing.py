@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
-from ledger.schema.goods import lot_expiry_key
+from ledger.schema.goods import LOT_EXPIRY
 from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import LotFacts
 from ledger.supply.events.receiving import RECEIPTS_MAX
@@ -236,7 +236,7 @@ def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyHarness) ->
     entry = items.lot(chain.state, lot())
     assert entry is not None
     assert (entry.pieces, entry.amount, entry.unit, entry.expires_ms) == (0, None, None, None)
-    assert lot_expiry_key(expires_ms, lot()) not in chain.state.entries
+    assert LOT_EXPIRY.key(expires_ms, lot()) not in chain.state.entries
     assert chain.ship("maker", "rival", PACKS[0]).code == "supply.unknown_item"
     assert chain.commission("rival", PACKS[0]).code == "supply.not_manufacturer"
     assert chain.commission("maker", *PACKS, expires_ms=expires_ms + 1) == OK

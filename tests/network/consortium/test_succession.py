@@ -10,7 +10,7 @@ import pytest
 from client.builder import Provision
 from client.errors import ApiError
 from ledger.schema.consortium import ProposalVote, ValidatorRemove
-from ledger.schema.succession import HANDOVER, handover_key
+from ledger.schema.succession import HANDOVER
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import Said, Testnet, until
@@ -62,7 +62,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
 
     async def is_accepted() -> bool:
         async with network.api(B) as api:
-            entry = await api.value(handover_key(bytes.fromhex(proposal)), HANDOVER)
+            entry = await api.value(HANDOVER.key(bytes.fromhex(proposal)), HANDOVER)
         return entry is not None and entry.accepted
 
     await until(is_accepted)

@@ -8,7 +8,7 @@ import pytest
 
 from client.builder import AccessClaim, Provision, TransactionBuilder
 from ledger.ids import organization_owner
-from ledger.schema.care import ATTESTATION, attestation_key
+from ledger.schema.care import ATTESTATION
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
@@ -93,7 +93,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
     # It still owes a deletion, and says so; and its node still takes part.
     leaving = await gateways.loaded(A, transaction(patient("Gone", "leaving"), observation()))
     erasure = await gateways.erase(bytes.fromhex(leaving[0].partition("/")[2])[:16])
-    key = attestation_key(erasure, organization_owner(B))
+    key = ATTESTATION.key(erasure, organization_owner(B))
     assert (await gateways.stands(A, key, ATTESTATION)).organization == B
     await network.agreement(await network.commit(A))
 

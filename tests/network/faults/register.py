@@ -14,7 +14,7 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
 from client.wallets.wallet import card, new_wallet
 from client.wire import from_base64url
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.identity import PRINCIPAL
 from tests.network.faults.history import History, OnChain, Read, Write
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
 
@@ -78,7 +78,7 @@ class Register:
 
     async def look(self, api: Client) -> tuple[int, bytes]:
         """The height, and the register there: the node's word, which is what is on trial."""
-        key = principal_key(self.clinician).hex()
+        key = PRINCIPAL.key(self.clinician).hex()
         answer = await api.get_json(f"/v1/state/{key}")
         entry = PRINCIPAL.decode(from_base64url(answer["value"], "value"))
         return answer["header"]["height"], entry.encryption_key.public

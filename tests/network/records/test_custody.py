@@ -18,9 +18,9 @@ from client.genesis_file import load_genesis
 from client.submission import organization_recipient
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import access_id, organization_owner
-from ledger.schema.care import ATTESTATION, ErasureApprove, ErasureRequest, attestation_key
+from ledger.schema.care import ATTESTATION, ErasureApprove, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
-from ledger.schema.record import EPOCH, RELEASE, epoch_key, release_key
+from ledger.schema.record import EPOCH, RELEASE
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
 
 T = TypeVar("T")
@@ -115,7 +115,7 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
     case = Case(network)
     record = await case.register()
     consent = await case.grant()
-    place = release_key(*_key(case.name(0)), organization_owner(B))
+    place = RELEASE.key(*_key(case.name(0)), organization_owner(B))
     assert await case.entry(B, place, RELEASE) is None
     access = await case.log(consent, record)
     released = await case.stands(B, place, RELEASE)
@@ -124,7 +124,7 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
     builder = case.builder(case.patient)
     builder.add(ConsentRevoke(consent))
     await case.commit(B, builder)
-    rotated = await case.stands(B, epoch_key(*_key(case.name(1))), EPOCH)
+    rotated = await case.stands(B, EPOCH.key(*_key(case.name(1))), EPOCH)
     # What is written from now on is under a key that B has no seal of, and opens with none it has.
     with pytest.raises(NotARecipient):
         await case.opened(B, rotated.seals, 1)
@@ -138,7 +138,7 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
         with pytest.raises(Tampered):
             reference_of(case.attachments[-1], content_id_of(key, chain_id, later, 1), key)
     assert (
-        await case.entry(B, release_key(*_key(case.name(1)), organization_owner(B)), RELEASE)
+        await case.entry(B, RELEASE.key(*_key(case.name(1)), organization_owner(B)), RELEASE)
         is None
     )
     assert fresh.secret not in everything_of(network.path / B)
@@ -148,7 +148,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     case = Case(network)
     record = await case.register()
     await case.log(await case.grant(), record)
-    released = release_key(*_key(case.name(0)), organization_owner(B))
+    released = RELEASE.key(*_key(case.name(0)), organization_owner(B))
     entry = await case.stands(A, released, RELEASE)
     async with network.api(A) as api:
         case.attachments.append(await api.attachment(entry.sealed))
@@ -164,7 +164,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     builder.add(ErasureApprove(erasure))
     await case.commit(A, builder, f"{A}-administrator")
     for name in NODES:
-        place = attestation_key(erasure, organization_owner(name))
+        place = ATTESTATION.key(erasure, organization_owner(name))
         attestation = await case.stands(A, place, ATTESTATION)
         assert attestation.organization == name
         disk = everything_of(network.path / name)

@@ -21,10 +21,9 @@ from ledger.schema.care import (
     EmergencyClose,
     EmergencyReview,
     HoldRelease,
-    attestation_key,
 )
 from ledger.schema.consent import AccessedContent
-from ledger.schema.record import EPOCH, epoch_key
+from ledger.schema.record import EPOCH
 from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.fhir.http.test_transactions import bare
 from tests.gateway.http.harness import Reply, observation
@@ -235,7 +234,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     await gateways.commit(B, builder)
     assert (await gateways.get(B, everything, "doctor-b", purpose="ETREAT")).status == 403
     place = (pseudonym, emergency_summary(pseudonym), organization_owner(A), 1)
-    await gateways.stands(B, epoch_key(*place), EPOCH)
+    await gateways.stands(B, EPOCH.key(*place), EPOCH)
 
 
 async def test_a_care_plan_shows_what_the_patient_answered(story: Story) -> None:
@@ -330,7 +329,7 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     await gateways.commit(A, builder, f"{A}-administrator")
     erasure = await gateways.erase(pseudonym)
     for name in NODES:
-        place = attestation_key(erasure, organization_owner(name))
+        place = ATTESTATION.key(erasure, organization_owner(name))
         assert (await gateways.stands(A, place, ATTESTATION)).organization == name
     await network.agreement()
     for name in NODES:

@@ -24,7 +24,7 @@ from client.wallets.wallet import Wallet, card, new_wallet
 from consensus.evidence import VerifiedEvidence
 from ledger import queries
 from ledger.ids import organization_owner
-from ledger.schema.identity import VALIDATORS_KEY
+from ledger.schema.identity import VALIDATOR_SET
 from limits.usage import Tables
 from node.assembly import begin_chain
 from node.backend import Busy, Committed, FreshBlock, NotReady
@@ -192,7 +192,7 @@ class Solo:
             executed.results,
             executed.writes,
             executed.staged,
-            executed.validators.encode() if VALIDATORS_KEY in executed.writes else None,
+            executed.validators.encode() if VALIDATOR_SET.key() in executed.writes else None,
         )
         self.attachments.mark_committed(
             ref.hash

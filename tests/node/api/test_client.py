@@ -13,7 +13,7 @@ from client.reading import RecordReader
 from client.wallets.wallet import card
 from ledger.ids import organization_owner
 from ledger.schema.care import CarePlanRespond, GoalReport
-from ledger.schema.identity import PRINCIPAL, principal_key
+from ledger.schema.identity import PRINCIPAL
 from tests.node.api.conftest import Node
 
 
@@ -34,10 +34,10 @@ async def use_every_call(node: Node, api: Client) -> None:
     assert await api.category(*named) == category
     assert len(await api.members()) == 3
     assert (await api.principal(patient.principal)).kind == "patient"
-    found = await api.state(principal_key(patient.principal), node.solo.genesis)
+    found = await api.state(PRINCIPAL.key(patient.principal), node.solo.genesis)
     assert found.value is not None
     assert found.header.height == 1
-    nobody = await api.state(principal_key(bytes(16)), node.solo.genesis)
+    nobody = await api.state(PRINCIPAL.key(bytes(16)), node.solo.genesis)
     assert nobody.value is None
     assert (await api.get_json("/v1/status"))["height"] == 1
     digest = await api.put_attachment(b"large")
@@ -98,10 +98,10 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     assert found.explanation
     place = (patient, category.category, category.author)
     assert (await api.category_decision(*place, patient, "TREAT")).decision.basis == "patient"
-    entry = await api.value(principal_key(patient), PRINCIPAL)
+    entry = await api.value(PRINCIPAL.key(patient), PRINCIPAL)
     assert entry is not None
     assert entry.kind == "patient"
-    assert await api.value(principal_key(bytes(16)), PRINCIPAL) is None
+    assert await api.value(PRINCIPAL.key(bytes(16)), PRINCIPAL) is None
 
 
 async def submit(node: Node, api: Client, builder: TransactionBuilder) -> None:

@@ -12,7 +12,7 @@ from chain.keys import Domain, SigningKey, verify
 from chain.state_proof import StateProof, verify_state_proof
 from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import MESSAGE, Prepare
-from ledger.schema.identity import OrganizationEntry, PrincipalEntry, principal_key
+from ledger.schema.identity import PRINCIPAL, OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry
 from node.api.routes.documents import EvidencePage
 from tests.node.api.conftest import Node
@@ -75,7 +75,7 @@ async def test_a_state_value_comes_with_a_proof_against_a_certified_header(node:
     newcomer = node.transactions.newcomer()
     await node.solo.committed_now(node.transactions.enrol(newcomer))
     for principal, present in ((newcomer.principal, True), (b"nobody" + b"0" * 10, False)):
-        key = principal_key(principal)
+        key = PRINCIPAL.key(principal)
         path = f"/v1/state/{key.hex()}?proof=1"
         found = (await node.get(path, node.cast.administrator)).document
         header = from_document(Header, found["header"])

@@ -15,9 +15,9 @@ from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.access import patient_queries
 from ledger.access.decision import Actor
 from ledger.ids import organization_owner
-from ledger.schema.care import emergency_key
+from ledger.schema.care import EMERGENCY
 from ledger.schema.fields import Purpose
-from ledger.schema.record import SCOPE_PREFIX, record_key
+from ledger.schema.record import RECORD, SCOPE
 from node.api.routes.table import ROUTES
 from node.api.server.routing import Route
 from tests.node.api.conftest import Node, Reply
@@ -149,9 +149,9 @@ async def test_the_raw_state_tells_staff_no_more_than_the_routes_do(
     async def ask(name: str, key: bytes) -> Reply:
         return await node.get(f"/v1/state/{key.hex()}?proof=1", people[name])
 
-    scope = SCOPE_PREFIX + bytes.fromhex(owner)
+    scope = SCOPE.prefix + bytes.fromhex(owner)
     assert (await ask("own clinician", scope)).status == 200
-    for key in (scope, record_key(record), record_key(bytes(32)), emergency_key(bytes(32))):
+    for key in (scope, RECORD.key(record), RECORD.key(bytes(32)), EMERGENCY.key(bytes(32))):
         for name in ("clinician without consent", "auditor elsewhere", "wholesaler's clinician"):
             assert (await ask(name, key)).code == "auth.state_key"
         assert (await ask("service", key)).status == 200

@@ -15,7 +15,7 @@ from client.submission import organization_recipient
 from gateway.epcis.service import product_keys
 from gateway.epcis.service.supply import EpcisSettings
 from ledger import queries
-from ledger.schema.goods import EVENT, ITEM, PartyRegister, ProductRegister, event_key, item_key
+from ledger.schema.goods import EVENT, ITEM, PartyRegister, ProductRegister
 from ledger.schema.identity import OrganizationRekey
 from ledger.state import decoded
 from testnet.goods import events, names
@@ -76,10 +76,10 @@ class Market:
         assert attended
 
     def entry(self, number: int) -> Any:
-        return decoded(self.harness.solo.store.state).read(event_key(number), EVENT)
+        return EVENT.get(decoded(self.harness.solo.store.state), number)
 
     def item(self, name: str) -> Any:
-        return decoded(self.harness.solo.store.state).read(item_key(name), ITEM)
+        return ITEM.get(decoded(self.harness.solo.store.state), name)
 
     async def hide(self) -> bytes:
         """A registers the product; returns the key for its serial numbers."""

@@ -17,7 +17,7 @@ from gateway.epcis.service import event_index, events, indexing, supply
 from gateway.epcis.service.jobs import JOB
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.access import patient_queries
-from ledger.schema.goods import EVENT, EventEntry, event_key
+from ledger.schema.goods import EVENT, EventEntry
 from ledger.state import decoded
 from storage.errors import AttachmentMissing
 from tests.gateway.epcis.epcis_client import (
@@ -61,7 +61,7 @@ def restarted(harness: Harness, path: Path) -> AbstractAsyncContextManager[Hospi
 
 
 def entry(harness: Harness, number: int) -> EventEntry:
-    found = decoded(harness.solo.store.state).read(event_key(number), EVENT)
+    found = EVENT.get(decoded(harness.solo.store.state), number)
     assert found is not None
     return found
 

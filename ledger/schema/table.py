@@ -1,0 +1,126 @@
+"""State tables: each declares a key prefix, the parts of its keys and the type of its entries.
+
+A key is the prefix followed by the parts, without separators. A part of variable length either
+ends the key or is followed by a zero byte, which no name contains, so keys never collide. The ids
+of records, consents, accesses and cases begin with the patient's id, which makes each patient's
+entries one contiguous key range.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+from operator import call
+from typing import Any, Final, Generic, TypeVar, TypeVarTuple, cast
+
+from chain.codec import Codec
+from ledger.state import EntryReader, Overlay, StateReader
+
+E = TypeVar("E")
+T = TypeVar("T")
+Parts = TypeVarTuple("Parts")
+ENTRY_BYTES_MAX: Final = 65_536
+
+
+def number_bytes(number: int) -> bytes:
+    """Encodes a version, epoch or page number (below 2^32) for use in a key."""
+    # Big-endian, so that key order is numeric order. Scans and pagination depend on it.
+    return number.to_bytes(4, "big")
+
+
+def time_bytes(time: int) -> bytes:
+    """Encodes UTC milliseconds or an event number for use in a key, big-endian."""
+    return time.to_bytes(8, "big")
+
+
+class KeyFormat(Generic[*Parts]):
+    """The parts of a table's keys, as (name, format, encoder). Combine formats with `+`."""
+
+    def __init__(self, *parts: tuple[str, str, Callable[[Any], bytes]]) -> None:
+        self.parts = parts
+
+    def __add__(self, last: "KeyFormat[T]") -> "KeyFormat[*Parts, T]":
+        return KeyFormat(*self.parts, *last.parts)
+
+
+SINGLETON: Final[KeyFormat[*tuple[()]]] = KeyFormat()
+"""The key format of a table with a single entry, which is stored under the prefix itself."""
+
+
+def binary(name: str) -> KeyFormat[bytes]:
+    """Declares a key part of fixed length, such as an id or a hash."""
+    return KeyFormat((name, "bytes", bytes))
+
+
+def text(name: str) -> KeyFormat[str]:
+    """Declares an ASCII key part that has a fixed length or ends the key."""
+    return KeyFormat((name, "text", str.encode))
+
+
+def terminated(name: str) -> KeyFormat[str]:
+    """Declares an ASCII key part of variable length, followed by a zero byte."""
+    return KeyFormat((name, "zero-terminated text", lambda part: part.encode() + b"\0"))
+
+
+def uint32(name: str) -> KeyFormat[int]:
+    """Declares a four-byte key part that sorts numerically."""
+    return KeyFormat((name, "uint32", number_bytes))
+
+
+def uint64(name: str) -> KeyFormat[int]:
+    """Declares an eight-byte key part that sorts numerically."""
+    return KeyFormat((name, "uint64", time_bytes))
+
+
+class Table(Codec[E], Generic[E, *Parts]):
+    """The state entries under one key prefix. A table is also the codec for its entries.
+
+    `key(*parts)` builds a key. Code that runs once per record or supply item passes that key to
+    `state.read` and `state.write` directly, which saves the extra call in `get` and `put`.
+    """
+
+    def __init__(self, prefix: str, entry: type[E], key: KeyFormat[*Parts]) -> None:
+        super().__init__(entry, name=prefix.rstrip("/"), bytes_max=ENTRY_BYTES_MAX)
+        self.prefix = prefix.encode("ascii")
+        self.parts = key.parts
+        self._encoders = [encode for _, _, encode in key.parts]
+        self.key = cast("Callable[[*Parts], bytes]", self._key_function())
+
+    def _key_function(self) -> Callable[..., bytes]:
+        """Returns the fastest function that builds this table's keys."""
+        prefix, encoders = self.prefix, self._encoders
+        if encoders == [bytes]:
+            return prefix.__add__
+        if encoders == [str.encode]:
+            return lambda part: prefix + part.encode()
+        if set(encoders) <= {bytes}:
+            return lambda *parts: prefix + b"".join(parts)
+        return self.prefix_for
+
+    def prefix_for(self, *leading: bytes | str | int) -> bytes:
+        """Returns the common prefix of the keys whose first parts are `leading`."""
+        return self.prefix + b"".join(map(call, self._encoders, leading))
+
+    def get(self, state: EntryReader, *parts: *Parts) -> E | None:
+        """Returns the entry with these key parts, or None."""
+        return state.read(self.key(*parts), self)
+
+    def put(self, state: Overlay, *parts: *Parts, entry: E | None) -> None:
+        """Writes `entry` as part of the current transaction. None deletes the entry."""
+        state.write(self.key(*parts), self, entry)
+
+    def scan(
+        self, state: StateReader, owner: bytes = b"", after: bytes = b""
+    ) -> Iterator[tuple[bytes, E]]:
+        """Yields (id, entry) in key order for the keys that begin with `owner`, after id `after`.
+
+        If keys have one part, the id is that part, which includes `owner`. If they have several,
+        `owner` stands for the leading parts and the id is the rest of the key.
+        """
+        base = self.prefix + owner if len(self.parts) > 1 else self.prefix
+        for key, raw in state.scan(self.prefix + owner, base + after if after else b""):
+            yield key[len(base) :], self.decode(raw)
+
+    def page(
+        self, state: StateReader, owner: bytes, limit: int, after: bytes = b""
+    ) -> tuple[tuple[bytes, E], ...]:
+        """Returns the first `limit` results of `scan`."""
+        return tuple(islice(self.scan(state, owner, after), limit))
