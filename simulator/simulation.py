@@ -176,7 +176,7 @@ class Simulation(Cluster):
         except (StoreProblem, OSError) as problem:
             machine.refused = True
             self._over(machine, "stop", f"refuses to start: {problem}")
-            if isinstance(problem, StoreProblem) and machine.is_valid_view_change:
+            if isinstance(problem, StoreProblem) and machine.is_sound:
                 sentence = f"refuses to start, though nothing synced was lost: {problem}"
                 self.report(Violation("stopped", machine.name, machine.height, sentence))
             return

@@ -229,7 +229,7 @@ class Machine:
         self.votes_regardless = False
         """Whatever others show of its own votes, it goes on: a liar does not silence itself."""
         self.damaged = False
-        """Once, something that was synced was damaged, taken away or replaced: see `is_valid_view_change`."""
+        """Once, something that was synced was damaged, taken away or replaced: see `is_sound`."""
         self.refused = False
         """The last start ended in a refusal."""
         self.outdated = False
@@ -408,7 +408,7 @@ class Machine:
         return "in the ledger's database"
 
     @property
-    def is_valid_view_change(self) -> bool:
+    def is_sound(self) -> bool:
         """True where all that was ever synced is as it was: the node has no cause to refuse it."""
         return not (self.damaged or self.ledger.rotten)
 

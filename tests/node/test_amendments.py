@@ -94,7 +94,7 @@ def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:
     one.pool(one.transaction())
     one.simulation.advance(4)
     assert replica.view == 0, "it would have left the view after a second"
-    assert one.node._censorship.patience_s == 9
+    assert one.node._censorship.timeout_s == 9
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,7 @@ def test_a_client_holds_as_much_as_is_free_besides() -> None:
                 other.hold(226)
         first.hold(100)
         second.hold(350)
-    assert (memory.budget.used, memory.budget._held) == (0, {})
+    assert (memory.budget.used, memory.budget._used) == (0, {})
 
 
 async def test_bodies_that_come_at_the_same_time_are_limited_together(node: Node) -> None:

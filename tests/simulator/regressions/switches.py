@@ -131,7 +131,7 @@ def jumps(enough: Callable[[Replica], int], to: int) -> Switch:
 jumps_for_anyone = jumps(lambda replica: 1, 0)
 jumps_to_the_highest = jumps(lambda replica: replica.tip.validators.f + 1, -1)
 never_insists = replaced(
-    Replica, "_insist", lambda replica, now: replica._emit(replica._state.seek())
+    Replica, "_retry_catch_up", lambda replica, now: replica._emit(replica._state.catch_up())
 )
 never_jumps = replaced(Replica, "_jump", constantly(False))
 
@@ -176,7 +176,7 @@ def writes_when_it_validates(patch: pytest.MonkeyPatch) -> None:
 
 
 never_behind = both(
-    replaced(Replica, "_take_proof", constantly(None)),
+    replaced(Replica, "_on_certificate", constantly(None)),
     replaced(MemberNode, "send_decided", constantly(None)),
 )
 
@@ -220,7 +220,7 @@ def executes_out_of_turn(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Executor, "_compare_roots", lambda executor, header, executed, block: executed)
 
 
-races_alone = replaced(HeightState, "has_quorum_here", property(constantly(True)))
+races_alone = replaced(HeightState, "has_quorum_in_view", property(constantly(True)))
 
 
 def delivers_what_comes(patch: pytest.MonkeyPatch) -> None:
@@ -228,7 +228,7 @@ def delivers_what_comes(patch: pytest.MonkeyPatch) -> None:
 
     async def deliver(engine: Engine, item: Any, tasks: Any) -> None:
         for block, certificate in item.blocks:
-            executed = await engine._around.validate(block, fresh=False, certified=True)
+            executed = await engine._host.validate(block, fresh=False, certified=True)
             await engine._commit(executed, certificate, tasks)
 
     patch.setattr(Engine, "_on_certified", deliver)

@@ -65,7 +65,7 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
         (
             f"r07, {copies} copies",
             partial(views.test_r07_a_lone_new_view_and_one_view_change_five_times, copies),
-            off.replaced(off.replica_module, "new_view_holds", off.constantly(True)),
+            off.replaced(off.replica_module, "is_valid_new_view", off.constantly(True)),
             0,
         )
         for copies in (0, 1, 5)

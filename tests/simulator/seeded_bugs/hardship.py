@@ -31,7 +31,7 @@ def _decided_blocks_only(patch: pytest.MonkeyPatch) -> None:
         if self._catch_up is None:
             interval_s = self._timing.retransmit_s
             self._catch_up = Backoff(now + interval_s, interval_s)
-            self._emit(self._state.seek())
+            self._emit(self._state.catch_up())
 
     patch.setattr(Replica, "_await_block", wait)
     never_insists(patch)
