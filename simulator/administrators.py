@@ -22,21 +22,21 @@ from storage import keyspace
 STEP_S_MIN: Final = 0.1
 STEP_S_MAX: Final = 0.8
 """How often an administrator looks whether there is something left to do."""
-PAUSE_S: Final = 1.0
+REJECTED_PAUSE_S: Final = 1.0
 """The pause after a rejection."""
 RETRY_S: Final = 3.0
 """How long an administrator waits for a receipt before trying again, perhaps at another node."""
 
-Tries = dict[str, tuple[float, Submission]]
+Attempts = dict[str, tuple[float, Submission]]
 """For one matter, by the member that acts: when it last did, and what came of that."""
 
 
 class Administrators:
-    """Those of one cluster. `hand_over` gives a submission to its node."""
+    """Those of one cluster. `deliver` gives a submission to its node."""
 
-    def __init__(self, cluster: Cluster, hand_over: Callable[[Submission], None]) -> None:
+    def __init__(self, cluster: Cluster, deliver: Callable[[Submission], None]) -> None:
         self._cluster = cluster
-        self._hand_over = hand_over
+        self._deliver = deliver
         self._rng = cluster.streams["membership"]
         self._proposals = 0
         self.submissions: list[Submission] = []
@@ -49,26 +49,26 @@ class Administrators:
         self._proposals += 1
         return b"proposal%08d" % self._proposals
 
-    def later(self, look: Callable[[], None]) -> None:
-        """Calls `look` when an administrator next has time."""
-        self._cluster.loop.call_later(self._rng.uniform(STEP_S_MIN, STEP_S_MAX), look)
+    def schedule(self, callback: Callable[[], None]) -> None:
+        """Calls `callback` when an administrator next has time."""
+        self._cluster.loop.call_later(self._rng.uniform(STEP_S_MIN, STEP_S_MAX), callback)
 
     def decide(
         self,
         proposal: bytes,
         subject: Subject,
-        shown: Callable[[], tuple[SignedReadiness, ...]],
-        tries: Tries,
+        get_readiness: Callable[[], tuple[SignedReadiness, ...]],
+        attempts: Attempts,
     ) -> None:
         """Takes the next step: one opens the proposal, or all who have not yet voted for it do,
-        with the readiness that is `shown`."""
+        with the readiness that is `get_readiness`."""
         entry = self.read(PROPOSAL.key(proposal))
         if entry is None:
-            opener = self._rng.choice(self._cluster.consortium.names)
-            self.act(opener, ProposalOpen(proposal, subject), tries)
+            proposer = self._rng.choice(self._cluster.consortium.names)
+            self.act(proposer, ProposalOpen(proposal, subject), attempts)
         elif PROPOSAL.decode(entry).status == "open":
             for voter in self._voters(proposal, subject):
-                self.act(voter, ProposalVote(proposal, "for", shown()), tries)
+                self.act(voter, ProposalVote(proposal, "for", get_readiness()), attempts)
 
     def _voters(self, proposal: bytes, subject: Subject) -> list[str]:
         """Who has not voted yet, in no order."""
@@ -81,12 +81,12 @@ class Administrators:
         self._rng.shuffle(voters)
         return voters
 
-    def act(self, member: str, action: Action, tries: Tries) -> None:
+    def act(self, member: str, action: Action, attempts: Attempts) -> None:
         """An administrator of `member` signs `action` and submits it to a node, unless an earlier
         attempt is still pending."""
         cluster = self._cluster
-        tried_s, last = tries.get(member, (0.0, None))
-        waits_s = RETRY_S if last is not None and last.state == "pending" else PAUSE_S
+        tried_s, last = attempts.get(member, (0.0, None))
+        waits_s = RETRY_S if last is not None and last.state == "pending" else REJECTED_PAUSE_S
         if last is not None and cluster.now_s < tried_s + waits_s:
             return
         nodes = [
@@ -101,9 +101,9 @@ class Administrators:
         node = self._rng.choice(nodes)
         raw = cluster.consortium.transaction(member, cluster.signing_ms(node), action)
         submission = Submission(node, raw)
-        tries[member] = (cluster.now_s, submission)
+        attempts[member] = (cluster.now_s, submission)
         self.submissions.append(submission)
-        self._hand_over(submission)
+        self._deliver(submission)
 
     # What they see.
 
@@ -115,17 +115,17 @@ class Administrators:
             if process is None or process.owner.paused:
                 continue
             try:
-                said = process.node.readiness()
+                statements = process.node.readiness()
             except NotReady:
                 continue
-            found += [each for each in said if each.readiness.consensus_key == key]
+            found += [each for each in statements if each.readiness.consensus_key == key]
         return tuple(found)
 
-    def readiness_of_validators(self, but: str | None = None) -> tuple[SignedReadiness, ...]:
+    def readiness_of_validators(self, excluding: str | None = None) -> tuple[SignedReadiness, ...]:
         """What those who vote next sign for the keys of their seats."""
-        seats = self._cluster.validators.present
+        validators = self._cluster.validators.current
         return self.readiness(
-            {each.member: each.public_key for each in seats if each.member != but}
+            {each.member: each.public_key for each in validators if each.member != excluding}
         )
 
     def announced_key(self, member: str) -> bytes | None:
@@ -136,8 +136,8 @@ class Administrators:
 
     def is_known(self, member: str) -> bool:
         """True where others connect with the member's node."""
-        spares = self._cluster.consortium.spares
-        return member not in spares or self.announced_key(member) is not None
+        standbys = self._cluster.consortium.standbys
+        return member not in standbys or self.announced_key(member) is not None
 
     def read(self, key: bytes) -> bytes | None:
         """An entry of the state, as the furthest honest machine has it."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from chain.readiness import SignedReadiness
 from ledger.schema.consortium import ParametersChange, ParameterValue, RulesActivate
-from simulator.administrators import Administrators, Tries
+from simulator.administrators import Administrators, Attempts
 from simulator.cluster import Cluster
 
 
@@ -15,7 +15,7 @@ class Amendment:
 
     proposal: bytes
     subject: ParametersChange | RulesActivate
-    tries: Tries = field(default_factory=dict)
+    attempts: Attempts = field(default_factory=dict)
 
 
 class Amendments:
@@ -31,13 +31,13 @@ class Amendments:
         """The members vote, until it is decided, that the parameters get these values."""
         named = sorted(values.items())
         self._cluster.fault("parameters", "", " ".join(f"{name}={each}" for name, each in named))
-        self._want(ParametersChange(tuple(ParameterValue(*each) for each in named)))
+        self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
 
     def activate(self, subject: RulesActivate) -> None:
         """The members vote for it until its version is decided, with whatever readiness the nodes
         of the validators give: also where that is too little."""
         self._cluster.fault("activation", "", "forced" if subject.forced else "")
-        self._want(subject)
+        self._request(subject)
 
     def stop(self) -> None:
         """Administrators give up what they wanted. What they handed in may still come to be."""
@@ -49,11 +49,11 @@ class Amendments:
         self._pending = [each for each in self._pending if not self._is_settled(each)]
         return self._pending
 
-    def _want(self, subject: ParametersChange | RulesActivate) -> None:
+    def _request(self, subject: ParametersChange | RulesActivate) -> None:
         self._pending.append(Amendment(self._administrators.new_proposal(), subject))
         if not self._is_ticking:
             self._is_ticking = True
-            self._administrators.later(self._tick)
+            self._administrators.schedule(self._tick)
 
     def _tick(self) -> None:
         pending = self.pending
@@ -61,22 +61,22 @@ class Amendments:
         for each in pending:
             self._decide(each)
         if self._is_ticking:
-            self._administrators.later(self._tick)
+            self._administrators.schedule(self._tick)
 
     def _decide(self, amendment: Amendment) -> None:
         administrators, subject = self._administrators, amendment.subject
 
-        def shown() -> tuple[SignedReadiness, ...]:
-            is_asked = isinstance(subject, RulesActivate)
-            return administrators.readiness_of_validators() if is_asked else ()
+        def get_readiness() -> tuple[SignedReadiness, ...]:
+            needs_readiness = isinstance(subject, RulesActivate)
+            return administrators.readiness_of_validators() if needs_readiness else ()
 
-        administrators.decide(amendment.proposal, subject, shown, amendment.tries)
+        administrators.decide(amendment.proposal, subject, get_readiness, amendment.attempts)
 
     def _is_settled(self, amendment: Amendment) -> bool:
         history = self._cluster.parameters
         match amendment.subject:
             case ParametersChange(values=values):
-                return all(getattr(history.present, each.name) == each.value for each in values)
+                return all(getattr(history.current, each.name) == each.value for each in values)
             case RulesActivate(version=version):
                 decided = history.activation
                 return decided is not None and decided.subject.version >= version

@@ -59,12 +59,12 @@ def run_all(
     progress: Callable[[Report], None] = lambda _: None,
 ) -> Report:
     """Runs them. An interrupt ends the campaign early, with the results so far."""
-    report = Report(runs[0].seed, runs[-1].seed, commit_of_checkout())
+    report = Report(runs[0].seed, runs[-1].seed, current_commit())
     began_s = time.monotonic()
     try:
         for outcome in _outcomes(runs, jobs, real_signatures=real_signatures):
             if isinstance(outcome, str):
-                report.troubles.append(outcome)
+                report.worker_errors.append(outcome)
             else:
                 report.add(outcome)
             report.wall_s = time.monotonic() - began_s
@@ -92,7 +92,7 @@ def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Itera
             yield f"{result.cause}, before its first run"
         else:
             run = result.task
-            yield Outcome(run.seed, scenario=run.scenario, harness=result.cause)
+            yield Outcome(run.seed, scenario=run.scenario, harness_error=result.cause)
 
 
 def prepare_worker() -> None:
@@ -118,7 +118,7 @@ def run_checked(run: Run, *, real_signatures: bool = False) -> Outcome:
     """One run; twice for some seeds."""
     began_s = time.monotonic()
     outcome = run_once(run, real_signatures=real_signatures)
-    if run.seed % TWICE_EVERY == 0 and not outcome.harness:
+    if run.seed % TWICE_EVERY == 0 and not outcome.harness_error:
         again = run_once(run, real_signatures=real_signatures)
         if again.trace_hash != outcome.trace_hash:
             outcome.other_hash = again.trace_hash
@@ -139,30 +139,32 @@ def run_guarded(seed: int, **arguments: object) -> Outcome:
     return guarded(Run(seed), partial(run_seed, seed, **arguments))  # type: ignore[arg-type]
 
 
-def guarded(run: Run, make: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
-    """What `make` returns, within `seconds_max` wall-clock seconds; an error of the simulator is an
+def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
+    """What `function` returns, within `seconds_max` wall-clock seconds; an error of the simulator is an
     outcome too."""
     try:
         with _alarm(seconds_max or SEED_S_MAX):
-            return make()
-    except _Late as late:
-        return Outcome(run.seed, scenario=run.scenario, harness=str(late))
+            return function()
+    except _TimedOut as timeout:
+        return Outcome(run.seed, scenario=run.scenario, harness_error=str(timeout))
     except Exception as error:
         if os.environ.get("MEDLOCK_DEBUG"):
             raise
-        return Outcome(run.seed, scenario=run.scenario, harness=f"{type(error).__name__}: {error}")
+        return Outcome(
+            run.seed, scenario=run.scenario, harness_error=f"{type(error).__name__}: {error}"
+        )
 
 
-class _Late(SystemExit):
+class _TimedOut(SystemExit):
     """A run took too long. Of a kind that asyncio lets out of a task."""
 
 
 @contextmanager
 def _alarm(seconds: int) -> Iterator[None]:
-    def ring(*_: object) -> None:
-        raise _Late(f"not finished after {seconds} wall-clock seconds")
+    def on_alarm(*_: object) -> None:
+        raise _TimedOut(f"not finished after {seconds} wall-clock seconds")
 
-    before = signal.signal(signal.SIGALRM, ring)
+    before = signal.signal(signal.SIGALRM, on_alarm)
     signal.alarm(seconds)
     try:
         yield
@@ -171,11 +173,11 @@ def _alarm(seconds: int) -> Iterator[None]:
         signal.signal(signal.SIGALRM, before)
 
 
-def commit_of_checkout() -> str:
+def current_commit() -> str:
     """The commit that runs, where it runs from a checkout; "+" marks one with changes."""
     here = Path(__file__).parent
 
-    def ask(*arguments: str) -> str:
+    def git(*arguments: str) -> str:
         done = subprocess.run(  # noqa: S603 - fixed arguments
             ["git", "-C", str(here), *arguments],  # noqa: S607 - the PATH's git
             capture_output=True,
@@ -186,7 +188,7 @@ def commit_of_checkout() -> str:
 
     try:
         # Installed, it may lie within the repository of a project that only uses it.
-        commit = ask("ls-files", Path(__file__).name) and ask("rev-parse", "--short=12", "HEAD")
-        return commit + "+" * bool(ask("status", "--porcelain")) if commit else "unknown"
+        commit = git("ls-files", Path(__file__).name) and git("rev-parse", "--short=12", "HEAD")
+        return commit + "+" * bool(git("status", "--porcelain")) if commit else "unknown"
     except FileNotFoundError:
         return "unknown"

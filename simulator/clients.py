@@ -15,9 +15,9 @@ from simulator.runtime.loop import VirtualLoop
 from simulator.runtime.machine import NodeProcess
 from storage.errors import StoreProblem
 
-ANSWER_S: Final = 30 * 86_400.0
+RECEIPT_TIMEOUT_S: Final = 30 * 86_400.0
 """How long a simulated client waits for its receipt: longer than any outage that is simulated."""
-SubmissionState = Literal["pending", "acknowledged", "refused", "unknown"]
+SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 
 
 @dataclass(slots=True, eq=False)
@@ -33,7 +33,7 @@ class Submission:
     state: SubmissionState = "pending"
     id: bytes = b""
     place: Place | None = None
-    refusal: str = ""
+    error: str = ""
 
     @property
     def name(self) -> str:
@@ -54,7 +54,7 @@ class Clients:
         self._acknowledged = acknowledged
         self._report = report
 
-    def hand_over(self, process: NodeProcess, submission: Submission) -> None:
+    def deliver(self, process: NodeProcess, submission: Submission) -> None:
         """To a node that runs."""
         task = self._loop.create_task(
             self._wait(process, submission),
@@ -62,34 +62,34 @@ class Clients:
             context=process.context,
         )
         process.tasks.append(task)
-        task.add_done_callback(partial(self._answered, process, submission))
+        task.add_done_callback(partial(self._on_done, process, submission))
 
     async def _wait(self, process: NodeProcess, submission: Submission) -> None:
         backend = process.backend
         try:
-            attachments = self._uploaded(process, submission.attachments)
+            attachments = self._upload_large(process, submission.attachments)
             submission.id = await backend.submit(submission.raw, attachments)
-        except (InvalidMessage, Rejected, Busy) as refusal:
-            submission.state, submission.refusal = "refused", refusal.code
+        except (InvalidMessage, Rejected, Busy) as error:
+            submission.state, submission.error = "rejected", error.code
             return
         except (OSError, StoreProblem) as problem:
             # What the API answers with status 500: the node's disk, and no fault of the client.
-            submission.state, submission.refusal = "refused", str(problem)
+            submission.state, submission.error = "rejected", str(problem)
             return
         try:
-            place = await backend.committed(submission.id, ANSWER_S)
-        except (InvalidMessage, Busy) as refusal:
-            submission.state, submission.refusal = "refused", refusal.code
+            place = await backend.committed(submission.id, RECEIPT_TIMEOUT_S)
+        except (InvalidMessage, Busy) as error:
+            submission.state, submission.error = "rejected", error.code
             return
         except (OSError, StoreProblem) as problem:
-            submission.state, submission.refusal = "unknown", str(problem)
+            submission.state, submission.error = "unknown", str(problem)
             return
         if place is not None:
             submission.state, submission.place = "acknowledged", place
             self._acknowledged(submission, place)
 
     @staticmethod
-    def _uploaded(process: NodeProcess, attachments: tuple[bytes, ...]) -> tuple[bytes, ...]:
+    def _upload_large(process: NodeProcess, attachments: tuple[bytes, ...]) -> tuple[bytes, ...]:
         """What is too large to travel with the transaction is uploaded before; the rest is left."""
         node = process.node
         if sum(map(len, attachments)) <= node.parameters.inline_attachment_bytes_max:
@@ -100,7 +100,7 @@ class Clients:
             process.backend.uploaded(digest, len(content))
         return ()
 
-    def _answered(
+    def _on_done(
         self, process: NodeProcess, submission: Submission, task: asyncio.Task[None]
     ) -> None:
         if task in process.tasks:
@@ -110,5 +110,5 @@ class Clients:
             submission.state = "unknown"
         if failure is not None and process.alive:
             height = process.node.engine.replica.height
-            sentence = f"a client met {type(failure).__name__}: {failure}"
-            self._report(Violation("stopped", submission.node, height, sentence))
+            description = f"a client met {type(failure).__name__}: {failure}"
+            self._report(Violation("stopped", submission.node, height, description))

@@ -26,7 +26,7 @@ class Cluster:
         *,
         parameters: Parameters,
         first: str,
-        spares: int,
+        standbys: int,
         keep_trace: bool,
     ) -> None:
         """For the arguments see `Simulation`."""
@@ -35,7 +35,7 @@ class Cluster:
         self.loop = VirtualLoop()
         self.trace = Trace(keep_all=keep_trace)
         self.network = Network(self.loop, self.streams["network"], self.trace)
-        self.consortium = Consortium(n, parameters, first, spares=spares)
+        self.consortium = Consortium(n, parameters, first, standbys=standbys)
         self.genesis = self.consortium.genesis
         self.validators = ValidatorHistory(self.genesis)
         self.parameters = ParameterHistory(self.genesis)
@@ -74,8 +74,8 @@ class Cluster:
     def signing_ms(self, *nodes: str) -> int:
         """When a client says that it signs, who asks `nodes` for the time of their chain before: by
         its own clock, or by the chain's time where that is ahead (ADR 0034)."""
-        lives = [self.machines[name].process for name in nodes]
-        tips = [process.store.tip() for process in lives if process is not None]
+        processes = [self.machines[name].process for name in nodes]
+        tips = [process.store.tip() for process in processes if process is not None]
         return max([self.now_ms, *(tip.header.timestamp_ms for tip in tips if tip is not None)])
 
     # What can be seen.
@@ -105,14 +105,14 @@ class Cluster:
 
     def has_transaction(self, name: str, transaction_id: bytes) -> bool:
         """True where `name` is up and holds the transaction in a block."""
-        return self.place(name, transaction_id) is not None
+        return self.position(name, transaction_id) is not None
 
-    def place(self, name: str, transaction_id: bytes) -> tuple[int, int] | None:
+    def position(self, name: str, transaction_id: bytes) -> tuple[int, int] | None:
         """Height and index of the transaction, where `name` is up and holds it in a block."""
         process = self.machines[name].process
         return process.store.find_transaction(transaction_id) if process is not None else None
 
-    def exported(self, name: str) -> bytes:
+    def state_digest(self, name: str) -> bytes:
         """A digest of the whole state and the tip of a running node, by the shipped store."""
         store = self._process(name).store
         tip = store.tip()
@@ -143,4 +143,6 @@ class Cluster:
         if self.violation is None:
             self.violation = violation
             self.loop.halt()
-            self.note("note", violation.node, note=f"{violation.invariant}: {violation.sentence}")
+            self.note(
+                "note", violation.node, note=f"{violation.invariant}: {violation.description}"
+            )

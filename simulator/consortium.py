@@ -27,11 +27,11 @@ VALID_MS: Final = 1_800_000
 """How long a simulated transaction may wait for its block."""
 
 
-def member_names(n: int, spares: int = 0) -> tuple[str, ...]:
-    """The names of `n` members and then of `spares` more that have no seat in the beginning; an
+def member_names(n: int, standbys: int = 0) -> tuple[str, ...]:
+    """The names of `n` members and then of `standbys` more that have no seat in the beginning; an
     assertion where there cannot be so many."""
-    assert 1 <= n <= n + spares <= MEMBERS_MAX, f"between 1 and {MEMBERS_MAX} members"
-    return NAMES[: n + spares]
+    assert 1 <= n <= n + standbys <= MEMBERS_MAX, f"between 1 and {MEMBERS_MAX} members"
+    return NAMES[: n + standbys]
 
 
 class Keyring:
@@ -64,12 +64,12 @@ class Consortium:
     """Members "a", "b", … and what they know. Immutable but for keys and the count of nonces."""
 
     def __init__(
-        self, n: int, parameters: Parameters = PARAMETERS, first: str = "a", *, spares: int = 0
+        self, n: int, parameters: Parameters = PARAMETERS, first: str = "a", *, standbys: int = 0
     ) -> None:
-        """`first` is the primary of the first height. `spares` further members have no node yet
+        """`first` is the primary of the first height. `standbys` further members have no node yet
         that the others know of: they announce it, and may then be admitted as validators."""
-        self.names = member_names(n, spares)
-        self.spares = self.names[n:]
+        self.names = member_names(n, standbys)
+        self.standbys = self.names[n:]
         # With the scheme of signatures that is in force now.
         self.keys = {name: Keyring(name) for name in self.names}
         self._administrators = {
@@ -78,7 +78,7 @@ class Consortium:
         publics = tuple(
             (
                 name,
-                None if name in self.spares else self.keys[name].newest.public,
+                None if name in self.standbys else self.keys[name].newest.public,
                 self._administrators[name].public,
             )
             for name in self.names
@@ -93,14 +93,14 @@ class Consortium:
     ) -> bytes:
         """A signed transaction; by default one that enrols somebody."""
         nonce = self._next_nonce()
-        return self._signed(sender, nonce, now_ms, actions or (_enrolment(nonce),), (), valid_ms)
+        return self._signed(sender, nonce, now_ms, actions or (enroll_action(nonce),), (), valid_ms)
 
     def bundle(
         self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
     ) -> bytes:
         """A signed transaction with `count` actions: enrolments, or what `make` makes of 16 bytes
         that nobody has used."""
-        actions = [(make or _enrolment)(self._next_nonce()) for _ in range(count)]
+        actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 
     def with_attachment(self, sender: str, now_ms: int, size: int) -> tuple[bytes, bytes]:
@@ -149,7 +149,7 @@ def _principal(name: str) -> bytes:
     return name.encode().ljust(16, b".")
 
 
-def _enrolment(seed: bytes) -> PrincipalEnrol:
+def enroll_action(seed: bytes) -> PrincipalEnrol:
     public = SigningKey(seed.ljust(32, b"p")).public
     return PrincipalEnrol(seed, "clinician", public, _ENCRYPTION)
 

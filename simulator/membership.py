@@ -10,7 +10,7 @@ from typing import Final, Literal
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.validators import faults_max
 from ledger.schema.consortium import NodeAnnounce, ValidatorAdmit, ValidatorRemove
-from simulator.administrators import Administrators, Tries
+from simulator.administrators import Administrators, Attempts
 from simulator.cluster import Cluster
 from simulator.consortium import node_entry
 
@@ -34,7 +34,7 @@ class Change:
     forced: bool = False
     key: bytes = b""
     proposal: bytes = b""
-    tries: Tries = field(default_factory=dict)
+    attempts: Attempts = field(default_factory=dict)
 
 
 class Membership:
@@ -47,7 +47,7 @@ class Membership:
         self._administrators = administrators
         self._restart = restart
         self._is_ticking = False
-        self._is_over = False
+        self._is_stopped = False
         self._pending: list[Change] = []
 
     # What is wanted.
@@ -55,37 +55,37 @@ class Membership:
     def announce(self, member: str) -> None:
         """Its administrators name its node to the consortium, under the newest key that lies on its
         machine."""
-        self._want("announce", member)
+        self._request("announce", member)
 
     def rotate(self, member: str) -> None:
         """Its machine gets a new consensus key beside the one in use, and is started again where it
         runs, so that it holds both; then the node is announced with the new one."""
         self._cluster.consortium.keys[member].make_next(self._administrators.announced_key(member))
         self._restart(member)
-        self._want("rotate", member)
+        self._request("rotate", member)
 
     def admit(self, member: str) -> None:
         """The others vote, until it is decided, that it gets a seat in consensus."""
-        self._want("admit", member)
+        self._request("admit", member)
 
     def remove(self, member: str, *, forced: bool = False) -> None:
         """The others vote, until it is decided, that it loses its seat; `forced`: without readiness
         of those who remain."""
-        self._want("remove", member, forced=forced)
+        self._request("remove", member, forced=forced)
 
-    def _want(self, kind: ChangeKind, member: str, *, forced: bool = False) -> None:
-        assert not self._is_over, "nothing changes while the network heals"
+    def _request(self, kind: ChangeKind, member: str, *, forced: bool = False) -> None:
+        assert not self._is_stopped, "nothing changes while the network heals"
         proposal = self._administrators.new_proposal()
         key = self._cluster.consortium.keys[member].newest.public
         self._pending.append(Change(kind, member, forced, key, proposal))
         self._cluster.fault(kind, member, "forced" if forced else "")
         if not self._is_ticking:
             self._is_ticking = True
-            self._administrators.later(self._tick)
+            self._administrators.schedule(self._tick)
 
     def stop(self) -> None:
         """Administrators rest. What they handed in may still come to be."""
-        self._is_over = True
+        self._is_stopped = True
 
     @property
     def pending(self) -> list[Change]:
@@ -95,7 +95,7 @@ class Membership:
 
     def reachable(self, *more: tuple[ChangeKind, str]) -> list[frozenset[str]]:
         """Every set of validators that may come of what is under way, and of `more`."""
-        sets = [frozenset(self._cluster.validators.present.members)]
+        sets = [frozenset(self._cluster.validators.current.members)]
         for kind, member in (*((each.kind, each.member) for each in self.pending), *more):
             if kind == "admit":
                 sets += [each | {member} for each in sets]
@@ -110,7 +110,7 @@ class Membership:
 
     def draw_change(self, rng: Random) -> tuple[ChangeKind, str] | None:
         """Something that could change now, or None: one thing at a time for each member."""
-        present = self._cluster.validators.present.members
+        validators = self._cluster.validators.current.members
         busy = [each.member for each in self.pending]
         if len(busy) >= PENDING_MAX:
             return None
@@ -118,8 +118,8 @@ class Membership:
         known = [name for name in idle if self._administrators.is_known(name)]
         choices: dict[ChangeKind, list[str]] = {
             "announce": [name for name in idle if name not in known],
-            "admit": [name for name in known if name not in present],
-            "remove": [name for name in known if name in present],
+            "admit": [name for name in known if name not in validators],
+            "remove": [name for name in known if name in validators],
             "rotate": known,
         }
         kinds = [kind for kind in _WEIGHTED if choices[kind]]
@@ -132,7 +132,7 @@ class Membership:
 
     def _tick(self) -> None:
         pending = self.pending
-        self._is_ticking = bool(pending) and not self._is_over
+        self._is_ticking = bool(pending) and not self._is_stopped
         if not self._is_ticking:
             return
         for change in list(pending):
@@ -140,28 +140,28 @@ class Membership:
                 self._announce(change)
             else:
                 self._decide(change)
-        self._administrators.later(self._tick)
+        self._administrators.schedule(self._tick)
 
     def _is_settled(self, change: Change) -> bool:
         match change.kind:
             case "announce" | "rotate":
                 return self._administrators.announced_key(change.member) == change.key
             case "admit":
-                return change.member in self._cluster.validators.present.members
+                return change.member in self._cluster.validators.current.members
             case "remove":
-                return change.member not in self._cluster.validators.present.members
+                return change.member not in self._cluster.validators.current.members
 
     def _announce(self, change: Change) -> None:
         """A node that votes is to be ready under the new key; of others possession is enough, for
         they connect, and can catch up, only once they are announced."""
         member = change.member
-        if member in self._cluster.validators.present.members:
+        if member in self._cluster.validators.current.members:
             ready = self._administrators.readiness({member: change.key})
         else:
-            ready = self._possession(change)
+            ready = self._proof_of_possession(change)
         if ready:
             node = node_entry(member, change.key)
-            self._administrators.act(member, NodeAnnounce(node, ready[0]), change.tries)
+            self._administrators.act(member, NodeAnnounce(node, ready[0]), change.attempts)
 
     def _decide(self, change: Change) -> None:
         subject = (
@@ -169,20 +169,20 @@ class Membership:
             if change.kind == "admit"
             else ValidatorRemove(change.member, change.forced)
         )
-        shown = partial(self._shown, change)
-        self._administrators.decide(change.proposal, subject, shown, change.tries)
+        get_readiness = partial(self._readiness, change)
+        self._administrators.decide(change.proposal, subject, get_readiness, change.attempts)
 
-    def _shown(self, change: Change) -> tuple[SignedReadiness, ...]:
+    def _readiness(self, change: Change) -> tuple[SignedReadiness, ...]:
         """The readiness that a vote for it has to carry, as far as nodes give it."""
         administrators, member = self._administrators, change.member
         if change.kind == "admit":
             return administrators.readiness({member: administrators.announced_key(member)})
-        return () if change.forced else administrators.readiness_of_validators(but=member)
+        return () if change.forced else administrators.readiness_of_validators(excluding=member)
 
-    def _possession(self, change: Change) -> tuple[SignedReadiness, ...]:
+    def _proof_of_possession(self, change: Change) -> tuple[SignedReadiness, ...]:
         """What the operator of a machine signs with the key that lies on it."""
         cluster, machine = self._cluster, self._cluster.machines[change.member]
         key = cluster.consortium.keys[change.member].of(change.key)
         at_ms = max(machine.clock.wall_ms(), cluster.signing_ms(*cluster.running))
-        said = Readiness(change.member, key.public, machine.tip[0], at_ms, 1)
-        return (sign_readiness(said, key, cluster.genesis.hash),)
+        statement = Readiness(change.member, key.public, machine.tip[0], at_ms, 1)
+        return (sign_readiness(statement, key, cluster.genesis.hash),)

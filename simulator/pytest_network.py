@@ -42,12 +42,12 @@ class NodeStatus:
 class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
     """`n` nodes "a", "b", …; the same seed and the same test give the same run."""
 
-    def __init__(self, n: int, seed: int, *, within_s: float, again: str) -> None:
-        """`within_s` bounds the test in virtual seconds; `again` is the line that repeats it."""
+    def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
+        """`within_s` bounds the test in virtual seconds; `reproduce` is the line that repeats it."""
         self.simulation = Simulation(n, seed)
         self.seed = seed
         self._within_s = within_s
-        self._again = again
+        self._reproduce = reproduce
         try:
             self.simulation.start()
             self.simulation.until(self._all_connected, CONNECTED_S)
@@ -56,7 +56,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
             raise
 
     def _all_connected(self) -> bool:
-        others = self.simulation.validators.present.n - 1
+        others = self.simulation.validators.current.n - 1
         return all(len(self.status(name).peers) == others for name in self.names)
 
     # What there is.
@@ -69,7 +69,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
     @property
     def quorum(self) -> int:
         """How many of them decide."""
-        return self.simulation.validators.present.quorum
+        return self.simulation.validators.current.quorum
 
     @property
     def now_s(self) -> float:
@@ -142,7 +142,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
         await self.until(is_over, within_s)
         if submission.state != "acknowledged":
-            raise NotReached(f"the transaction is {submission.state}: {submission.refusal}")
+            raise NotReached(f"the transaction is {submission.state}: {submission.error}")
         return submission
 
     # Time.
@@ -173,7 +173,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
             task.result()
             self.simulation.advance(0)
         except (Exception, asyncio.CancelledError) as failure:
-            failure.add_note(self._story(failure))
+            failure.add_note(self._failure_note(failure))
             raise
 
     def _end(self, task: asyncio.Task[object]) -> None:
@@ -181,11 +181,11 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
             task.cancel()
             self.simulation.loop.settle()
 
-    def _story(self, failure: BaseException) -> str:
+    def _failure_note(self, failure: BaseException) -> str:
         kind = "an invariant was violated" if isinstance(failure, Violation) else "last transitions"
         transitions = [each for each in self.simulation.trace.last() if each.what != "status"]
         events = "\n".join(map(str, transitions[-LAST_EVENTS:]))
-        return f"{kind}:\n{events}\nmedlock: seed {self.seed}; reproduce: {self._again}"
+        return f"{kind}:\n{events}\nmedlock: seed {self.seed}; reproduce: {self._reproduce}"
 
     def __exit__(
         self,

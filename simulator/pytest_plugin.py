@@ -52,8 +52,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """One test for each seed, where several are wanted."""
     if FIXTURE not in metafunc.fixturenames:
         return
-    wanted = _wanted(metafunc.definition)
-    seeds = metafunc.config.getoption("--medlock-seeds") or wanted.get("seeds", 0)
+    options = _marker_options(metafunc.definition)
+    seeds = metafunc.config.getoption("--medlock-seeds") or options.get("seeds", 0)
     if seeds and metafunc.config.getoption("--medlock-seed") is None:
         ids = [f"seed-{seed}" for seed in range(1, seeds + 1)]
         metafunc.parametrize(FIXTURE, range(1, seeds + 1), indirect=True, ids=ids)
@@ -63,12 +63,12 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
     """Turns the async tests on the fixture into plain ones that drive the virtual loop, before any
     plugin for asyncio takes them for its own."""
-    made = yield
-    for item in made if isinstance(made, list) else [made]:
+    items = yield
+    for item in items if isinstance(items, list) else [items]:
         is_ours = isinstance(item, pytest.Function) and FIXTURE in item.fixturenames
         if is_ours and inspect.iscoroutinefunction(item.obj):
             item.obj = _driven(item.obj)
-    return made
+    return items
 
 
 def _driven(test: Callable[..., Any]) -> Callable[..., None]:
@@ -89,21 +89,24 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
         raise pytest.UsageError(
             f"{FIXTURE} is for async tests: async def {request.function.__name__}"
         )
-    wanted = _wanted(request.node)
+    options = _marker_options(request.node)
     option = request.config.getoption("--medlock-seed")
-    again = f"pytest '{request.node.nodeid}'"
+    reproduce = f"pytest '{request.node.nodeid}'"
     if hasattr(request, "param"):
         seed = request.param
     else:
-        seed = wanted.get("seed", 0) if option is None else option
-        again += f" --medlock-seed {seed}"
+        seed = options.get("seed", 0) if option is None else option
+        reproduce += f" --medlock-seed {seed}"
     with MedlockNetwork(
-        wanted.get("n", N_DEFAULT), seed, within_s=wanted.get("within_s", 3_600.0), again=again
+        options.get("n", N_DEFAULT),
+        seed,
+        within_s=options.get("within_s", 3_600.0),
+        reproduce=reproduce,
     ) as network:
         yield network
 
 
-def _wanted(node: pytest.Item | pytest.Function) -> dict[str, Any]:
+def _marker_options(node: pytest.Item | pytest.Function) -> dict[str, Any]:
     """What the nearest `medlock` marker says."""
     marker = node.get_closest_marker("medlock")
     if marker is None:

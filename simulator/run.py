@@ -16,16 +16,16 @@ from chain.validators import quorum
 from node.blocks.admission import EXPIRED
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
-from simulator.checks.coverage_goals import GoalWatch
+from simulator.checks.coverage_goals import CoverageTracker
 from simulator.checks.invariants import INVARIANTS
 from simulator.checks.observers import Observer
 from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.consortium import VALID_MS
-from simulator.faults.chaos import Chaos, mend
-from simulator.faults.swarm import Knobs, draw
+from simulator.faults.chaos import Chaos, repair
+from simulator.faults.swarm import FaultProfile, draw
 from simulator.runtime.machine import Committed
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from simulator.simulation import NotReached, Simulation
 
 RECOVERY_S: Final = 300.0
@@ -33,9 +33,9 @@ RECOVERY_S: Final = 300.0
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
 """After that long every node has told its tip."""
-CLEARING_S: Final = 0.1
+CLEANUP_S: Final = 0.1
 """How long a cancelled task may take to clear up, such as closing a file in a worker."""
-CALM: Final = Weather()
+IDEAL_CONDITIONS: Final = NetworkConditions()
 
 
 @dataclass(slots=True)
@@ -46,7 +46,7 @@ class Outcome:
     n: int = 0
     invariant: str = ""
     violation: str = ""
-    harness: str = ""
+    harness_error: str = ""
     """An error of the simulator itself."""
     trace_hash: str = ""
     virtual_s: float = 0.0
@@ -66,7 +66,7 @@ class Outcome:
     @property
     def passed(self) -> bool:
         """True if every invariant held."""
-        return not (self.violation or self.harness or self.other_hash)
+        return not (self.violation or self.harness_error or self.other_hash)
 
 
 class DecisionViews(Observer):
@@ -90,30 +90,30 @@ class DecisionViews(Observer):
 def run_seed(
     seed: int,
     *,
-    knobs: Knobs | None = None,
+    profile: FaultProfile | None = None,
     keep_trace: bool = False,
     real_signatures: bool = False,
     invariants: Iterable[Callable[[], Observer]] = INVARIANTS,
     finished: Callable[[Simulation], None] = lambda _: None,
-    course: Callable[[Simulation, Knobs, DecisionViews], None] | None = None,
+    procedure: Callable[[Simulation, FaultProfile, DecisionViews], None] | None = None,
 ) -> Outcome:
     """Runs `seed`, with its own knobs unless others are given. `finished` sees the simulation before it
-    is closed. `course` takes the place of the usual chaos, healing and demands."""
-    knobs = knobs or draw(seed)
-    goals, views = GoalWatch(), DecisionViews()
-    outcome = Outcome(seed, knobs.n)
+    is closed. `procedure` takes the place of the usual chaos, healing and demands."""
+    profile = profile or draw(seed)
+    goals, views = CoverageTracker(), DecisionViews()
+    outcome = Outcome(seed, profile.n)
     simulation = Simulation(
-        knobs.n,
+        profile.n,
         seed,
-        weather=knobs.weather,
+        conditions=profile.conditions,
         observers=(goals, views),
         invariants=invariants,
         keep_trace=keep_trace,
         real_signatures=real_signatures,
-        spares=knobs.spares,
+        standbys=profile.standbys,
     )
     try:
-        (course or _run)(simulation, knobs, views)
+        (procedure or _run)(simulation, profile, views)
     except Violation as violation:
         outcome.invariant, outcome.violation = violation.invariant, str(violation)
         outcome.last = list(map(str, simulation.trace.last()))
@@ -135,15 +135,15 @@ def conclude(simulation: Simulation, outcome: Outcome) -> None:
     outcome.trace_hash = simulation.trace.hash
 
 
-def _run(simulation: Simulation, knobs: Knobs, views: DecisionViews) -> None:
-    chaos = Chaos(simulation, knobs)
+def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) -> None:
+    chaos = Chaos(simulation, profile)
     chaos.prepare()
     simulation.start()
     chaos.run()
     core = heal_core(simulation)
-    demand_liveness(simulation, core, views)
-    demand_convergence(simulation)
-    demand_clean_end(simulation)
+    require_liveness(simulation, core, views)
+    require_convergence(simulation)
+    require_clean_shutdown(simulation)
 
 
 def heal_core(
@@ -156,13 +156,17 @@ def heal_core(
     simulation.amendments.stop()
     core = _core(simulation)
     prepare(core)
-    simulation.network.weather = CALM
+    simulation.network.conditions = IDEAL_CONDITIONS
     for name, machine in simulation.machines.items():
         machine.clock.shift(0)
         machine.clock.drift_ppm = 0
         if machine.slowness > 1:
             simulation.slow(name, 1.0)
-        if name not in core and machine.process is not None and not simulation.stays(name):
+        if (
+            name not in core
+            and machine.process is not None
+            and not simulation.runs_during_healing(name)
+        ):
             simulation.crash(name)
         elif machine.process is not None:
             machine.process.power.disarm()
@@ -171,12 +175,12 @@ def heal_core(
     simulation.network.end_late_connections()
     simulation.heal()
     for name in core:
-        if simulation.machines[name].platter.faults.broken:
+        if simulation.machines[name].device.faults.broken:
             if name in simulation.running:
                 simulation.crash(name)
-            mend(simulation, name)
+            repair(simulation, name)
         elif name not in simulation.running:
-            mend(simulation, name)
+            repair(simulation, name)
         assert name in simulation.running, f"{name} does not start"
     return core
 
@@ -186,69 +190,75 @@ def _core(simulation: Simulation) -> list[str]:
     validators that no machine of the core has decided yet takes a quorum of those who voted before
     it; and one that is under way may come to be while the core recovers, which then has to be a
     quorum of those who vote after it."""
-    rng, machines, seats = simulation.streams["healing"], simulation.machines, simulation.validators
-    sound = [
+    rng, machines, history = (
+        simulation.streams["healing"],
+        simulation.machines,
+        simulation.validators,
+    )
+    eligible = [
         name
         for name, machine in machines.items()
         if machine.honest
         and not machine.votes_lost
         and simulation.administrators.is_known(machine.member)
     ]
-    voters = [name for name in sound if machines[name].member in seats.present]
-    core = rng.sample(voters, seats.present.quorum)
+    voters = [name for name in eligible if machines[name].member in history.current]
+    core = rng.sample(voters, history.current.quorum)
     later = simulation.membership.reachable()
     while not _is_enough(simulation, core, later):
-        core.append(rng.choice([name for name in sound if name not in core]))
+        core.append(rng.choice([name for name in eligible if name not in core]))
     return sorted(core)
 
 
 def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[str]]) -> bool:
-    machines, seats = simulation.machines, simulation.validators
+    machines, history = simulation.machines, simulation.validators
     known = max(machines[name].height for name in core)
-    before = [set(seats.at(each).members) for each in range(known + 1, seats.decided + 2)]
+    before = [set(history.at(each).members) for each in range(known + 1, history.decided + 2)]
     members = {machines[name].member for name in core}
     return all(len(members & each) >= quorum(len(each)) for each in (*before, *later))
 
 
-def demand_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
+def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
     """The core commits a new transaction, within f+2 view changes of where it stood once its last
     member had caught up."""
-    demand(
+    require(
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
         core[0],
         "the healed core does not converge",
     )
-    stood = {name: (simulation.height(name) + 1, simulation.view(name)) for name in core}
+    start_positions = {name: (simulation.height(name) + 1, simulation.view(name)) for name in core}
     # A liar that goes on may learn of heights only now that were decided before.
     decided = max(map(simulation.height, simulation.running))
     views.reset()
-    _demand_what_waits(simulation, core)
-    submission = _see_through(simulation, core)
-    if submission.state == "pending" or submission.refusal == EXPIRED:
-        submission = _see_through(simulation, core)
+    _require_pending_commits(simulation, core)
+    submission = _submit_and_wait(simulation, core)
+    if submission.state == "pending" or submission.error == EXPIRED:
+        submission = _submit_and_wait(simulation, core)
     if submission.state != "acknowledged":
-        why = submission.refusal or submission.state
-        sentence = f"the healed core does not take a transaction: {why}"
-        raise Violation("live", core[0], simulation.height(core[0]), sentence)
+        cause = submission.error or submission.state
+        description = f"the healed core does not take a transaction: {cause}"
+        raise Violation("live", core[0], simulation.height(core[0]), description)
     for height, view in views.highest.items():
-        begun = max((at for reached, at in stood.values() if reached == height), default=0)
+        begun = max(
+            (at for reached, at in start_positions.values() if reached == height), default=0
+        )
         if height > decided and view > begun + simulation.validators.at(height).f + 2:
-            sentence = f"decided in view {view}, the healed core stood in view {begun}"
-            raise Violation("live", core[0], height, sentence)
-    demand_what_was_acknowledged(simulation, core)
+            description = f"decided in view {view}, the healed core stood in view {begun}"
+            raise Violation("live", core[0], height, description)
+    require_acknowledged_on_chain(simulation, core)
 
 
-def _demand_what_waits(simulation: Simulation, core: list[str]) -> None:
+def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
     """What clients handed to the core before is decided, though nobody submits anything new. That
     excludes what no block may carry yet, because it was signed by a clock that was far ahead, and
     what names an attachment that only others hold."""
     latest_ms = (
-        max(map(simulation.signing_ms, core)) + simulation.parameters.present.validity_ms_max
+        max(map(simulation.signing_ms, core)) + simulation.parameters.current.validity_ms_max
     )
 
-    lives = [simulation.machines[name].process for name in core]
-    stores = [each.node.parts.attachments for each in lives if each is not None]
+    processes = [simulation.machines[name].process for name in core]
+    stores = [each.node.parts.attachments for each in processes if each is not None]
 
     def is_complete(entry: Entry) -> bool:
         return entry.inline is not None or all(
@@ -265,7 +275,7 @@ def _demand_what_waits(simulation: Simulation, core: list[str]) -> None:
         )
 
     waiting = [each for each in simulation.submissions if each.node in core and waits(each)]
-    demand(
+    require(
         simulation,
         lambda: not any(map(waits, waiting)),
         core[0],
@@ -273,16 +283,16 @@ def _demand_what_waits(simulation: Simulation, core: list[str]) -> None:
     )
 
 
-def _see_through(simulation: Simulation, core: list[str]) -> Submission:
+def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
     """What a client hands to the first of `core`, once it is on all of them, or refused. It may
     expire meanwhile, and is refused or stays pending: where a block that was prepared while clocks
     were an hour ahead comes before it."""
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS
-    demand(
+    require(
         simulation,
         lambda: (
-            submission.state == "refused"
+            submission.state == "rejected"
             or (submission.state == "pending" and simulation.signing_ms(core[0]) >= end_ms)
             or (
                 submission.state != "pending"
@@ -295,28 +305,30 @@ def _see_through(simulation: Simulation, core: list[str]) -> Submission:
     return submission
 
 
-def demand_what_was_acknowledged(simulation: Simulation, core: list[str]) -> None:
+def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> None:
     """Everything that any client holds a receipt for is on all of the core, at its place. What some
     of it decided this very moment the others may still be about to."""
     receipts = simulation.acknowledged
-    _await_places(simulation, receipts, core)
+    _await_receipt_heights(simulation, receipts, core)
     for acknowledged in receipts:
         place = acknowledged.place
         assert place is not None, "it was acknowledged"
         for name in core:
             if not simulation.has_transaction(name, acknowledged.id):
-                sentence = f"a transaction acknowledged by {acknowledged.node} is lost"
-                raise Violation("live", name, place.height, sentence)
-            found = simulation.place(name, acknowledged.id)
+                description = f"a transaction acknowledged by {acknowledged.node} is lost"
+                raise Violation("live", name, place.height, description)
+            found = simulation.position(name, acknowledged.id)
             if found != (place.height, place.index):
-                sentence = f"acknowledged by {acknowledged.node} at another place than {found}"
-                raise Violation("live", name, place.height, sentence)
+                description = f"acknowledged by {acknowledged.node} at another place than {found}"
+                raise Violation("live", name, place.height, description)
 
 
-def _await_places(simulation: Simulation, receipts: list[Submission], names: list[str]) -> None:
+def _await_receipt_heights(
+    simulation: Simulation, receipts: list[Submission], names: list[str]
+) -> None:
     """Until all of `names` are at the height of the last of `receipts`."""
     highest = max((each.place.height for each in receipts if each.place), default=0)
-    demand(
+    require(
         simulation,
         lambda: all(simulation.height(name) >= highest for name in names),
         names[0],
@@ -324,19 +336,19 @@ def _await_places(simulation: Simulation, receipts: list[Submission], names: lis
     )
 
 
-def demand_convergence(simulation: Simulation) -> None:
+def require_convergence(simulation: Simulation) -> None:
     """Everyone honest comes back, learns everything, and holds the same state."""
     for name, machine in simulation.machines.items():
         if machine.honest and machine.process is None:
-            mend(simulation, name)
+            repair(simulation, name)
     for name in simulation.running:
-        if simulation.machines[name].ledger.rotten:
+        if simulation.machines[name].ledger.corrupted:
             # Its operator has read the log.
             simulation.crash(name)
             simulation.wipe(name, "data")
             simulation.start(name)
-    honest = known_and_honest(simulation)
-    demand(
+    honest = honest_known_nodes(simulation)
+    require(
         simulation,
         lambda: _all_run_at_one_tip(simulation, honest),
         honest[0],
@@ -344,11 +356,11 @@ def demand_convergence(simulation: Simulation) -> None:
     )
     _end_abstention(simulation, honest)
     simulation.advance(1.0)
-    exported = {simulation.exported(name) for name in honest if name in simulation.running}
-    if len({simulation.machines[name].tip for name in honest}) == 1 and len(exported) > 1:
+    digests = {simulation.state_digest(name) for name in honest if name in simulation.running}
+    if len({simulation.machines[name].tip for name in honest}) == 1 and len(digests) > 1:
         height = simulation.height(honest[0])
         raise Violation("live", honest[0], height, "exported states differ at one tip")
-    demand_receipts(simulation, honest)
+    require_receipts(simulation, honest)
 
 
 def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
@@ -362,13 +374,13 @@ def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
     )
 
 
-def demand_receipts(simulation: Simulation, honest: list[str]) -> None:
+def require_receipts(simulation: Simulation, honest: list[str]) -> None:
     """The last thing that was acknowledged proves itself, from everyone, to whoever has the genesis
     file and knows nothing of who has voted since. One of them may have decided it this moment."""
     receipts = simulation.acknowledged
     if not receipts:
         return
-    _await_places(simulation, receipts, honest)
+    _await_receipt_heights(simulation, receipts, honest)
     last = max(receipts, key=lambda each: each.place.height if each.place else 0)
     for name in honest:
         process = simulation.machines[name].process
@@ -376,12 +388,12 @@ def demand_receipts(simulation: Simulation, honest: list[str]) -> None:
         try:
             raw = ReceiptWriter(process.store).write(last.id)
             verify_receipt(RECEIPT.decode(raw or b""), simulation.genesis)
-        except InvalidMessage as refusal:
-            sentence = f"its receipt does not verify: {refusal}"
-            raise Violation("live", name, simulation.height(name), sentence) from refusal
+        except InvalidMessage as error:
+            description = f"its receipt does not verify: {error}"
+            raise Violation("live", name, simulation.height(name), description) from error
 
 
-def known_and_honest(simulation: Simulation) -> list[str]:
+def honest_known_nodes(simulation: Simulation) -> list[str]:
     """Machines that run, do not lie, and are connected with: of a node that was never announced
     nobody knows."""
     machines, is_known = simulation.machines, simulation.administrators.is_known
@@ -400,7 +412,7 @@ def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
         simulation.advance(STATUS_S)
         height = simulation.height(honest[0])
         simulation.submit(honest[0])
-        demand(
+        require(
             simulation,
             partial(_all_above, simulation, honest, height),
             honest[0],
@@ -415,20 +427,22 @@ def _all_above(simulation: Simulation, names: list[str], height: int) -> bool:
     return all(simulation.height(name) > height for name in names)
 
 
-def demand_clean_end(simulation: Simulation) -> None:
+def require_clean_shutdown(simulation: Simulation) -> None:
     """Every node stops when asked, and leaves no task behind."""
     for name in simulation.running:
         simulation.crash(name, "kept")
     simulation.advance(0.001)
-    if simulation.leftovers():
-        simulation.advance(CLEARING_S)
-    if left := simulation.leftovers():
+    if simulation.leaked_tasks():
+        simulation.advance(CLEANUP_S)
+    if left := simulation.leaked_tasks():
         raise Violation("leak", left[0], -1, f"{len(left)} tasks go on after their node has ended")
 
 
-def demand(simulation: Simulation, condition: Callable[[], bool], node: str, sentence: str) -> None:
-    """Waits for `condition`; if it does not come, `sentence` says what `node` failed to do."""
+def require(
+    simulation: Simulation, condition: Callable[[], bool], node: str, description: str
+) -> None:
+    """Waits for `condition`; if it does not come, `description` says what `node` failed to do."""
     try:
         simulation.until(condition, RECOVERY_S)
     except NotReached as late:
-        raise Violation("live", node, simulation.height(node), f"{sentence}: {late}") from late
+        raise Violation("live", node, simulation.height(node), f"{description}: {late}") from late

@@ -43,7 +43,7 @@ from simulator.runtime.decoding import packets_decoded_once
 from simulator.runtime.disk import Loss
 from simulator.runtime.loop import Stuck
 from simulator.runtime.machine import Machine, NodeProcess, OldVotes
-from simulator.runtime.network import Frame, Weather
+from simulator.runtime.network import Frame, NetworkConditions
 from simulator.runtime.power_loss import PowerCut
 from simulator.runtime.signatures import keyed_hashes
 from storage.errors import StoreProblem
@@ -67,38 +67,38 @@ class Simulation(Cluster):
         seed: int | str = 0,
         *,
         parameters: Parameters = PARAMETERS,
-        weather: Weather | None = None,
+        conditions: NetworkConditions | None = None,
         byzantine: Mapping[str, Adversary] | None = None,
         observers: Iterable[Observer] = (),
         invariants: Iterable[Callable[[], Observer]] = INVARIANTS,
         keep_trace: bool = False,
         real_signatures: bool = False,
         first: str = "a",
-        spares: int = 0,
+        standbys: int = 0,
     ) -> None:
         """`byzantine` names the members that lie, and how. `keep_trace` keeps every event. `first`
-        is the primary of the first height. `spares` more members have a machine and no seat; what
+        is the primary of the first height. `standbys` more members have a machine and no seat; what
         becomes of them is `membership`'s affair."""
         # Before there is anything to close.
-        names = member_names(n, spares)
+        names = member_names(n, standbys)
         unknown = {first}.difference(names[:n]) | {*(byzantine or ())}.difference(names)
         assert not unknown, f"no such member: {sorted(unknown)}"
         self._closing = ExitStack()
         self._closing.enter_context(keyed_hashes(wanted=not real_signatures))
         self._closing.enter_context(packets_decoded_once())
         super().__init__(
-            n, seed, parameters=parameters, first=first, spares=spares, keep_trace=keep_trace
+            n, seed, parameters=parameters, first=first, standbys=standbys, keep_trace=keep_trace
         )
-        self.network.weather = weather or Weather()
+        self.network.conditions = conditions or NetworkConditions()
         self.network.on_send = self._sent
-        self.network.on_punish = self._punished
+        self.network.on_penalty = self._penalized
         self.submissions: list[Submission] = []
         self._adversaries: dict[str, Adversary] = {}
         self._metrics = Metrics()
         self._views: dict[str, tuple[int, int]] = {}
         self._loss: dict[str, Loss] = {}
         self._sampled_us = 0
-        self.administrators = Administrators(self, self.hand_over)
+        self.administrators = Administrators(self, self.deliver)
         self.membership = Membership(self, self.administrators, self._restart_running)
         self.amendments = Amendments(self, self.administrators)
         self.observers: list[Observer] = [*(make() for make in invariants), *observers]
@@ -121,21 +121,21 @@ class Simulation(Cluster):
     def corrupt(self, name: str, adversary: Adversary) -> None:
         """`name` lies from its next start on."""
         machine = self.machines[name]
-        machine.honest, machine.votes_regardless = False, True
+        machine.honest, machine.ignores_own_votes = False, True
         self._adversaries[name] = adversary
         adversary.attach(self, machine, self.streams[f"byzantine/{name}"])
 
-    def stays(self, name: str) -> bool:
+    def runs_during_healing(self, name: str) -> bool:
         """Whether `name` goes on while the rest of the network heals."""
         adversary = self._adversaries.get(name)
-        return adversary is not None and adversary.stays
+        return adversary is not None and adversary.runs_during_healing
 
     def twin(self, name: str) -> str:
         """A second machine with the same key, as honest as the first; returns its name. Others see
         one of the two each: see `show`."""
         twin = f"{name}2"
         for machine in (self.machines[name], self._add_machine(twin, name)):
-            machine.honest, machine.votes_regardless = False, True
+            machine.honest, machine.ignores_own_votes = False, True
         self.show(name, ())
         return twin
 
@@ -170,19 +170,19 @@ class Simulation(Cluster):
 
     def _start(self, machine: Machine) -> None:
         assert machine.process is None, f"{machine.name} is up"
-        machine.refused = machine.outdated = False
+        machine.failed_to_start = machine.outdated = False
         try:
             process = machine.boot(self.network, self._metrics)
         except (StoreProblem, OSError) as problem:
-            machine.refused = True
-            self._over(machine, "stop", f"refuses to start: {problem}")
+            machine.failed_to_start = True
+            self._end_process(machine, "stop", f"refuses to start: {problem}")
             if isinstance(problem, StoreProblem) and machine.is_sound:
-                sentence = f"refuses to start, though nothing synced was lost: {problem}"
-                self.report(Violation("stopped", machine.name, machine.height, sentence))
+                description = f"refuses to start, though nothing synced was lost: {problem}"
+                self.report(Violation("stopped", machine.name, machine.height, description))
             return
         except OperatorError as error:
             self._outdated(machine, error)
-            self._over(machine, "stop", str(error))
+            self._end_process(machine, "stop", str(error))
             return
         except PowerCut:
             return
@@ -210,8 +210,8 @@ class Simulation(Cluster):
         needed = self.parameters.version_at(machine.height + 1)
         is_due = needed > machine.release.rules_version or not machine.honest
         if not isinstance(error, UpgradeRequired) or not is_due:
-            sentence = f"ended, though it has the rules of its next block: {error}"
-            self.report(Violation("stopped", machine.name, machine.height, sentence))
+            description = f"ended, though it has the rules of its next block: {error}"
+            self.report(Violation("stopped", machine.name, machine.height, description))
 
     def install(self, name: str, release: SoftwareVersion) -> None:
         """`name` has `release` from now on. A node that runs is restarted for it."""
@@ -276,9 +276,9 @@ class Simulation(Cluster):
         if torn:
             self.trace.faults["torn write"] += torn
         self.trace.faults["crash"] += 1
-        self._over(machine, "crash", "torn" if torn else "")
+        self._end_process(machine, "crash", "torn" if torn else "")
 
-    def _over(self, machine: Machine, kind: EventKind, reason: str) -> None:
+    def _end_process(self, machine: Machine, kind: EventKind, reason: str) -> None:
         process, machine.process = machine.process, None
         self.note(kind, machine.name, note=reason)
         if process is not None:
@@ -306,20 +306,20 @@ class Simulation(Cluster):
 
     def _stopped(self, machine: Machine, reason: str) -> None:
         machine.lose_power("kept")
-        self._over(machine, "stop", reason)
+        self._end_process(machine, "stop", reason)
 
     # Disks and clocks.
 
     def wipe(self, name: str, what: Literal["data", "votes", "all"] = "all") -> None:
         """Deletes directories of a machine that is down."""
-        machine = self._down(name)
+        machine = self._stopped_machine(name)
         if what in {"data", "all"}:
             machine.wipe_data()
         if what in {"votes", "all"}:
             machine.wipe_votes()
         self.fault("wipe", name, what)
 
-    def _down(self, name: str) -> Machine:
+    def _stopped_machine(self, name: str) -> Machine:
         machine = self.machines[name]
         assert machine.process is None, f"{name} is up: its directories are in use"
         return machine
@@ -330,7 +330,7 @@ class Simulation(Cluster):
 
     def restore_backup(self, name: str, votes: OldVotes = "kept") -> None:
         """The disk of a machine that is down becomes what `back_up` copied; see `OldVotes`."""
-        self._down(name).restore_backup(votes)
+        self._stopped_machine(name).restore_backup(votes)
         self.fault("backup restored", name, f"votes {votes}")
 
     def rot(self, name: str) -> None:
@@ -340,12 +340,12 @@ class Simulation(Cluster):
 
     def fill_disk(self, name: str, *, full: bool = True) -> None:
         """ENOSPC from now on, or no longer."""
-        self.machines[name].platter.faults.full = full
+        self.machines[name].device.faults.full = full
         self.fault("disk full" if full else "disk has room", name)
 
     def fail_syncs(self, name: str, *, fail: bool = True) -> None:
         """EIO on every sync from now on, or no longer."""
-        self.machines[name].platter.faults.sync_fails = fail
+        self.machines[name].device.faults.sync_fails = fail
         self.fault("EIO" if fail else "disk replaced", name)
 
     def shift_clock(self, name: str, offset_ms: int) -> None:
@@ -430,17 +430,17 @@ class Simulation(Cluster):
         self.consortium.signed.add(raw)
         submission = Submission(node, raw, attachments)
         self.submissions.append(submission)
-        self.hand_over(submission)
+        self.deliver(submission)
         return submission
 
-    def hand_over(self, submission: Submission) -> None:
+    def deliver(self, submission: Submission) -> None:
         """A client gives what was signed to its node."""
         self.note("submit", submission.node, note=submission.name)
         process = self.machines[submission.node].process
         if process is None:
-            submission.state, submission.refusal = "unknown", "the node is down"
+            submission.state, submission.error = "unknown", "the node is down"
         else:
-            self._clients.hand_over(process, submission)
+            self._clients.deliver(process, submission)
 
     def _acknowledged(self, submission: Submission, place: Place) -> None:
         self.note("acknowledge", submission.node, height=place.height, note=submission.name)
@@ -497,8 +497,8 @@ class Simulation(Cluster):
             context = self.loop.failures.pop(0)
             failure = context.get("exception")
             if not isinstance(failure, PowerCut):
-                sentence = f"{context.get('message')}: {failure!r}"
-                self.report(Violation("stopped", "", -1, sentence))
+                description = f"{context.get('message')}: {failure!r}"
+                self.report(Violation("stopped", "", -1, description))
         if self.violation is not None:
             raise self.violation
 
@@ -522,10 +522,10 @@ class Simulation(Cluster):
         for observer in self.observers:
             observer.sent(machine, signed)
 
-    def _punished(self, by: str, member: str, reason: str) -> None:
-        self.trace.faults["punished"] += 1
+    def _penalized(self, by: str, member: str, reason: str) -> None:
+        self.trace.faults["penalty"] += 1
         for observer in self.observers:
-            observer.punished(self.machines[by], member, reason)
+            observer.penalized(self.machines[by], member, reason)
 
     # The end.
 
@@ -534,13 +534,13 @@ class Simulation(Cluster):
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.power.on = False
-                self._over(machine, "stop", "the simulation ends")
+                self._end_process(machine, "stop", "the simulation ends")
         with suppress(Stuck):  # it was reported when it came
             self.loop.settle()
         self._closing.close()
         self.loop.close()
 
-    def leftovers(self) -> list[str]:
+    def leaked_tasks(self) -> list[str]:
         """Tasks that still run when every life has ended, whoever began them: leaks."""
         return sorted(task.get_name() for task in asyncio.all_tasks(self.loop))
 

@@ -71,7 +71,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
     ]
     ports = iter(free_ports(2 * settings.validators))
     nodes = tuple(
-        _placed(each, settings.given(each.id), (next(ports), next(ports)))
+        _testnet_node(each, settings.given(each.id), (next(ports), next(ports)))
         for each in organizations
         if each.node is not None
     )
@@ -90,14 +90,14 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
     )
     save_genesis(testnet.genesis, genesis)
     for organization, card in zip(organizations, cards, strict=True):
-        directory = _lay_out(testnet, organization, settings, random)
+        directory = _create_directory(testnet, organization, settings, random)
         save_card(directory.card_path, card)
     _save_wallets(testnet.wallets, organizations, random)
     save_testnet(testnet)
     return testnet
 
 
-def _placed(
+def _testnet_node(
     organization: Organization, given: Mapping[str, object], ports: tuple[int, int]
 ) -> TestnetNode:
     """The node where its configuration puts it, which is on loopback unless something is given."""
@@ -118,7 +118,7 @@ def _check_overrides(settings: Settings, names: Collection[str]) -> None:
             raise UnknownNode(f"no node is named {name!r}; there are {', '.join(names)}")
 
 
-def _lay_out(
+def _create_directory(
     testnet: Testnet, organization: Organization, settings: Settings, random: Random
 ) -> Directory:
     path = testnet.path / organization.id

@@ -36,10 +36,10 @@ from testnet.processes import (
 from testnet.state import Testnet, TestnetNode, save_testnet
 
 READY_S: Final = 60.0
-ANSWER_S: Final = 3.0
+RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
-_AWAITED: Final = CUT_OFF | {"attachments.missing"}
+_TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing"}
 """Reasons for which a node is not ready that end by themselves soon after a start."""
 
 
@@ -168,12 +168,12 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
     whole = [list(group) for group in (*groups, rest) if group]
     if len(whole) < 2:
         raise InvalidArgument("a partition has two groups at least", fix="A,B/C,D")
-    orders = {
+    cuts = {
         name: [other for each in whole if name not in each for other in each]
         for group in whole
         for name in group
     }
-    await asyncio.gather(*(_cut(testnet, name, others) for name, others in orders.items()))
+    await asyncio.gather(*(_cut(testnet, name, others) for name, others in cuts.items()))
     return whole
 
 
@@ -189,7 +189,7 @@ def purge(testnet: Testnet) -> None:
 
 @asynccontextmanager
 async def operating(
-    testnet: Testnet, name: str, deadline_s: float = ANSWER_S
+    testnet: Testnet, name: str, deadline_s: float = RESPONSE_TIMEOUT_S
 ) -> AsyncIterator[Transport]:
     """The API of a node, spoken to as its own organization's service."""
     wallet = testnet.directory(name).load_wallet(NodeConfig())
@@ -206,12 +206,14 @@ async def _is_ready(session: aiohttp.ClientSession, node: TestnetNode) -> bool:
     """True once nothing is left to wait for: a clock that is wrong on purpose stays so."""
     try:
         async with session.get(
-            f"{node.api}/readyz", timeout=aiohttp.ClientTimeout(total=ANSWER_S)
+            f"{node.api}/readyz", timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S)
         ) as response:
             if response.status != HTTPStatus.SERVICE_UNAVAILABLE:
                 return response.status == HTTPStatus.OK
             reasons = (await response.json(content_type=None)).get("reasons")
-            return reasons is not None and all(each["code"] not in _AWAITED for each in reasons)
+            return reasons is not None and all(
+                each["code"] not in _TRANSIENT_REASONS for each in reasons
+            )
     except (aiohttp.ClientError, TimeoutError):
         return False
 
@@ -257,9 +259,9 @@ async def _call_development_api(testnet: Testnet, name: str, call: Request) -> N
 
 
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:
-    words = console_tail(testnet.directory(name))
-    said = f"; it said:\n{words}" if words else ""
+    output = console_tail(testnet.directory(name))
+    details = f"; it said:\n{output}" if output else ""
     return NetworkNotReady(
-        f"{name} ended with exit code {returncode}{said}",
+        f"{name} ended with exit code {returncode}{details}",
         fix=f"medlock testnet logs {name} --dir {testnet.path}",
     )

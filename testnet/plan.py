@@ -49,13 +49,13 @@ def plan_members(validators: int) -> tuple[PlannedMember, ...]:
     """
     if not 1 <= validators <= VALIDATORS_MAX:
         raise InvalidArgument(f"a test network has 1 to {VALIDATORS_MAX} validators")
-    further: list[tuple[str, str, Role]] = [
+    extra: list[tuple[str, str, Role]] = [
         (f"hospital-{letter}", f"Hospital {letter.upper()}", "hospital")
         for letter in "cdefghijk"[: max(0, validators - len(_CORE))]
     ]
-    able = [*_CORE, *further]
+    candidates = [*_CORE, *extra]
     members = [
-        PlannedMember(*each, with_node=index < validators) for index, each in enumerate(able)
+        PlannedMember(*each, with_node=index < validators) for index, each in enumerate(candidates)
     ]
     members += [PlannedMember(*each, with_node=False) for each in _WITHOUT_NODE]
     return tuple(sorted(members, key=lambda member: member.id))
@@ -87,9 +87,9 @@ def seeded(seed: int) -> Random:
     """A stream that gives the same bytes for the same seed: throw-away keys for development."""
     counter = 0
 
-    def give(size: int) -> bytes:
+    def read(size: int) -> bytes:
         nonlocal counter
         counter += 1
         return hashlib.shake_256(f"medlock testnet {seed} {counter}".encode()).digest(size)
 
-    return give
+    return read

@@ -146,10 +146,10 @@ def simulate(  # noqa: PLR0913 - one parameter an option
                 files, shrink, output, within_s=within, print_progress=print_progress
             )
             print_document(smaller.document, smaller.text)
-            return int(smaller.ending)
+            return int(smaller.exit_code)
         else:
-            chosen = command.seeds_in(seeds) if seeds is not None else None
-            runs = command.runs_of(files, [repro] if repro is not None else chosen)
+            chosen = command.parse_seeds(seeds) if seeds is not None else None
+            runs = command.plan_runs(files, [repro] if repro is not None else chosen)
             if repro is not None or trace is not None:
                 finished = command.reproduce(runs, trace, real_signatures=real_signatures)
             else:
@@ -167,7 +167,7 @@ def simulate(  # noqa: PLR0913 - one parameter an option
     finally:
         logging.disable(silenced)
     print_document(finished.document, finished.table if table else finished.text)
-    return int(finished.ending)
+    return int(finished.exit_code)
 
 
 def _text_of(document: object) -> str:

@@ -160,7 +160,7 @@ async def run_simulation(
         context = await _registered(testnet, product, route, stack)
         members = {
             each: await stack.enter_async_context(_member(testnet, each, context))
-            for each in (route.maker, route.wholesaler, route.hospital)
+            for each in (route.manufacturer, route.wholesaler, route.hospital)
         }
         started_s = time.monotonic()
         with Bar("Simulating", volumes.all_packs) as bar:
@@ -222,7 +222,7 @@ async def _registered(
     testnet: Testnet, product: str, route: Route, stack: AsyncExitStack
 ) -> LedgerContext:
     """Registers the parties and the product, unless they are registered."""
-    members = (route.maker, route.wholesaler, route.hospital)
+    members = (route.manufacturer, route.wholesaler, route.hospital)
     for member in members:
         endpoint = _endpoint(testnet, member + ADMINISTRATOR)
         api, _ = await stack.enter_async_context(endpoint.connect())
@@ -231,11 +231,11 @@ async def _registered(
         if not await _is_known(supply.party(names.gln(member))):
             builder.add(PartyRegister(names.gln(member)))
             await _commit(api, builder)
-        if member == route.maker and not await _is_known(supply.product(product)):
+        if member == route.manufacturer and not await _is_known(supply.product(product)):
             builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
             builder.add(ProductRegister(product, None, 0, None, True, None, None))
             await _commit(api, builder)
-    async with _endpoint(testnet, route.maker).connect() as (api, _):
+    async with _endpoint(testnet, route.manufacturer).connect() as (api, _):
         context = await load_context(api, ())
     return replace(context, parties={names.gln(each): each for each in members})
 

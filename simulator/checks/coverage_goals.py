@@ -7,7 +7,7 @@ from consensus.view_change import highest_prepared
 from simulator.checks.observers import Observer
 from simulator.runtime.machine import Committed, Machine
 
-GOALS: Final[dict[str, str]] = {
+COVERAGE_GOALS: Final[dict[str, str]] = {
     "committed": "a block was committed",
     "view 1": "a height was decided in view 1",
     "view 3": "somebody asked for view 3 or above",
@@ -34,7 +34,7 @@ SEEDS_FOR_GOALS: Final = 300
 """With fewer seeds an unreached goal says nothing."""
 
 
-class GoalWatch(Observer):
+class CoverageTracker(Observer):
     """Which goals one run reached."""
 
     def __init__(self) -> None:
@@ -85,17 +85,17 @@ class GoalWatch(Observer):
             self.reached.add("catch-up")
         if any(b"category.open" in raw for raw in committed.block.transactions):
             self.reached.add("attachment")
-        self._look_at_members(machine, committed)
-        self._look_at_time(committed)
+        self._track_validators(machine, committed)
+        self._track_time(committed)
 
-    def _look_at_members(self, machine: Machine, committed: Committed) -> None:
+    def _track_validators(self, machine: Machine, committed: Committed) -> None:
         """Who sealed, who did not, and whether that changes."""
-        seats, certificate = self.simulation.validators, committed.certificate
-        first, present = seats.at(1), seats.at(certificate.height)
+        history, certificate = self.simulation.validators, committed.certificate
+        first, current = history.at(1), history.at(certificate.height)
         for seal in certificate.seals:
-            if first.key(seal.validator) != present.key(seal.validator):
+            if first.key(seal.validator) != current.key(seal.validator):
                 self.reached.add("rotated" if seal.validator in first else "newcomer")
-        if machine.member in first and machine.member not in present:
+        if machine.member in first and machine.member not in current:
             self.reached.add("removed")
         if committed.validators is not None:
             if certificate.view >= 1:
@@ -103,7 +103,7 @@ class GoalWatch(Observer):
             if self.simulation.network.is_cut:
                 self.reached.add("parted change")
 
-    def _look_at_time(self, committed: Committed) -> None:
+    def _track_time(self, committed: Committed) -> None:
         """Whether the chain goes on where its time is ahead of everybody's."""
         header = committed.block.header
         if (
@@ -114,14 +114,14 @@ class GoalWatch(Observer):
         self._times_ms[header.hash] = header.timestamp_ms
         latest_ms = max(each.clock.wall_ms() for each in self.simulation.machines.values())
         ahead_ms = header.timestamp_ms - latest_ms
-        is_least = header.timestamp_ms - 1 == self._times_ms.get(header.parent_hash)
+        is_minimal_step = header.timestamp_ms - 1 == self._times_ms.get(header.parent_hash)
         if (
-            is_least
+            is_minimal_step
             and ahead_ms > self.simulation.parameters.at(header.height).timestamp_drift_ms_max
         ):
             self.reached.add("chain ahead")
 
-    def punished(self, machine: Machine, member: str, reason: str) -> None:
+    def penalized(self, machine: Machine, member: str, reason: str) -> None:
         """A liar was found out."""
         del machine, member, reason
         self.reached.add("ban")

@@ -29,7 +29,7 @@ from simulator.runtime.signatures import is_signed
 from storage import keyspace
 from storage.blocks import BlockReader
 
-_SILENT: Final = {"abstaining", "observing"}
+_NON_VOTING_PHASES: Final = {"abstaining", "observing"}
 
 
 def quorum_of(n: int) -> int:
@@ -43,12 +43,12 @@ class Invariant(Observer):
 
     name: str
 
-    def broken(self, node: str, height: int, sentence: str) -> None:
+    def fail(self, node: str, height: int, description: str) -> None:
         """Reports a violation; the simulation raises it as soon as the present callback is over."""
-        self.simulation.report(Violation(self.name, node, height, sentence))
+        self.simulation.report(Violation(self.name, node, height, description))
 
 
-class OneBlockAHeight(Invariant):
+class OneBlockPerHeight(Invariant):
     """S1: no two honest nodes commit different blocks at one height."""
 
     name = "S1"
@@ -63,7 +63,7 @@ class OneBlockAHeight(Invariant):
         header = committed.block.header
         first, block_hash = self._blocks.setdefault(header.height, (machine.name, header.hash))
         if block_hash != header.hash:
-            self.broken(
+            self.fail(
                 machine.name,
                 header.height,
                 f"committed {_short(header.hash)}, {first} committed {_short(block_hash)}",
@@ -84,7 +84,7 @@ class PrefixChains(Invariant):
         """What was durable must be there again, unless the disk was taken away."""
         before = self._tips.get(machine.name)
         if before is not None and machine.honest and not machine.data_lost and height < before[0]:
-            self.broken(
+            self.fail(
                 machine.name, before[0], f"restarted at height {height}, {before[0]} was durable"
             )
         self._tips[machine.name] = (height, block_hash)
@@ -98,17 +98,17 @@ class PrefixChains(Invariant):
         parent_ms = self._times_ms.get(header.parent_hash)
         self._times_ms[header.hash] = header.timestamp_ms
         if header.height != height + 1:
-            self.broken(machine.name, header.height, f"committed on top of height {height}")
+            self.fail(machine.name, header.height, f"committed on top of height {height}")
         elif header.parent_hash != block_hash:
-            self.broken(
+            self.fail(
                 machine.name,
                 header.height,
                 f"its parent is {_short(header.parent_hash)}, the tip was {_short(block_hash)}",
             )
         elif parent_ms is not None and header.timestamp_ms <= parent_ms:
-            self.broken(machine.name, header.height, "it is no younger than its parent")
+            self.fail(machine.name, header.height, "it is no younger than its parent")
         elif header.timestamp_ms > max(self._latest_ms(header.height), (parent_ms or 0) + 1):
-            self.broken(machine.name, header.height, "its time is ahead of the clocks")
+            self.fail(machine.name, header.height, "its time is ahead of the clocks")
         self._tips[machine.name] = (header.height, header.hash)
 
     def _latest_ms(self, height: int) -> int:
@@ -136,18 +136,18 @@ class EqualEffects(Invariant):
         header = committed.block.header
         first, effects = self._effects.setdefault(header.hash, (machine.name, committed.effects))
         if effects != committed.effects:
-            self.broken(machine.name, header.height, f"executing it wrote other than at {first}")
+            self.fail(machine.name, header.height, f"executing it wrote other than at {first}")
 
 
-class OneWord(Invariant):
+class NoEquivocation(Invariant):
     """S4: no honest signer ever sends two different messages for one (height, view, kind), nor one
     of a view that it left by asking for a later one."""
 
     name = "S4"
 
     def __init__(self) -> None:
-        self._said: dict[tuple[str, type[Message], int, int], Message] = {}
-        self._asked: dict[tuple[str, int], int] = {}
+        self._sent: dict[tuple[str, type[Message], int, int], Message] = {}
+        self._requested_views: dict[tuple[str, int], int] = {}
 
     def sent(self, machine: Machine, signed: Signed) -> None:
         """Compares with the first one and the last view, whatever restarts lie between."""
@@ -155,22 +155,22 @@ class OneWord(Invariant):
         if not machine.honest or isinstance(message, Status):
             return
         key = (machine.name, type(message), message.height, message.view)
-        first = self._said.setdefault(key, message)
+        first = self._sent.setdefault(key, message)
         if first != message:
             kind = type(message).__name__
-            self.broken(
+            self.fail(
                 machine.name, message.height, f"a second, different {kind} in view {message.view}"
             )
         at = (machine.name, message.height)
-        asked = self._asked.get(at, 0)
+        requested = self._requested_views.get(at, 0)
         if isinstance(message, ViewChange):
-            self._asked[at] = max(asked, message.view)
-        elif message.view < asked:
+            self._requested_views[at] = max(requested, message.view)
+        elif message.view < requested:
             kind = type(message).__name__
-            self.broken(
+            self.fail(
                 machine.name,
                 message.height,
-                f"a {kind} in view {message.view} after it had asked for view {asked}",
+                f"a {kind} in view {message.view} after it had asked for view {requested}",
             )
 
 
@@ -181,7 +181,7 @@ class Certified(Invariant):
     name = "S5"
 
     def __init__(self) -> None:
-        self._sound: set[bytes] = set()
+        self._verified: set[bytes] = set()
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         """Checks every seal, once for each certificate."""
@@ -189,20 +189,20 @@ class Certified(Invariant):
         if not machine.honest:
             return
         if (certificate.height, certificate.block_hash) != (header.height, header.hash):
-            self.broken(machine.name, header.height, "its certificate is another block's")
+            self.fail(machine.name, header.height, "its certificate is another block's")
             return
-        seats, height = self.simulation.validators, header.height
+        validators, height = self.simulation.validators, header.height
         named = (header.validators_hash, header.next_validators_hash)
-        if named != (seats.at(height).hash, seats.at(height + 1).hash):
-            self.broken(machine.name, height, "it names other validators than its height has")
+        if named != (validators.at(height).hash, validators.at(height + 1).hash):
+            self.fail(machine.name, height, "it names other validators than its height has")
             return
-        print_ = b"".join(seal.signature for seal in certificate.seals)
-        if print_ in self._sound:
+        fingerprint = b"".join(seal.signature for seal in certificate.seals)
+        if fingerprint in self._verified:
             return
-        self._sound.add(print_)
+        self._verified.add(fingerprint)
         commit = Commit(certificate.height, certificate.view, certificate.block_hash)
         signed = payload(self.simulation.genesis.hash, Domain.COMMIT, COMMIT.encode(commit))
-        keys = {each.member: each.public_key for each in seats.at(height)}
+        keys = {each.member: each.public_key for each in validators.at(height)}
         valid = {
             seal.validator
             for seal in certificate.seals
@@ -210,7 +210,7 @@ class Certified(Invariant):
         }
         needed = quorum_of(len(keys))
         if len(valid) < needed:
-            self.broken(
+            self.fail(
                 machine.name,
                 header.height,
                 f"{len(valid)} members sealed it, {needed} of {len(keys)} are needed",
@@ -263,7 +263,7 @@ class LockedValue(Invariant):
     ) -> None:
         view, block_hash, node = prepared
         if view > lock[0] and block_hash != lock[1]:
-            self.broken(
+            self.fail(
                 node,
                 height,
                 f"prepared {_short(block_hash)} in view {view}, though {_short(lock[1])} "
@@ -305,7 +305,7 @@ class PersistBeforeSend(Invariant):
             return
         durable = self._heights[machine.name]
         if message.height > durable + 1:
-            self.broken(
+            self.fail(
                 machine.name,
                 message.height,
                 f"says {_name(message)} while its durable tip is {durable}",
@@ -313,34 +313,34 @@ class PersistBeforeSend(Invariant):
         elif not isinstance(message, Status) and not _covers(
             self._records.get(machine.name), signed
         ):
-            self.broken(
+            self.fail(
                 machine.name,
                 message.height,
                 f"sent {_name(message)} in view {message.view} before it was durable",
             )
 
 
-class Seated(Invariant):
+class ValidatorsOnly(Invariant):
     """Who has no seat at a height says nothing of it; who has one signs with that seat's key."""
 
-    name = "seat"
+    name = "validator"
 
     def sent(self, machine: Machine, signed: Signed) -> None:
         """Looks the author up among the validators of the height that the message is of."""
         message = signed.message
         if not machine.honest:
             return
-        seats = {
+        validators = {
             each.member: each.public_key for each in self.simulation.validators.at(message.height)
         }
-        key = seats.get(signed.sender)
+        key = validators.get(signed.sender)
         canonical = MESSAGE.encode(message)
-        said = payload(self.simulation.genesis.hash, DOMAINS[type(message)], canonical)
+        signed_bytes = payload(self.simulation.genesis.hash, DOMAINS[type(message)], canonical)
         if key is None:
-            self.broken(machine.name, message.height, f"says {_name(message)} without a seat")
-        elif not is_signed(key, signed.signature, said):
-            sentence = f"signed {_name(message)} with another key than its seat's"
-            self.broken(machine.name, message.height, sentence)
+            self.fail(machine.name, message.height, f"says {_name(message)} without a seat")
+        elif not is_signed(key, signed.signature, signed_bytes):
+            description = f"signed {_name(message)} with another key than its seat's"
+            self.fail(machine.name, message.height, description)
 
 
 class OwnVotes(Invariant):
@@ -350,42 +350,42 @@ class OwnVotes(Invariant):
     name = "own"
 
     def __init__(self) -> None:
-        self._cast: dict[str, set[int]] = {}
+        self._commit_heights: dict[str, set[int]] = {}
         """Heights at which the present life has signed a Commit."""
-        self._owed: dict[str, int] = {}
+        self._unnoticed: dict[str, int] = {}
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
         """A new life remembers what its record says."""
         del height, block_hash
-        self._cast[machine.name] = set()
-        self._owed.pop(machine.name, None)
+        self._commit_heights[machine.name] = set()
+        self._unnoticed.pop(machine.name, None)
 
     def signed(self, machine: Machine, message: Message) -> None:
         """Notes the Commits."""
         if isinstance(message, Commit):
-            self._cast.setdefault(machine.name, set()).add(message.height)
+            self._commit_heights.setdefault(machine.name, set()).add(message.height)
 
     def contradicted(self, machine: Machine) -> None:
         """It has noticed."""
-        self._owed.pop(machine.name, None)
+        self._unnoticed.pop(machine.name, None)
         if machine.honest:
-            self.broken(machine.name, machine.height, "took one of its own votes for another's")
+            self.fail(machine.name, machine.height, "took one of its own votes for another's")
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         """Looks for a seal that this life has not made, nor its record."""
         name, certificate = machine.name, committed.certificate
-        if name in self._owed:
-            self.broken(
-                name, self._owed[name], "did not notice a vote that its old vote record lacks"
+        if name in self._unnoticed:
+            self.fail(
+                name, self._unnoticed[name], "did not notice a vote that its old vote record lacks"
             )
         record, process = machine.stored_record, machine.process
-        if not machine.votes_are_old or process is None:
+        if not machine.has_stale_votes or process is None:
             return
         is_own = any(seal.validator == machine.member for seal in certificate.seals)
         is_unknown = certificate.height > (0 if record is None else record.height)
-        is_unknown = is_unknown and certificate.height not in self._cast[name]
-        if is_own and is_unknown and process.node.engine.replica.phase not in _SILENT:
-            self._owed[name] = certificate.height
+        is_unknown = is_unknown and certificate.height not in self._commit_heights[name]
+        if is_own and is_unknown and process.node.engine.replica.phase not in _NON_VOTING_PHASES:
+            self._unnoticed[name] = certificate.height
 
 
 class ExecutedOnce(Invariant):
@@ -406,13 +406,13 @@ class ExecutedOnce(Invariant):
         for identifier in committed.transaction_ids:
             height = self._heights.setdefault(identifier, header.height)
             if height != header.height:
-                self.broken(
+                self.fail(
                     machine.name,
                     header.height,
                     f"transaction {_short(identifier)} was executed at height {height} already",
                 )
         if len(set(committed.transaction_ids)) != len(committed.transaction_ids):
-            self.broken(machine.name, header.height, "a transaction is in it twice")
+            self.fail(machine.name, header.height, "a transaction is in it twice")
 
 
 class OnlySigned(Invariant):
@@ -427,7 +427,7 @@ class OnlySigned(Invariant):
         for raw in committed.block.transactions:
             if raw not in self.simulation.consortium.signed:
                 height = committed.block.header.height
-                self.broken(machine.name, height, "executed a transaction that nobody signed")
+                self.fail(machine.name, height, "executed a transaction that nobody signed")
 
 
 class WithinLimits(Invariant):
@@ -443,32 +443,32 @@ class WithinLimits(Invariant):
             node = machine.process.node
             for table in node.usage():
                 if table.used > table.limit:
-                    self.broken(
+                    self.fail(
                         machine.name,
                         node.engine.replica.height,
                         f"{table.name} holds {table.used}, at most {table.limit} are allowed",
                     )
 
 
-class Blameless(Invariant):
+class NoHonestPenalties(Invariant):
     """No honest node punishes an honest one: that would cut the network by itself."""
 
     name = "blame"
 
-    def punished(self, machine: Machine, member: str, reason: str) -> None:
+    def penalized(self, machine: Machine, member: str, reason: str) -> None:
         """Honest members give no cause."""
         if machine.honest and member not in self.simulation.byzantine:
             height = machine.process.node.engine.replica.height if machine.process else -1
-            self.broken(machine.name, height, f"punished the honest {member}: {reason}")
+            self.fail(machine.name, height, f"punished the honest {member}: {reason}")
 
 
-class AttachmentsHeld(Invariant):
+class AttachmentsStored(Invariant):
     """Whoever votes for a block holds what it names; what a block named does not expire."""
 
     name = "held"
 
     def __init__(self) -> None:
-        self._given: set[tuple[str, int, Accepted]] = set()
+        self._checked: set[tuple[str, int, Accepted]] = set()
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
         """Every attachment of the block is on the disk of a voter when the vote is given. It is
@@ -477,15 +477,15 @@ class AttachmentsHeld(Invariant):
         if not machine.honest or machine.process is None or record.accepted is None:
             return
         vote = (machine.name, record.height, record.accepted)
-        if vote in self._given:
+        if vote in self._checked:
             return
-        self._given.add(vote)
+        self._checked.add(vote)
         block = machine.process.node.engine.replica.block(record.accepted.block_hash)
         for transaction in map(_transaction, block.transactions if block is not None else ()):
             for ref in transaction.attachments:
                 if machine.index.pairs.get(keyspace.ATTACHMENT + ref.hash) is None:
-                    sentence = f"voted for a block without its attachment {_short(ref.hash)}"
-                    self.broken(machine.name, record.height, sentence)
+                    description = f"voted for a block without its attachment {_short(ref.hash)}"
+                    self.fail(machine.name, record.height, description)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         """None of the block before is among those that go when nobody commits them: a block is
@@ -501,25 +501,25 @@ class AttachmentsHeld(Invariant):
         for raw, result in zip(before.transactions, results, strict=True):
             named = {ref.hash for ref in _transaction(raw).attachments} if result.ok else set()
             for attachment in sorted(named & waiting):
-                sentence = f"its attachment {_short(attachment)} still counts as uncommitted"
-                self.broken(machine.name, height, sentence)
+                description = f"its attachment {_short(attachment)} still counts as uncommitted"
+                self.fail(machine.name, height, description)
 
 
 INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
-    OneBlockAHeight,
+    OneBlockPerHeight,
     PrefixChains,
     EqualEffects,
-    OneWord,
+    NoEquivocation,
     Certified,
     LockedValue,
     PersistBeforeSend,
-    Seated,
+    ValidatorsOnly,
     OwnVotes,
     ExecutedOnce,
     OnlySigned,
     WithinLimits,
-    AttachmentsHeld,
-    Blameless,
+    AttachmentsStored,
+    NoHonestPenalties,
 )
 
 
@@ -529,16 +529,16 @@ def _covers(record: VoteRecord | None, signed: Signed) -> bool:
     if record is None or record.height != message.height:
         return False
     if isinstance(message, Commit):
-        return record.committed and _holds(record.prepared, message, above=True)
+        return record.committed and _matches(record.prepared, message, above=True)
     if record.view > message.view or isinstance(message, Status):
         return True
     if isinstance(message, Prepare):
-        return _holds(record.accepted, message)
+        return _matches(record.accepted, message)
     held = record.view_change if isinstance(message, ViewChange) else record.proposal
     return held is not None and held.message == message
 
 
-def _holds(
+def _matches(
     vote: Accepted | PreparedCertificate | None, message: Prepare | Commit, *, above: bool = False
 ) -> bool:
     """True where `vote` is of the message's view and block, or with `above` of a later view."""

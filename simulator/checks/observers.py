@@ -33,7 +33,7 @@ class Observer:
     def committed(self, machine: Machine, committed: Committed) -> None:
         """A block is durable."""
 
-    def punished(self, machine: Machine, member: str, reason: str) -> None:
+    def penalized(self, machine: Machine, member: str, reason: str) -> None:
         """The machine's node gave `member` points for misbehaviour."""
 
     def contradicted(self, machine: Machine) -> None:

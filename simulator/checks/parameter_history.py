@@ -54,7 +54,7 @@ class ParameterHistory:
         return self._values[max(0, bisect_right(self._since, height) - 1)]
 
     @property
-    def present(self) -> Parameters:
+    def current(self) -> Parameters:
         """The parameters of the next height."""
         return self._values[-1]
 

@@ -35,7 +35,7 @@ class ValidatorHistory:
         return self._sets[max(0, bisect_right(self._since, height) - 1)]
 
     @property
-    def present(self) -> ValidatorSet:
+    def current(self) -> ValidatorSet:
         """The validators of the next height."""
         return self._sets[-1]
 

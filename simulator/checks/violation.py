@@ -4,12 +4,12 @@
 class Violation(Exception):  # noqa: N818 - what a simulation finds
     """A violated invariant: its name, the node, the height and a description."""
 
-    def __init__(self, invariant: str, node: str, height: int, sentence: str) -> None:
-        super().__init__(f"{invariant} at {node}, height {height}: {sentence}")
+    def __init__(self, invariant: str, node: str, height: int, description: str) -> None:
+        super().__init__(f"{invariant} at {node}, height {height}: {description}")
         self.invariant = invariant
         self.node = node
         self.height = height
-        self.sentence = sentence
+        self.description = description
 
     def __reduce__(self) -> tuple[type["Violation"], tuple[str, str, int, str]]:
-        return Violation, (self.invariant, self.node, self.height, self.sentence)
+        return Violation, (self.invariant, self.node, self.height, self.description)

@@ -67,7 +67,7 @@ class Equivocator(Adversary):
                 other = self._other.get(block_hash)
                 if other is None:
                     return (frame,)
-                return (self.frame(frame.target, self.sign(_naming(message, other))),)
+                return (self.frame(frame.target, self.sign(_with_block(message, other))),)
             case _:
                 return (frame,)
 
@@ -106,7 +106,7 @@ class Withholder(Adversary):
         return () if frame.target in self.half() or self.rng.random() < 0.5 else (frame,)
 
 
-class Nagger(Adversary):
+class CommitWithholder(Adversary):
     """As primary it shows its block to too few and withholds its Commit, at every height."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
@@ -116,9 +116,9 @@ class Nagger(Adversary):
             return (frame,)
         if isinstance(signed.message, Commit):
             return ()
-        seats, machines = self.simulation.validators.present, self.simulation.machines
-        voters = [each for each in self.others() if machines[each].member in seats]
-        shown = voters[: seats.quorum - 1]
+        validators, machines = self.simulation.validators.current, self.simulation.machines
+        voters = [each for each in self.others() if machines[each].member in validators]
+        shown = voters[: validators.quorum - 1]
         if isinstance(signed.message, PrePrepare) and frame.target not in shown:
             return ()
         return (frame,)
@@ -171,8 +171,8 @@ class Forger(Adversary):
         if signed.sender != self.me:
             return (frame,)
         match signed.message:
-            case ViewChange() as asked:
-                return (self.frame(frame.target, self.sign(self._forged(asked))),)
+            case ViewChange() as view_change:
+                return (self.frame(frame.target, self.sign(self._forged(view_change))),)
             case NewView() as new_view:
                 partial = replace(new_view, view_changes=new_view.view_changes[1:])
                 bare = PrePrepare(new_view.height, new_view.view, new_view.block_hash)
@@ -183,17 +183,17 @@ class Forger(Adversary):
             case _:
                 return (frame,)
 
-    def _forged(self, asked: ViewChange) -> ViewChange:
-        seats = self.simulation.validators.present
+    def _forged(self, view_change: ViewChange) -> ViewChange:
+        validators = self.simulation.validators.current
         prepares = tuple(
             SignedPrepare(member, self.rng.randbytes(64))
-            for member in seats.members[: seats.quorum]
+            for member in validators.members[: validators.quorum]
         )
-        certificate = PreparedCertificate(asked.view - 1, self.rng.randbytes(32), prepares)
-        return replace(asked, prepared=certificate)
+        certificate = PreparedCertificate(view_change.view - 1, self.rng.randbytes(32), prepares)
+        return replace(view_change, prepared=certificate)
 
 
-class Stale(Adversary):
+class CertificateHider(Adversary):
     """Hides what it prepared: its view changes say that there is nothing to carry over."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
@@ -260,16 +260,18 @@ class Censor(Adversary):
         forget()
 
 
-class LyingSource(Adversary):
+class BadBlockSource(Adversary):
     """Answers those who catch up with certificates of too few, of nobody, or other blocks."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """Ranges of blocks are falsified."""
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
-        answer = decode(frame.kind, frame.payload)
-        assert isinstance(answer, BlockRange), "so says its kind"
-        kind, payload = encode(replace(answer, blocks=tuple(map(self._falsified, answer.blocks))))
+        response = decode(frame.kind, frame.payload)
+        assert isinstance(response, BlockRange), "so says its kind"
+        kind, payload = encode(
+            replace(response, blocks=tuple(map(self._falsified, response.blocks)))
+        )
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
@@ -321,7 +323,7 @@ class Garbler(Adversary):
         return (replace(frame, payload=bytes(raw)),)
 
 
-class Lingerer(Adversary):
+class FormerValidator(Adversary):
     """Says every vote that it hears of after its author, under every key that it holds: also before
     it has a seat, when it has lost it, and with the key that was replaced."""
 
@@ -330,33 +332,33 @@ class Lingerer(Adversary):
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         """Hears all that is said."""
         super().attach(simulation, machine, rng)
-        self._said: set[Message] = set()
+        self._repeated: set[Message] = set()
         self.simulation.observers.append(_MessageListener(self))
 
-    def heard(self, message: Message) -> None:
+    def on_message(self, message: Message) -> None:
         """Soon, for its author is speaking."""
         if isinstance(message, ViewChange):
             message = replace(message, prepared=None)
-        if isinstance(message, Prepare | Commit | ViewChange) and message not in self._said:
-            self._said.add(message)
+        if isinstance(message, Prepare | Commit | ViewChange) and message not in self._repeated:
+            self._repeated.add(message)
             self.simulation.loop.call_soon(self._repeat, message)
 
     def _repeat(self, message: Message) -> None:
         for key in self.machine.keyring.held:
-            self.say(message, key=key)
+            self.send(message, key=key)
 
 
 class _MessageListener(Observer):
-    def __init__(self, owner: Lingerer) -> None:
+    def __init__(self, owner: FormerValidator) -> None:
         self._owner = owner
 
     def sent(self, machine: Machine, signed: Signed) -> None:
         """Others' words."""
         if machine.member != self._owner.me:
-            self._owner.heard(signed.message)
+            self._owner.on_message(signed.message)
 
 
-class Boaster(Adversary):
+class HeightInflater(Adversary):
     """Says that it is far ahead, by a certificate that nobody signed, and gives no blocks to those
     who ask for them."""
 
@@ -378,66 +380,66 @@ class Boaster(Adversary):
         return (self.frame(frame.target, self.sign(status)),)
 
 
-class Chooser(Adversary):
+class SelectiveSender(Adversary):
     """Chooses who gets what. At each height it sets one member apart: each kind of message, blocks,
     transactions and its own Status included, goes to that one alone or to all others, seldom to
     everybody or nobody. Half of these liars give nobody a block that was decided."""
 
-    stays = True
+    runs_during_healing = True
 
     def __init__(self) -> None:
         super().__init__()
-        self._apart: dict[int, str] = {}
-        self._shown: dict[tuple[FrameSummary, int], tuple[bool, bool]] = {}
+        self._singled_out: dict[int, str] = {}
+        self._recipients: dict[tuple[FrameSummary, int], tuple[bool, bool]] = {}
         """Whether the one that is set apart gets it, and whether the others do."""
 
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         """Draws what it does at every height."""
         super().attach(simulation, machine, rng)
-        self._gives_blocks = rng.random() < 0.5
+        self._serves_blocks = rng.random() < 0.5
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """What it passes on for others is chosen as well."""
-        words = self.simulation.network.describe(frame)
-        if words.what == "block-range" and not self._gives_blocks:
+        summary = self.simulation.network.describe(frame)
+        if summary.what == "block-range" and not self._serves_blocks:
             return ()
-        height = words.height if words.height >= 0 else self.machine.height
-        if height not in self._apart:
-            self._apart[height] = self.rng.choice(self.others())
-        kind = FrameSummary(words.what, words.author)
-        if (kind, height) not in self._shown:
+        height = summary.height if summary.height >= 0 else self.machine.height
+        if height not in self._singled_out:
+            self._singled_out[height] = self.rng.choice(self.others())
+        kind = FrameSummary(summary.what, summary.author)
+        if (kind, height) not in self._recipients:
             alone = self.rng.random() < 0.5
             rest = alone if self.rng.random() < 0.2 else not alone
-            self._shown[kind, height] = alone, rest
-        alone, rest = self._shown[kind, height]
-        return (frame,) if (alone if frame.target == self._apart[height] else rest) else ()
+            self._recipients[kind, height] = alone, rest
+        alone, rest = self._recipients[kind, height]
+        return (frame,) if (alone if frame.target == self._singled_out[height] else rest) else ()
 
 
-OF_MEMBERSHIP: Final = ("lingerer", "boaster")
+MEMBERSHIP_ADVERSARIES: Final = ("former-validator", "height-inflater")
 """What only those seeds draw in which members change."""
-LATER: Final = ("chooser", "counterfeiter")
+ADDED_ADVERSARIES: Final = ("selective-sender", "counterfeiter")
 """What takes the place of others in some seeds, so that the rest mean what they meant before."""
 ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "equivocator": Equivocator,
     "double-voter": DoubleVoter,
     "withholder": Withholder,
-    "nagger": Nagger,
+    "commit-withholder": CommitWithholder,
     "wrong-roots": WrongRoots,
     "invalid-blocks": InvalidBlocks,
     "forger": Forger,
-    "stale": Stale,
+    "certificate-hider": CertificateHider,
     "replayer": Replayer,
     "view-racer": ViewRacer,
     "censor": Censor,
-    "lying-source": LyingSource,
+    "bad-block-source": BadBlockSource,
     "flooder": Flooder,
     "garbler": Garbler,
-    "lingerer": Lingerer,
-    "boaster": Boaster,
-    "chooser": Chooser,
+    "former-validator": FormerValidator,
+    "height-inflater": HeightInflater,
+    "selective-sender": SelectiveSender,
     "counterfeiter": Counterfeiter,
 }
 
 
-def _naming(message: Prepare | Commit, block: Block) -> Prepare | Commit:
+def _with_block(message: Prepare | Commit, block: Block) -> Prepare | Commit:
     return replace(message, block_hash=block.header.hash)

@@ -21,7 +21,7 @@ from simulator.runtime.network import Frame
 class Adversary:
     """By default an honest hand: everything goes out as it is."""
 
-    stays = False
+    runs_during_healing = False
     """It goes on while the network heals; others stop with all that is not needed."""
 
     def __init__(self) -> None:
@@ -64,8 +64,8 @@ class Adversary:
 
     def sign(self, message: Message, key: SigningKey | None = None) -> Signed:
         """`message`, signed by the member's key of that height, or by `key`."""
-        seat = self.simulation.validators.at(message.height).key(self.me)
-        signature = (key or self.machine.keyring.of(seat)).sign(
+        public_key = self.simulation.validators.at(message.height).key(self.me)
+        signature = (key or self.machine.keyring.of(public_key)).sign(
             self.simulation.genesis.hash, DOMAINS[type(message)], MESSAGE.encode(message)
         )
         return Signed(self.me, message, signature)
@@ -75,7 +75,7 @@ class Adversary:
         raw = PACKET.encode(Packet(signed, block))
         return Frame(self.machine.name, target, Channel.CONSENSUS, Kind.PACKET, raw)
 
-    def say(
+    def send(
         self,
         message: Message,
         block: Block | None = None,

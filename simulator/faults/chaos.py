@@ -10,7 +10,7 @@ from typing import Final
 
 from simulator.faults.adversaries import ADVERSARIES
 from simulator.faults.filters import Filter
-from simulator.faults.swarm import TWINS, Knobs
+from simulator.faults.swarm import TWINS, FaultProfile
 from simulator.runtime.disk import Loss
 from simulator.simulation import Simulation
 
@@ -22,7 +22,7 @@ OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
 """Transactions expire after half an hour, abandoned uploads after two hours."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)
 """Larger ones are uploaded before the transaction that names them."""
-LOOKED_AT_S: Final = 1.5
+PERIODIC_TASKS_S: Final = 1.5
 """Until every periodic task has looked at the clock."""
 FILTERED: Final = (
     "pre-prepare",
@@ -40,51 +40,51 @@ Fault = Callable[[], None]
 class Chaos:
     """Injects faults into one simulation."""
 
-    def __init__(self, simulation: Simulation, knobs: Knobs) -> None:
+    def __init__(self, simulation: Simulation, profile: FaultProfile) -> None:
         self._simulation = simulation
-        self._knobs = knobs
+        self._profile = profile
         self._rng: Random = simulation.streams["chaos"]
         self._clients: Random = simulation.streams["clients"]
         self._changes: Random = simulation.streams["changes"]
-        self._pending = knobs.transactions
+        self._pending = profile.transactions
         self._faults: list[tuple[float, Fault]] = [
-            (knobs.partitions, self._partition),
-            (knobs.filters, self._filter),
-            (knobs.partitions + knobs.filters, simulation.heal),
-            (knobs.crashes, self._crash),
-            (knobs.armed_crashes, self._arm),
-            (knobs.pauses, self._pause),
-            (knobs.slowness, self._slow),
-            (knobs.clock_jumps, self._jump),
-            (knobs.disk_errors, self._break_disk),
-            (knobs.membership, self._change_members),
-            (knobs.bursts, self._burst),
-            (knobs.outages, self._outage),
-            (60.0 if knobs.disk_losers else 0.0, self._lose_disk),
-            (40.0 if TWINS in knobs.byzantine.values() else 0.0, self._swap_twins),
-            (120.0, self._mend),
+            (profile.partitions, self._partition),
+            (profile.filters, self._filter),
+            (profile.partitions + profile.filters, simulation.heal),
+            (profile.crashes, self._crash),
+            (profile.armed_crashes, self._arm),
+            (profile.pauses, self._pause),
+            (profile.slowness, self._slow),
+            (profile.clock_jumps, self._shift_clocks),
+            (profile.disk_errors, self._break_disk),
+            (profile.membership, self._change_members),
+            (profile.bursts, self._burst),
+            (profile.outages, self._outage),
+            (60.0 if profile.disk_failures else 0.0, self._fail_disk),
+            (40.0 if TWINS in profile.byzantine.values() else 0.0, self._swap_twins),
+            (120.0, self._repair),
         ]
 
     def prepare(self) -> None:
         """Before the start: who lies, whose quartz drifts."""
-        simulation, knobs = self._simulation, self._knobs
-        for name, kind in knobs.byzantine.items():
+        simulation, profile = self._simulation, self._profile
+        for name, kind in profile.byzantine.items():
             if kind == TWINS:
                 simulation.twin(name)
             else:
                 simulation.corrupt(name, ADVERSARIES[kind]())
             simulation.trace.faults[kind] += 1
-        if knobs.drift_ppm_max:
+        if profile.drift_ppm_max:
             for machine in simulation.machines.values():
                 machine.clock.drift_ppm = self._rng.randint(
-                    -knobs.drift_ppm_max, knobs.drift_ppm_max
+                    -profile.drift_ppm_max, profile.drift_ppm_max
                 )
 
     def run(self) -> None:
         """Until the chaotic time is over."""
-        end_s = self._simulation.now_s + self._knobs.chaos_s
+        end_s = self._simulation.now_s + self._profile.chaos_s
         faults = [(rate / 60, fault) for rate, fault in self._faults if rate]
-        clients_rate = self._knobs.transactions / self._knobs.chaos_s
+        clients_rate = self._profile.transactions / self._profile.chaos_s
         total = sum(rate for rate, _ in faults) + clients_rate
         while self._simulation.now_s < end_s:
             wait_s = self._rng.expovariate(total)
@@ -104,7 +104,7 @@ class Chaos:
 
     # Who.
 
-    def _up(self) -> str | None:
+    def _random_running(self) -> str | None:
         """A machine whose process runs and is not stopped."""
         simulation = self._simulation
         up = [name for name in simulation.running if not self._is_paused(name)]
@@ -136,7 +136,7 @@ class Chaos:
             simulation.submit(node, raw=old.raw, attachments=old.attachments)
             return
         by_node_clock = clients.random() < 0.2
-        if clients.random() < self._knobs.attachments:
+        if clients.random() < self._profile.attachments:
             size = clients.choice((10, 1_000, 20_000))
             simulation.submit(node, attachment_bytes=size, by_node_clock=by_node_clock)
         else:
@@ -168,9 +168,9 @@ class Chaos:
         """Whoever draws this loses one kind of message from some, or to some."""
         simulation, rng = self._simulation, self._rng
         kind = rng.choice(FILTERED)
-        deaf = [name for name in simulation.names if rng.random() < 0.5]
-        mute = [name for name in simulation.names if rng.random() < 0.5]
-        simulation.drop(Filter({"message": kind, "source": mute, "target": deaf}))
+        targets = [name for name in simulation.names if rng.random() < 0.5]
+        sources = [name for name in simulation.names if rng.random() < 0.5]
+        simulation.drop(Filter({"message": kind, "source": sources, "target": targets}))
 
     def _swizzle(self) -> None:
         """One after the other is cut off, and comes back in another order."""
@@ -187,16 +187,16 @@ class Chaos:
 
     def _burst(self) -> None:
         """More than the node can hand on at once."""
-        node = self._up()
+        node = self._random_running()
         if node is not None and self._is_known(node):
-            for _ in range(BURST_ADMISSIONS // self._knobs.n):
+            for _ in range(BURST_ADMISSIONS // self._profile.n):
                 self._simulation.submit(node)
 
     def _outage(self) -> None:
         """A block with an attachment is prepared, by some or by all, when the quorum is lost: once,
         or again and again, for minutes to days."""
         simulation, rng = self._simulation, self._rng
-        node = self._up()
+        node = self._random_running()
         if node is None:
             return
         simulation.drop(Filter({"message": rng.choice(("commit", "commit", "prepare"))}))
@@ -204,13 +204,13 @@ class Chaos:
             simulation.submit(node, attachment_bytes=rng.choice(OUTAGE_ATTACHMENT_BYTES))
         simulation.advance(rng.uniform(0.1, 1.5))
         for _ in range(rng.randint(1, 2)):
-            rng.choice((self._part_all, self._cut_power, self._restart_all))()
+            rng.choice((self._split_below_quorum, self._cut_power, self._restart_all))()
             simulation.advance(rng.uniform(0, 3))
             simulation.skip(rng.choice(OUTAGE_HOURS))
-            simulation.advance(LOOKED_AT_S)
+            simulation.advance(PERIODIC_TASKS_S)
         simulation.heal()
 
-    def _part_all(self) -> None:
+    def _split_below_quorum(self) -> None:
         """No two thirds hear each other."""
         names = list(self._simulation.names)
         self._rng.shuffle(names)
@@ -224,7 +224,7 @@ class Chaos:
             self._simulation.crash(name, "torn")
         for name in self._simulation.names:
             if self._rng.random() < 0.7:
-                mend(self._simulation, name)
+                repair(self._simulation, name)
 
     def _restart_all(self) -> None:
         """One after the other, as for an upgrade that goes wrong."""
@@ -233,32 +233,32 @@ class Chaos:
                 self._simulation.crash(name, "kept")
                 self._simulation.advance(self._rng.random())
             if name not in self._simulation.running:
-                mend(self._simulation, name)
+                repair(self._simulation, name)
 
     def _crash(self) -> None:
-        name = self._up()
+        name = self._random_running()
         if name is not None:
-            torn = self._rng.random() < self._knobs.torn
+            torn = self._rng.random() < self._profile.torn
             self._simulation.crash(name, "torn" if torn else self._rng.choice(("lost", "kept")))
 
     def _arm(self) -> None:
-        name = self._up()
+        name = self._random_running()
         if name is not None:
             kind = self._rng.choice((None, None, "send", "write", "sync", "work"))
-            loss: Loss = "torn" if self._rng.random() < self._knobs.torn else "lost"
+            loss: Loss = "torn" if self._rng.random() < self._profile.torn else "lost"
             self._simulation.crash_after(name, self._rng.randint(0, 30), kind, loss)
 
     def _pause(self) -> None:
-        name = self._up()
+        name = self._random_running()
         if name is not None:
             self._simulation.pause(name)
 
     def _slow(self) -> None:
-        name = self._up()
+        name = self._random_running()
         if name is not None:
             self._simulation.slow(name, self._rng.choice((10.0, 30.0, 100.0)))
 
-    def _jump(self) -> None:
+    def _shift_clocks(self) -> None:
         """One clock is wrong, or the source of time that all of them follow."""
         offset_ms = self._rng.choice((-3_600_000, -20_000, -3_000, 3_000, 20_000, 3_600_000))
         one = self._rng.choice(self._simulation.names)
@@ -267,18 +267,18 @@ class Chaos:
             self._simulation.shift_clock(name, offset_ms)
 
     def _break_disk(self) -> None:
-        name = self._up()
-        if name is not None and not self._simulation.machines[name].platter.faults.broken:
+        name = self._random_running()
+        if name is not None and not self._simulation.machines[name].device.faults.broken:
             if self._rng.random() < 0.5:
                 self._simulation.fill_disk(name)
             else:
                 self._simulation.fail_syncs(name)
 
-    def _lose_disk(self) -> None:
+    def _fail_disk(self) -> None:
         """Of those whose disk is to fail them: crash, then the loss; or rot while they run."""
-        name = self._rng.choice(list(self._knobs.disk_losers))
+        name = self._rng.choice(list(self._profile.disk_failures))
         simulation, rng = self._simulation, self._rng
-        machine, kind = simulation.machines[name], self._knobs.disk_losers[name]
+        machine, kind = simulation.machines[name], self._profile.disk_failures[name]
         if kind == "backup" and not machine.has_backup:
             simulation.back_up(name)
         elif rng.random() < 0.2:
@@ -294,7 +294,7 @@ class Chaos:
 
     def _swap_twins(self) -> None:
         simulation = self._simulation
-        for name, kind in self._knobs.byzantine.items():
+        for name, kind in self._profile.byzantine.items():
             if kind == TWINS:
                 others = [each for each in simulation.names if each not in {name, f"{name}2"}]
                 simulation.show(name, [each for each in others if self._rng.random() < 0.5])
@@ -303,7 +303,7 @@ class Chaos:
         """Requests a change of the validators or of a key, if it leaves at most f validators who
         lie or lose their disk, whatever becomes of the pending changes."""
         membership, rng = self._simulation.membership, self._changes
-        faulty = {*self._knobs.byzantine, *self._knobs.disk_losers}
+        faulty = {*self._profile.byzantine, *self._profile.disk_failures}
         wanted = membership.draw_change(rng)
         if wanted is None:
             return
@@ -320,25 +320,25 @@ class Chaos:
             case "remove":
                 membership.remove(member, forced=rng.random() < 0.3)
 
-    def _mend(self) -> None:
+    def _repair(self) -> None:
         """Operators restart what is down, and repair what they find."""
         down = [name for name in self._simulation.names if name not in self._simulation.running]
         paused = [name for name in self._simulation.running if self._is_paused(name)]
         if down and self._rng.random() < 0.7:
-            mend(self._simulation, self._rng.choice(down))
+            repair(self._simulation, self._rng.choice(down))
         elif paused:
             self._simulation.resume(self._rng.choice(paused))
 
 
-def mend(simulation: Simulation, name: str) -> None:
+def repair(simulation: Simulation, name: str) -> None:
     """What an operator does with a node that is down: repairs the disk, starts it, and where it
     refuses to start for its data, deletes these, so that it synchronises again."""
     machine = simulation.machines[name]
-    if machine.platter.faults.full:
+    if machine.device.faults.full:
         simulation.fill_disk(name, full=False)
-    if machine.platter.faults.sync_fails:
+    if machine.device.faults.sync_fails:
         simulation.fail_syncs(name, fail=False)
     simulation.start(name)
-    if machine.process is None and machine.refused:
+    if machine.process is None and machine.failed_to_start:
         simulation.wipe(name, "data")
         simulation.start(name)

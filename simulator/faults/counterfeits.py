@@ -24,11 +24,11 @@ from p2p.wire import BlockRange, CertifiedBlock, Kind, decode, encode
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 
-LIES_SHARE: Final = 0.4
+FORGERY_SHARE: Final = 0.4
 """Of the messages that it could forge at a height: who lies always is banned at once."""
 
 
-def another(block: Block, proposer: str) -> Block:
+def altered_block(block: Block, proposer: str) -> Block:
     """A block that differs from `block` in its hash and in nothing that its roots say."""
     header = block.header
     return replace(
@@ -41,33 +41,33 @@ class Counterfeiter(Adversary):
     that say that it was prepared, has to be proposed again, or was decided. Of all the signatures
     in them only its own are true. Whoever believes one can follow it: the block is there."""
 
-    stays = True
+    runs_during_healing = True
 
     def __init__(self) -> None:
         super().__init__()
         self._blocks: dict[int, Block] = {}
-        self._lies: dict[tuple[int, type[Message]], bool] = {}
+        self._forges: dict[tuple[int, type[Message]], bool] = {}
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """Whoever asks it for blocks may get its own."""
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
-        answer = decode(frame.kind, frame.payload)
-        assert isinstance(answer, BlockRange), "so says its kind"
-        if answer.blocks:
-            blocks = tuple(map(self._falsified, answer.blocks[:1]))
+        response = decode(frame.kind, frame.payload)
+        assert isinstance(response, BlockRange), "so says its kind"
+        if response.blocks:
+            blocks = tuple(map(self._falsified, response.blocks[:1]))
         else:
             # Asked for a block that its node does not know: one of those that it invented.
             known = list(self._blocks.values())[-1:]
             blocks = tuple(CertifiedBlock(BLOCK.encode(each), None) for each in known)
-        kind, payload = encode(replace(answer, blocks=blocks))
+        kind, payload = encode(replace(response, blocks=blocks))
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
         """Valid seals, of something else."""
-        if each.certificate is None or self.rng.random() > LIES_SHARE:
+        if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
-        block = another(BLOCK.decode(each.block), self.me)
+        block = altered_block(BLOCK.decode(each.block), self.me)
         certificate = CERTIFICATE.decode(each.certificate)
         forged = replace(certificate, block_hash=block.header.hash)
         return CertifiedBlock(BLOCK.encode(block), CERTIFICATE.encode(forged))
@@ -80,7 +80,7 @@ class Counterfeiter(Adversary):
         if isinstance(message, PrePrepare | Prepare):
             self._invent(message, packet.block)
         block = self._blocks.get(message.height)
-        if block is None or not self._lies_about(message.height, type(message)):
+        if block is None or not self._should_forge(message.height, type(message)):
             return (frame,)
         match message:
             case ViewChange():
@@ -98,38 +98,38 @@ class Counterfeiter(Adversary):
         if block is None and process is not None:
             block = process.node.engine.replica.block(vote.block_hash)
         if block is not None and vote.height not in self._blocks:
-            self._blocks[vote.height] = another(block, self.me)
+            self._blocks[vote.height] = altered_block(block, self.me)
 
-    def _lies_about(self, height: int, kind: type[Message]) -> bool:
-        return self._lies.setdefault((height, kind), self.rng.random() < LIES_SHARE)
+    def _should_forge(self, height: int, kind: type[Message]) -> bool:
+        return self._forges.setdefault((height, kind), self.rng.random() < FORGERY_SHARE)
 
     def _quorum(self) -> tuple[str, ...]:
         """Itself and enough others."""
-        seats = self.simulation.validators.present
-        others = [each for each in seats.members if each != self.me]
-        return tuple(sorted((self.me, *others[: seats.quorum - 1])))
+        validators = self.simulation.validators.current
+        others = [each for each in validators.members if each != self.me]
+        return tuple(sorted((self.me, *others[: validators.quorum - 1])))
 
-    def _view_change(self, asked: ViewChange, block: Block) -> ViewChange:
+    def _view_change(self, view_change: ViewChange, block: Block) -> ViewChange:
         """As if the block had been prepared in the view before."""
-        view, block_hash = asked.view - 1, block.header.hash
-        own = self.sign(Prepare(asked.height, view, block_hash)).signature
+        view, block_hash = view_change.view - 1, block.header.hash
+        own = self.sign(Prepare(view_change.height, view, block_hash)).signature
         prepares = tuple(
             SignedPrepare(member, own if member == self.me else self.rng.randbytes(64))
             for member in self._quorum()
         )
-        return replace(asked, prepared=PreparedCertificate(view, block_hash, prepares))
+        return replace(view_change, prepared=PreparedCertificate(view, block_hash, prepares))
 
     def _new_view(self, new_view: NewView, block: Block) -> NewView:
         """As if nobody had prepared anything."""
         changes = tuple(
-            self._forgetful(each) if each.view_change.prepared is not None else each
+            self._without_certificate(each) if each.view_change.prepared is not None else each
             for each in new_view.view_changes
         )
         proposal = PrePrepare(new_view.height, new_view.view, block.header.hash)
         signature = self.sign(proposal).signature
         return NewView(new_view.height, new_view.view, changes, proposal.block_hash, signature)
 
-    def _forgetful(self, change: SignedViewChange) -> SignedViewChange:
+    def _without_certificate(self, change: SignedViewChange) -> SignedViewChange:
         return replace(change, view_change=replace(change.view_change, prepared=None))
 
     def _decided(self, block: Block) -> Certificate:

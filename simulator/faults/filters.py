@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from consensus.messages import Packet
-from simulator.runtime.network import Frame, summary_of
+from simulator.runtime.network import Frame, summarize
 
 
 class Filter:
@@ -24,14 +24,14 @@ class Filter:
         for name in ("height", "view"):
             if name in arguments and arguments[name] != getattr(message, name, None):
                 return False
-        return arguments.get("message") in {None, summary_of(frame, packet).what}
+        return arguments.get("message") in {None, summarize(frame, packet).what}
 
     def __str__(self) -> str:
-        words = {name: each for name, each in self.arguments.items() if name != "message"}
+        details = {name: each for name, each in self.arguments.items() if name != "message"}
         return " ".join(
             [
                 str(self.arguments.get("message", "all")),
-                *(f"{name} {''.join(map(str, _listed(each)))}" for name, each in words.items()),
+                *(f"{name} {''.join(map(str, _listed(each)))}" for name, each in details.items()),
             ]
         )
 

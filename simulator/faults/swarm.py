@@ -10,22 +10,22 @@ from typing import Final
 
 from chain.validators import faults_max
 from simulator.consortium import MEMBERS_MAX, NAMES
-from simulator.faults.adversaries import ADVERSARIES, LATER, OF_MEMBERSHIP
-from simulator.runtime.network import Weather
+from simulator.faults.adversaries import ADDED_ADVERSARIES, ADVERSARIES, MEMBERSHIP_ADVERSARIES
+from simulator.runtime.network import NetworkConditions
 from simulator.runtime.streams import Streams
 
 SIZES: Final = (4, 4, 4, 4, 4, 4, 1, 2, 3, 5, 6, 7, 4, 5, 7, 4, 6, 4, 10, 13)
 """How seeds are spread over n: seed modulo 20, so that a hundred seeds meet every size."""
 TWINS: Final = "twins"
-LOSSES: Final = ("wipe", "rot", "backup")
+DISK_FAILURES: Final = ("wipe", "rot", "backup")
 MEMBERSHIP_SHARE: Final = 1 / 3
 """Of the seeds: in the others nobody is admitted, removed, or given a new key."""
-FAULTY_SPARES_SHARE: Final = 0.3
-OF_MEMBERSHIP_SHARE: Final = 0.4
+FAULTY_STANDBY_SHARE: Final = 0.3
+MEMBERSHIP_ADVERSARY_SHARE: Final = 0.4
 """Of the liars where members change: those who lie about that."""
 
 
-LATER_SHARE: Final = 0.4
+ADDED_ADVERSARY_SHARE: Final = 0.4
 OUTAGES_SHARE: Final = 0.25
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
@@ -33,7 +33,7 @@ LARGE_LOAD_SHARE: Final = 0.6
 
 
 @dataclass(slots=True)
-class Knobs:
+class FaultProfile:
     """One run's share of trouble. Rates are a minute of virtual time."""
 
     n: int = 4
@@ -41,7 +41,7 @@ class Knobs:
     transactions: int = 30
     attachments: float = 0.0
     """Share of transactions with an attachment."""
-    weather: Weather = field(default_factory=Weather)
+    conditions: NetworkConditions = field(default_factory=NetworkConditions)
     partitions: float = 0.0
     filters: float = 0.0
     """One kind of message is lost in some directions, until the next healing."""
@@ -56,11 +56,11 @@ class Knobs:
     drift_ppm_max: int = 0
     disk_errors: float = 0.0
     """ENOSPC and EIO: the node stops, its operator mends the disk."""
-    disk_losers: dict[str, str] = field(default_factory=dict)
+    disk_failures: dict[str, str] = field(default_factory=dict)
     """Members whose disk fails them, and how: "wipe", "rot", "backup". They count towards f."""
     byzantine: dict[str, str] = field(default_factory=dict)
     """Member to kind of adversary; `TWINS` is two honest copies."""
-    spares: int = 0
+    standbys: int = 0
     """Members beyond `n` that have a machine, and no seat in the beginning."""
     membership: float = 0.0
     """Changes of who votes: nodes announced and given new keys, members admitted and removed."""
@@ -70,36 +70,36 @@ class Knobs:
     """Minutes to days without a quorum, in the middle of a height."""
 
 
-def draw(seed: int) -> Knobs:
+def draw(seed: int) -> FaultProfile:
     """The knobs of a seed."""
     streams = Streams(f"swarm/{seed}")
     n = SIZES[seed % len(SIZES)]
-    knobs = Knobs(n)
+    profile = FaultProfile(n)
     size = streams["size"]
     # Messages grow with the square of n; a run is to cost about the same whatever n is.
     scale = min(1.0, (5 / n) ** 2)
-    knobs.chaos_s = size.uniform(10, 40) * scale
-    knobs.transactions = round(size.uniform(8, 40) * scale) + 2
-    knobs.attachments = size.choice((0.0, 0.0, 0.2))
-    knobs.weather = _weather(streams["weather"])
+    profile.chaos_s = size.uniform(10, 40) * scale
+    profile.transactions = round(size.uniform(8, 40) * scale) + 2
+    profile.attachments = size.choice((0.0, 0.0, 0.2))
+    profile.conditions = _conditions(streams["conditions"])
     process = streams["process"]
-    knobs.partitions = _rate(process, 20)
-    knobs.crashes = _rate(process, 15)
-    knobs.armed_crashes = _rate(process, 15)
-    knobs.torn = process.choice((0.0, 0.5, 1.0))
-    knobs.pauses = _rate(process, 8)
-    knobs.slowness = _rate(process, 8)
-    knobs.disk_errors = _rate(streams["disk"], 6)
+    profile.partitions = _rate(process, 20)
+    profile.crashes = _rate(process, 15)
+    profile.armed_crashes = _rate(process, 15)
+    profile.torn = process.choice((0.0, 0.5, 1.0))
+    profile.pauses = _rate(process, 8)
+    profile.slowness = _rate(process, 8)
+    profile.disk_errors = _rate(streams["disk"], 6)
     clock = streams["clock"]
-    knobs.clock_jumps = _rate(clock, 5) if clock.random() < 0.4 else 0.0
-    knobs.drift_ppm_max = clock.choice((0, 0, 100, 10_000))
-    knobs.filters = _rate(streams["filters"], 8)
-    _draw_traitors(knobs, streams["traitors"])
-    _draw_membership(knobs, streams["membership"])
-    _draw_outages(knobs, streams["outages"])
-    _draw_load(knobs, streams["load"])
-    _draw_choosers(knobs, streams["choosers"])
-    return knobs
+    profile.clock_jumps = _rate(clock, 5) if clock.random() < 0.4 else 0.0
+    profile.drift_ppm_max = clock.choice((0, 0, 100, 10_000))
+    profile.filters = _rate(streams["filters"], 8)
+    _draw_faulty_members(profile, streams["byzantine"])
+    _draw_membership(profile, streams["membership"])
+    _draw_outages(profile, streams["outages"])
+    _draw_load(profile, streams["load"])
+    _draw_added_adversaries(profile, streams["choosers"])
+    return profile
 
 
 def _rate(rng: Random, most: float) -> float:
@@ -107,10 +107,10 @@ def _rate(rng: Random, most: float) -> float:
     return 0.0 if rng.random() < 0.5 else rng.uniform(0.5, most)
 
 
-def _weather(rng: Random) -> Weather:
+def _conditions(rng: Random) -> NetworkConditions:
     if rng.random() < 0.25:
-        return Weather()
-    return Weather(
+        return NetworkConditions()
+    return NetworkConditions(
         loss=rng.choice((0.0, 0.01, 0.05, 0.3)) * rng.random(),
         duplicates=rng.choice((0.0, 0.02, 0.5)) * rng.random(),
         reordering=rng.choice((0.0, 0.1, 0.5)),
@@ -122,62 +122,69 @@ def _weather(rng: Random) -> Weather:
     )
 
 
-def _draw_traitors(knobs: Knobs, rng: Random) -> None:
+def _draw_faulty_members(profile: FaultProfile, rng: Random) -> None:
     """At most f members lie or lose their disk."""
-    names = list(NAMES[: knobs.n])
+    names = list(NAMES[: profile.n])
     rng.shuffle(names)
-    faulty = rng.randint(0, faults_max(knobs.n))
-    kinds = (*(each for each in ADVERSARIES if each not in {*OF_MEMBERSHIP, *LATER}), TWINS)
+    faulty = rng.randint(0, faults_max(profile.n))
+    kinds = (
+        *(
+            each
+            for each in ADVERSARIES
+            if each not in {*MEMBERSHIP_ADVERSARIES, *ADDED_ADVERSARIES}
+        ),
+        TWINS,
+    )
     for name in names[:faulty]:
-        kind = rng.choice((*kinds, *LOSSES))
-        if kind in LOSSES:
-            knobs.disk_losers[name] = kind
+        kind = rng.choice((*kinds, *DISK_FAILURES))
+        if kind in DISK_FAILURES:
+            profile.disk_failures[name] = kind
         else:
-            knobs.byzantine[name] = kind
+            profile.byzantine[name] = kind
 
 
-def _draw_choosers(knobs: Knobs, rng: Random) -> None:
+def _draw_added_adversaries(profile: FaultProfile, rng: Random) -> None:
     """Some of the liars lie in a later way."""
-    for member, kind in knobs.byzantine.items():
-        if kind != TWINS and rng.random() < LATER_SHARE:
-            knobs.byzantine[member] = rng.choice(LATER)
+    for member, kind in profile.byzantine.items():
+        if kind != TWINS and rng.random() < ADDED_ADVERSARY_SHARE:
+            profile.byzantine[member] = rng.choice(ADDED_ADVERSARIES)
 
 
-def _draw_outages(knobs: Knobs, rng: Random) -> None:
+def _draw_outages(profile: FaultProfile, rng: Random) -> None:
     """Where there is a quorum to lose."""
-    if rng.random() < OUTAGES_SHARE and knobs.n > 1:
-        knobs.outages = rng.uniform(3, 12)
+    if rng.random() < OUTAGES_SHARE and profile.n > 1:
+        profile.outages = rng.uniform(3, 12)
 
 
-def _draw_load(knobs: Knobs, rng: Random) -> None:
+def _draw_load(profile: FaultProfile, rng: Random) -> None:
     """Bytes take time, and mostly somebody has too much to do; in large networks more often, for
     there transactions are announced and asked for."""
-    is_large = knobs.n >= 10
+    is_large = profile.n >= 10
     if rng.random() >= (LARGE_LOAD_SHARE if is_large else LOAD_SHARE):
         return
-    knobs.weather.link_ms_per_mb = rng.choice((8.0, 80.0, 800.0))
-    knobs.weather.work_ms_per_mb = rng.choice((20.0, 200.0))
-    knobs.bursts = rng.choice((0.0, 5.0, 15.0)) if not is_large else rng.uniform(5, 15)
+    profile.conditions.link_ms_per_mb = rng.choice((8.0, 80.0, 800.0))
+    profile.conditions.work_ms_per_mb = rng.choice((20.0, 200.0))
+    profile.bursts = rng.choice((0.0, 5.0, 15.0)) if not is_large else rng.uniform(5, 15)
 
 
-def _draw_membership(knobs: Knobs, rng: Random) -> None:
+def _draw_membership(profile: FaultProfile, rng: Random) -> None:
     """Who votes changes in a third of the seeds, in less time and under less load, for the votes
     that it takes are load as well. They are those of three members at least. A spare may fail like
     the others, and is then admitted where that leaves at most f who do."""
     if rng.random() >= MEMBERSHIP_SHARE:
         return
-    spares = rng.choice((1, 1, 2, 2, 3))
-    knobs.spares = min(max(spares, 3 - knobs.n), MEMBERS_MAX - knobs.n)
-    knobs.membership = rng.choice((40.0, 80.0, 160.0))
-    knobs.chaos_s *= (knobs.n / (knobs.n + knobs.spares)) ** 2
-    knobs.transactions = round(knobs.transactions * 0.5) + 1
-    for member in knobs.byzantine:
-        if rng.random() < OF_MEMBERSHIP_SHARE and knobs.byzantine[member] != TWINS:
-            knobs.byzantine[member] = rng.choice(OF_MEMBERSHIP)
-    if not knobs.spares or rng.random() >= FAULTY_SPARES_SHARE:
+    standbys = rng.choice((1, 1, 2, 2, 3))
+    profile.standbys = min(max(standbys, 3 - profile.n), MEMBERS_MAX - profile.n)
+    profile.membership = rng.choice((40.0, 80.0, 160.0))
+    profile.chaos_s *= (profile.n / (profile.n + profile.standbys)) ** 2
+    profile.transactions = round(profile.transactions * 0.5) + 1
+    for member in profile.byzantine:
+        if rng.random() < MEMBERSHIP_ADVERSARY_SHARE and profile.byzantine[member] != TWINS:
+            profile.byzantine[member] = rng.choice(MEMBERSHIP_ADVERSARIES)
+    if not profile.standbys or rng.random() >= FAULTY_STANDBY_SHARE:
         return
-    name, kind = NAMES[knobs.n], rng.choice((*ADVERSARIES, *LOSSES))
-    if kind in LOSSES:
-        knobs.disk_losers[name] = kind
+    name, kind = NAMES[profile.n], rng.choice((*ADVERSARIES, *DISK_FAILURES))
+    if kind in DISK_FAILURES:
+        profile.disk_failures[name] = kind
     else:
-        knobs.byzantine[name] = kind
+        profile.byzantine[name] = kind

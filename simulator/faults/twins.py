@@ -23,7 +23,7 @@ from consensus.messages import NewView, Packet, PrePrepare
 from simulator.checks.observers import Observer
 from simulator.checks.violation import Violation
 from simulator.runtime.machine import Committed
-from simulator.runtime.network import Frame, Weather
+from simulator.runtime.network import Frame, NetworkConditions
 from simulator.simulation import NotReached, Simulation
 
 ROUNDS: Final = 7
@@ -44,7 +44,7 @@ _STRIDE: Final = 2_654_435_769_443
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
 """How long a round may last: less than one phase of a view, up to a turn for each of the primaries.
 The number of the scenario decides."""
-_WEATHER: Final = Weather(delay_ms_min=90, delay_ms_max=110)
+_CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(
     state_buckets=16, timeout_base_ms=1_000, timeout_ms_max=1_000, idle_timeout_ms=2_000
@@ -98,7 +98,9 @@ class TwinsReport:
             f"{self.heights} heights, decided in views {views}",
             f"{len(self.failures)} failures",
         ]
-        return "\n".join(lines + [f"{number}: {sentence}" for number, sentence in self.failures])
+        return "\n".join(
+            lines + [f"{number}: {description}" for number, description in self.failures]
+        )
 
 
 class _Decisions(Observer):
@@ -131,7 +133,7 @@ def _run(number: int, report: TwinsReport) -> None:
         MEMBERS,
         f"twins/{number}",
         parameters=_PARAMETERS,
-        weather=_WEATHER,
+        conditions=_CONDITIONS,
         observers=(decisions,),
     ) as simulation:
         simulation.twin(TWIN)
@@ -144,7 +146,7 @@ def _run(number: int, report: TwinsReport) -> None:
             simulation.advance(simulation.streams["pace"].choice(PACES_S))
             report.rounds += 1
             report.rounds_decided += decisions.count > before
-        _demand_progress(simulation)
+        _require_progress(simulation)
         report.heights += max(simulation.heights().values())
 
 
@@ -176,7 +178,7 @@ def _arrange(simulation: Simulation, each: Round) -> None:
     simulation.drop(is_lost)
 
 
-def _demand_progress(simulation: Simulation) -> None:
+def _require_progress(simulation: Simulation) -> None:
     simulation.heal()
     simulation.show(TWIN, LEADERS)
     honest = LEADERS[1:]

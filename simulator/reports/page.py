@@ -31,7 +31,7 @@ ARRIVED, DROPPED, NEVER, COPY, LATE = range(5)
 `LATE` one that was sent before what is shown."""
 _TRAVELS: Final = frozenset({"send", "deliver", "drop"})
 _PLACEHOLDER: Final = re.compile(r"@@([a-z]+)@@")
-_Words = tuple[str, int, int, str]
+_MessageKey = tuple[str, int, int, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class PageInfo:
     title: str
     lanes: Mapping[str, bool]
     """Machines in order, and whether they are honest."""
-    found: str = ""
+    violation: str = ""
     """The violation, in a sentence; empty where every invariant held."""
     reproduce: str = ""
     commit: str = ""
@@ -83,7 +83,7 @@ def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> No
         "lanes": [[name, honest] for name, honest in page_info.lanes.items()],
         "end": end_us,
         "shownFrom": shown[0].at_us if cut else 0,
-        "found": page_info.found,
+        "found": page_info.violation,
         "arrows": picture.arrows,
         "marks": picture.marks,
         "bands": picture.bands[-SPANS_MAX:],
@@ -92,8 +92,8 @@ def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> No
     }
     texts = {
         "title": page_info.title,
-        "found": page_info.found or "every invariant held",
-        "verdict": "broken" if page_info.found else "held",
+        "found": page_info.violation or "every invariant held",
+        "verdict": "broken" if page_info.violation else "held",
         "reproduce": page_info.reproduce,
         "commit": page_info.commit,
         "hash": page_info.trace_hash,
@@ -107,15 +107,15 @@ def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> No
 
 
 def _extent(total: int, cut: int, marks_cut: int, end_us: int, picture: _Picture) -> str:
-    words = f"{total:,} events in {end_us / 1e6:.3f} virtual seconds"
+    text = f"{total:,} events in {end_us / 1e6:.3f} virtual seconds"
     if cut:
-        words += f"; messages among the first {cut:,} are cut (--trace FILE.jsonl writes all)"
+        text += f"; messages among the first {cut:,} are cut (--trace FILE.jsonl writes all)"
     if marks_cut:
-        words += f"; the first {marks_cut:,} marks are cut"
+        text += f"; the first {marks_cut:,} marks are cut"
     for name, spans in (("height and view", picture.bands), ("partition", picture.partitions)):
         if len(spans) > SPANS_MAX:
-            words += f"; the first {len(spans) - SPANS_MAX:,} {name} spans are cut"
-    return words
+            text += f"; the first {len(spans) - SPANS_MAX:,} {name} spans are cut"
+    return text
 
 
 def _short(text: str, name: str) -> str:
@@ -132,36 +132,36 @@ def _json(document: object) -> str:
 
 def _draw_messages(events: Sequence[Event], picture: _Picture) -> None:
     """Arrows."""
-    travelling: dict[tuple[str, str], dict[_Words, deque[int]]] = {}
-    sent: dict[tuple[str, str, _Words], int] = {}
+    in_flight: dict[tuple[str, str], dict[_MessageKey, deque[int]]] = {}
+    sent: dict[tuple[str, str, _MessageKey], int] = {}
     for event in events:
         node, peer = event.node, event.peer
-        words = (event.what, event.height, event.view, event.block)
+        key = (event.what, event.height, event.view, event.block)
         match event.kind:
             case "send":
-                waiting = travelling.setdefault((node, peer), {}).setdefault(words, deque())
+                waiting = in_flight.setdefault((node, peer), {}).setdefault(key, deque())
                 waiting.append(len(picture.arrows))
-                sent[node, peer, words] = event.at_us
+                sent[node, peer, key] = event.at_us
                 _add_arrow(picture, event, node, peer, event.at_us, NEVER)
             case "drop":
-                waiting = travelling.get((node, peer), {}).get(words, deque())
+                waiting = in_flight.get((node, peer), {}).get(key, deque())
                 if waiting:
                     picture.arrows[waiting.pop()][-1] = DROPPED
                 else:
                     _add_arrow(picture, event, node, peer, event.at_us, DROPPED)
             case "deliver":
-                waiting = travelling.get((peer, node), {}).get(words, deque())
+                waiting = in_flight.get((peer, node), {}).get(key, deque())
                 if waiting:
                     arrow = picture.arrows[waiting.popleft()]
                     arrow[1], arrow[-1] = event.at_us, ARRIVED
                 else:
-                    begun_us = sent.get((peer, node, words))
+                    begun_us = sent.get((peer, node, key))
                     fate = LATE if begun_us is None else COPY
                     begun_us = event.at_us if begun_us is None else begun_us
                     _add_arrow(picture, event, peer, node, begun_us, fate)
             case "disconnect":
-                travelling.pop((node, peer), None)
-                travelling.pop((peer, node), None)
+                in_flight.pop((node, peer), None)
+                in_flight.pop((peer, node), None)
 
 
 def _add_arrow(

@@ -11,12 +11,12 @@ from enum import IntEnum
 from typing import Any, Final, NamedTuple
 from xml.sax.saxutils import escape, quoteattr
 
-from simulator.checks.coverage_goals import GOALS, SEEDS_FOR_GOALS
+from simulator.checks.coverage_goals import COVERAGE_GOALS, SEEDS_FOR_GOALS
 from simulator.run import Outcome
 from simulator.scenarios.scenario import InvalidInput
 
 
-class Ending(IntEnum):
+class ExitCode(IntEnum):
     """How `medlock simulate` ends; the worst one counts."""
 
     PASS = 0
@@ -56,7 +56,7 @@ class Report:
     sizes: Counter[int] = field(default_factory=Counter)
     failures: list[Outcome] = field(default_factory=list)
     nondeterministic: list[str] = field(default_factory=list)
-    troubles: list[str] = field(default_factory=list)
+    worker_errors: list[str] = field(default_factory=list)
     """Errors of the simulator that belong to no run."""
     scenarios: Counter[str] = field(default_factory=Counter)
     """Runs by scenario file; empty for a swarm, and only a swarm is held to the goals."""
@@ -81,31 +81,31 @@ class Report:
         else:
             self.done.append(int(outcome.seed))
         if outcome.other_hash:
-            self.nondeterministic.append(f"{_place(outcome)}: {found_in(outcome)}")
+            self.nondeterministic.append(f"{_run_name(outcome)}: {describe_failure(outcome)}")
         if not outcome.passed:
             self.failures.append(outcome)
         failure = None if outcome.passed else outcome
-        self.cases.append(Case(_place(outcome), outcome.wall_s, failure))
+        self.cases.append(Case(_run_name(outcome), outcome.wall_s, failure))
 
     @property
     def unreached(self) -> list[str]:
         """Goals that no seed reached, where there were seeds enough."""
         if self.seeds < SEEDS_FOR_GOALS or self.scenarios:
             return []
-        return [goal for goal in GOALS if not self.goals[goal]]
+        return [goal for goal in COVERAGE_GOALS if not self.goals[goal]]
 
     @property
-    def ending(self) -> Ending:
+    def exit_code(self) -> ExitCode:
         """The worst of what was found."""
         if self.interrupted or self.missing:
-            return Ending.INTERRUPTED
-        if self.troubles or any(each.harness for each in self.failures):
-            return Ending.HARNESS
+            return ExitCode.INTERRUPTED
+        if self.worker_errors or any(each.harness_error for each in self.failures):
+            return ExitCode.HARNESS
         if self.nondeterministic:
-            return Ending.NONDETERMINISM
+            return ExitCode.NONDETERMINISM
         if self.failures:
-            return Ending.VIOLATION
-        return Ending.UNREACHED if self.unreached else Ending.PASS
+            return ExitCode.VIOLATION
+        return ExitCode.UNREACHED if self.unreached else ExitCode.PASS
 
     # As a document.
 
@@ -113,10 +113,10 @@ class Report:
         """For `--json` and `--report`; `merged` reads it."""
         return {
             "seeds": {"first": self.first, "last": self.last, "run": self.seeds},
-            "ranges": ranges_of(self.done),
-            "missing": ranges_of(self.missing),
+            "ranges": to_ranges(self.done),
+            "missing": to_ranges(self.missing),
             "commit": self.commit,
-            "ending": self.ending.name.lower(),
+            "result": self.exit_code.name.lower(),
             "wall_s": round(self.wall_s, 3),
             "virtual_hours": round(self.virtual_s / 3_600, 6),
             "blocks": self.heights,
@@ -124,10 +124,12 @@ class Report:
             "sizes": {str(n): count for n, count in sorted(self.sizes.items())},
             "faults": dict(sorted(self.faults.items())),
             "views": {str(view): count for view, count in sorted(self.views.items())},
-            "goals": {} if self.scenarios else {goal: self.goals[goal] for goal in GOALS},
+            "coverage_goals": {}
+            if self.scenarios
+            else {goal: self.goals[goal] for goal in COVERAGE_GOALS},
             "unreached": self.unreached,
             "nondeterministic": self.nondeterministic,
-            "troubles": self.troubles,
+            "worker_errors": self.worker_errors,
             "scenarios": dict(sorted(self.scenarios.items())),
             "failures": [_failure(each) for each in self.failures],
         }
@@ -161,14 +163,14 @@ class Report:
         for name, wall_s, failure in self.cases:
             inner = "" if failure is None else _junit_failure(failure, self.commit)
             yield _junit_case(name, wall_s, inner)
-        for trouble in self.troubles:
-            yield _junit_case("workers", 0, f'<error type="harness" message={_quoted(trouble)}/>')
+        for error in self.worker_errors:
+            yield _junit_case("workers", 0, f'<error type="harness" message={_quoted(error)}/>')
         if self.missing:
-            sentence = f"not run: {words_of_ranges(ranges_of(self.missing))}"
-            inner = f'<error type="interrupted" message={_quoted(sentence)}/>'
+            description = f"not run: {format_ranges(to_ranges(self.missing))}"
+            inner = f'<error type="interrupted" message={_quoted(description)}/>'
             yield _junit_case("all seeds were run", 0, inner)
         if self.goals and not self.scenarios and self.seeds >= SEEDS_FOR_GOALS:
-            for goal, meaning in GOALS.items():
+            for goal, meaning in COVERAGE_GOALS.items():
                 inner = f'<failure type="goal" message={_quoted(f"never reached: {meaning}")}/>'
                 yield _junit_case(f"goal: {goal}", 0, "" if self.goals[goal] else inner)
 
@@ -177,9 +179,9 @@ class Report:
     def lines(self) -> list[str]:
         """For people."""
         lines = [line for each in self.failures for line in failure_lines(each, self.commit)]
-        lines += self.troubles
+        lines += self.worker_errors
         lines += [f"nondeterministic: {each}" for each in self.nondeterministic]
-        lines += [f"goal unreached: {goal}: {GOALS[goal]}" for goal in self.unreached]
+        lines += [f"goal unreached: {goal}: {COVERAGE_GOALS[goal]}" for goal in self.unreached]
         failed = Counter(each.scenario for each in self.failures)
         for path, count in self.scenarios.items():
             verdict = f"{failed[path]} of {count} failed" if failed[path] else "holds"
@@ -196,20 +198,20 @@ class Report:
         if not self.scenarios:
             lines.append("goals    " + _counts(self.goals))
         if self.missing:
-            missing = words_of_ranges(ranges_of(self.missing))
+            missing = format_ranges(to_ranges(self.missing))
             lines.append(f"interrupted; the rest: medlock simulate --seeds {missing}")
         elif self.interrupted:
             lines.append("interrupted")
-        return [*lines, f"{self.ending.name.lower()}, commit {self.commit}"]
+        return [*lines, f"{self.exit_code.name.lower()}, commit {self.commit}"]
 
     def table(self) -> str:
         """The figures as a Markdown table, for `docs/reliability.md`."""
         rate = self.seeds / self.wall_s if self.wall_s else 0.0
-        reached = sum(1 for goal in GOALS if self.goals[goal])
+        reached = sum(1 for goal in COVERAGE_GOALS if self.goals[goal])
         rows = [
             ("commit", self.commit),
-            ("seeds", f"{self.seeds:,} ({words_of_ranges(ranges_of(self.done))})"),
-            ("ending", self.ending.name.lower()),
+            ("seeds", f"{self.seeds:,} ({format_ranges(to_ranges(self.done))})"),
+            ("result", self.exit_code.name.lower()),
             ("violations", f"{len(self.failures):,}"),
             ("wall clock", f"{self.wall_s / 60:,.1f} minutes, {rate:.1f} seeds a second"),
             ("virtual time", f"{self.virtual_s / 3_600:,.1f} hours"),
@@ -218,7 +220,7 @@ class Report:
             ("seeds by members", _counts(self.sizes)),
             ("faults injected", f"{self.faults.total():,}: {_counts(self.faults)}"),
             ("seeds by view seen", _counts(self.views)),
-            ("goals reached", f"{reached} of {len(GOALS)}: {_counts(self.goals)}"),
+            ("goals reached", f"{reached} of {len(COVERAGE_GOALS)}: {_counts(self.goals)}"),
         ]
         return "\n".join(["| figure | |", "|---|---|", *(f"| {a} | {b} |" for a, b in rows)])
 
@@ -226,21 +228,21 @@ class Report:
 def failure_lines(failure: Outcome, commit: str) -> list[str]:
     """What a failed run prints: where, what, the last transitions, the line that reproduces it."""
     return [
-        f"{_place(failure)} ({failure.n} nodes), commit {commit}: {found_in(failure)}",
+        f"{_run_name(failure)} ({failure.n} nodes), commit {commit}: {describe_failure(failure)}",
         *(f"  {line}" for line in failure.last),
-        f"  reproduce: {reproducing(failure)}",
+        f"  reproduce: {reproduce_command(failure)}",
         "",
     ]
 
 
-def found_in(outcome: Outcome) -> str:
+def describe_failure(outcome: Outcome) -> str:
     """What is wrong with it, in a sentence."""
     if outcome.other_hash:
         return f"another trace hash: {outcome.trace_hash} and {outcome.other_hash}"
-    return outcome.violation or outcome.harness
+    return outcome.violation or outcome.harness_error
 
 
-def reproducing(outcome: Outcome) -> str:
+def reproduce_command(outcome: Outcome) -> str:
     """The command that runs it again."""
     scenario = f" {outcome.scenario}" if outcome.scenario else ""
     return f"medlock simulate{scenario} --repro {outcome.seed}"
@@ -249,7 +251,7 @@ def reproducing(outcome: Outcome) -> str:
 # Ranges of seeds.
 
 
-def ranges_of(seeds: Iterable[int]) -> list[list[int]]:
+def to_ranges(seeds: Iterable[int]) -> list[list[int]]:
     """Ascending [first, last] pairs that hold exactly `seeds`."""
     ranges: list[list[int]] = []
     for seed in sorted(seeds):
@@ -260,7 +262,7 @@ def ranges_of(seeds: Iterable[int]) -> list[list[int]]:
     return ranges
 
 
-def words_of_ranges(ranges: Sequence[Sequence[int]]) -> str:
+def format_ranges(ranges: Sequence[Sequence[int]]) -> str:
     """As `--seeds` takes them."""
     return ",".join(f"{a}..{b}" for a, b in ranges)
 
@@ -288,7 +290,7 @@ def merged(documents: Sequence[tuple[str, Any]]) -> Report:
             cause = f"commit {each.commit}, the others ran {whole.commit}"
             raise InvalidInput(f"{name}: {cause}; figures of two programs are not one campaign")
         if twice := sorted(set(whole.done) & set(each.done)):
-            where = words_of_ranges(ranges_of(twice))
+            where = format_ranges(to_ranges(twice))
             raise InvalidInput(f"{name}: seeds {where} are counted already, in an earlier file")
         _add(whole, each)
     whole.missing = sorted(set(whole.missing) - set(whole.done))
@@ -304,7 +306,7 @@ def _add(whole: Report, part: Report) -> None:
     whole.sizes.update(part.sizes)
     whole.failures += part.failures
     whole.nondeterministic += part.nondeterministic
-    whole.troubles += part.troubles
+    whole.worker_errors += part.worker_errors
     whole.done += part.done
     whole.missing += part.missing
     failures = {each.seed: each for each in part.failures}
@@ -324,9 +326,11 @@ def _read(document: Any) -> Report:
     report.sizes.update({int(n): int(count) for n, count in document["sizes"].items()})
     report.faults.update({str(name): int(count) for name, count in document["faults"].items()})
     report.views.update({int(view): int(count) for view, count in document["views"].items()})
-    report.goals.update({str(name): int(count) for name, count in document["goals"].items()})
+    report.goals.update(
+        {str(name): int(count) for name, count in document["coverage_goals"].items()}
+    )
     report.nondeterministic += map(str, document["nondeterministic"])
-    report.troubles += map(str, document["troubles"])
+    report.worker_errors += map(str, document["worker_errors"])
     report.done = _seeds_of(document["ranges"])
     report.missing = _seeds_of(document["missing"])
     if len(report.done) != report.seeds:
@@ -344,14 +348,14 @@ def _seeds_of(ranges: list[list[int]]) -> list[int]:
 # Words.
 
 
-def _place(outcome: Outcome) -> str:
+def _run_name(outcome: Outcome) -> str:
     seed = f"seed {outcome.seed}"
     return f"{outcome.scenario}, {seed}" if outcome.scenario else seed
 
 
 def _failure(outcome: Outcome) -> dict[str, Any]:
     document = asdict(outcome)
-    document["reproduce"] = reproducing(outcome)
+    document["reproduce"] = reproduce_command(outcome)
     document["faults"] = dict(outcome.faults)
     document["wall_s"] = round(outcome.wall_s, 3)
     return document
@@ -364,12 +368,14 @@ def _junit_case(name: str, wall_s: float, inner: str) -> str:
 
 def _junit_failure(failure: Outcome, commit: str) -> str:
     tag, kind = "failure", failure.invariant
-    if failure.harness:
+    if failure.harness_error:
         tag, kind = "error", "harness"
     elif failure.other_hash:
         kind = "nondeterminism"
     text = escape(_printable("\n".join(failure_lines(failure, commit))))
-    return f"<{tag} type={_quoted(kind)} message={_quoted(found_in(failure))}>{text}</{tag}>"
+    return (
+        f"<{tag} type={_quoted(kind)} message={_quoted(describe_failure(failure))}>{text}</{tag}>"
+    )
 
 
 _UNPRINTABLE: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")

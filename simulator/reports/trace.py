@@ -35,7 +35,7 @@ EventKind = Literal[
     "partition",
     "heal",
     "fault",
-    "punish",
+    "penalize",
     "note",
 ]
 """send, deliver, drop: a frame leaves `node`, reaches it, is lost on its way from it; `peer` is the

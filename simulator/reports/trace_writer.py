@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from simulator.reports.page import PageInfo, write_page
-from simulator.reports.report import found_in, reproducing
+from simulator.reports.report import describe_failure, reproduce_command
 from simulator.reports.trace import Event, write_lines
 from simulator.run import Outcome
 from simulator.scenarios.scenario import InvalidInput
@@ -30,8 +30,8 @@ class TraceWriter:
         page_info = PageInfo(
             title=f"{outcome.scenario or 'medlock simulate'}, seed {outcome.seed}",
             lanes=self._lanes,
-            found="" if outcome.passed else found_in(outcome),
-            reproduce=reproducing(outcome),
+            violation="" if outcome.passed else describe_failure(outcome),
+            reproduce=reproduce_command(outcome),
             commit=commit,
             trace_hash=outcome.trace_hash,
             last=outcome.last,

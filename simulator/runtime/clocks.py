@@ -68,7 +68,7 @@ class InlineWorkers:
     async def run(self, work: Callable[[], T]) -> T:
         """The result of `work()`."""
         if not self._processor.is_free:
-            return await self._in_turn(work)
+            return await self._run_queued(work)
         draw = self._rng.random()
         slowness = self._slowness()
         wait_s = draw * 0.002 * slowness
@@ -84,13 +84,13 @@ class InlineWorkers:
         await asyncio.sleep(wait_s)
         return result
 
-    async def _in_turn(self, work: Callable[[], T]) -> T:
+    async def _run_queued(self, work: Callable[[], T]) -> T:
         """When the processor has time, and then for as long as its bytes take."""
         done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
-        def finish(tell: Callable[[Any], None], outcome: object) -> None:
+        def finish(resolve: Callable[[Any], None], outcome: object) -> None:
             if not done.done():
-                tell(outcome)
+                resolve(outcome)
 
         def job() -> Callable[[], None] | None:
             if done.done():

@@ -1,6 +1,6 @@
 """A disk in memory that forgets as real ones do: what was not synced may be gone, or half there.
 
-`Platter` is what outlives a process; `MachineDisk` is how one life of a process sees it, as
+`SimulatedDisk` is what outlives a process; `MachineDisk` is how one life of a process sees it, as
 `storage.protocols.Disk`. Directories themselves are durable when made; names in them are not.
 """
 
@@ -84,15 +84,15 @@ class SimulatedFile:
         kept = 0
         torn = False
         if loss == "torn":
-            pieces = [piece for write in self.pending for piece in _sectors(write)]
-            for piece in pieces:
+            chunks = [chunk for write in self.pending for chunk in _sectors(write)]
+            for chunk in chunks:
                 if rng.random() < 0.5:
                     kept += 1
-                    if piece.raw is None:
-                        _resize(found, piece.offset)
+                    if chunk.raw is None:
+                        _resize(found, chunk.offset)
                     else:
-                        _apply(found, piece.offset, piece.raw)
-            torn = 0 < kept < len(pieces)
+                        _apply(found, chunk.offset, chunk.raw)
+            torn = 0 < kept < len(chunks)
         self.content, self.synced = found, bytes(found)
         self.pending.clear()
         return torn
@@ -105,16 +105,16 @@ class SimulatedFile:
 
     def copy(self) -> "SimulatedFile":
         """What a backup keeps: the durable bytes."""
-        twin = SimulatedFile()
-        twin.content, twin.synced = bytearray(self.synced), self.synced
-        return twin
+        duplicate = SimulatedFile()
+        duplicate.content, duplicate.synced = bytearray(self.synced), self.synced
+        return duplicate
 
 
 Files = dict[str, dict[str, SimulatedFile]]
 """Directories, and the files that have a name in them."""
 
 
-class Platter:
+class SimulatedDisk:
     """All files of one machine."""
 
     def __init__(self) -> None:
@@ -124,13 +124,13 @@ class Platter:
 
     def file(self, path: PurePath) -> SimulatedFile | None:
         """The file of that name."""
-        directory, name = _place(path)
+        directory, name = _split(path)
         return self._names.get(directory, {}).get(name)
 
     def create(self, path: PurePath) -> SimulatedFile:
         """A new empty file; its name is durable once the directory is synced."""
         file = SimulatedFile()
-        directory, name = _place(path)
+        directory, name = _split(path)
         self._names.setdefault(directory, {})[name] = file
         return file
 
@@ -154,14 +154,14 @@ class Platter:
 
     def remove(self, path: PurePath) -> None:
         """The name goes; durable once the directory is synced."""
-        directory, name = _place(path)
+        directory, name = _split(path)
         self._names.get(directory, {}).pop(name, None)
 
     def replace(self, source: PurePath, target: PurePath) -> None:
         """rename(2)."""
-        directory, name = _place(source)
+        directory, name = _split(source)
         file = self._names[directory].pop(name)
-        directory, name = _place(target)
+        directory, name = _split(target)
         self._names.setdefault(directory, {})[name] = file
 
     def sync_directory(self, path: PurePath) -> None:
@@ -171,7 +171,7 @@ class Platter:
     def is_durable(self, path: PurePath) -> bool:
         """True where neither the bytes nor the name of a file can be lost with the power."""
         file = self.file(path)
-        directory, name = _place(path)
+        directory, name = _split(path)
         named = self._durable.get(directory, {}).get(name)
         return file is not None and named is file and not file.pending
 
@@ -252,7 +252,7 @@ class _OpenFile:
     def write_at(self, offset: int, raw: bytes) -> None:
         """Unsynced."""
         self._disk.power.spend("write")
-        self._disk.platter.faults.check_write()
+        self._disk.device.faults.check_write()
         handle_bytes(len(raw))
         self._file.write(offset, bytes(raw))
 
@@ -268,7 +268,7 @@ class _OpenFile:
     def sync(self) -> None:
         """Durable at return."""
         self._disk.power.spend("sync")
-        self._disk.platter.faults.check_sync()
+        self._disk.device.faults.check_sync()
         self._file.sync()
         self._disk.synced(self._path)
 
@@ -280,55 +280,55 @@ class MachineDisk:
     """`storage.protocols.Disk` for one life of a process."""
 
     def __init__(
-        self, platter: Platter, power: Power, synced: Callable[[Path], None] = lambda _: None
+        self, device: SimulatedDisk, power: Power, synced: Callable[[Path], None] = lambda _: None
     ) -> None:
         """`synced` is told of every file that was synced."""
-        self.platter = platter
+        self.device = device
         self.power = power
         self.synced = synced
 
     def open(self, path: Path, *, create: bool = False) -> _OpenFile:
         """`FileNotFoundError` unless `create`."""
-        file = self.platter.file(path)
+        file = self.device.file(path)
         if file is None:
             if not create:
                 raise FileNotFoundError(errno.ENOENT, "no such simulated file", str(path))
             self.power.spend("write")
-            self.platter.faults.check_write()
-            file = self.platter.create(path)
+            self.device.faults.check_write()
+            file = self.device.create(path)
         return _OpenFile(file, self, path)
 
     def exists(self, path: Path) -> bool:
         """True for files and directories."""
-        return self.platter.file(path) is not None or self.platter.is_directory(path)
+        return self.device.file(path) is not None or self.device.is_directory(path)
 
     def names(self, directory: Path) -> list[str]:
         """Sorted; empty where there is none."""
-        return self.platter.names(directory)
+        return self.device.names(directory)
 
     def make_directory(self, path: Path) -> None:
         """With parents."""
         self.power.spend("write")
-        self.platter.make_directory(path)
+        self.device.make_directory(path)
 
     def replace(self, source: Path, target: Path) -> None:
         """`target` is the old file or the new one."""
         self.power.spend("write")
-        self.platter.replace(source, target)
+        self.device.replace(source, target)
 
     def remove(self, path: Path) -> None:
         """No error where it is gone already."""
         self.power.spend("write")
-        self.platter.remove(path)
+        self.device.remove(path)
 
     def sync_directory(self, path: Path) -> None:
         """Names in `path` are durable at return."""
         self.power.spend("sync")
-        self.platter.faults.check_sync()
-        self.platter.sync_directory(path)
+        self.device.faults.check_sync()
+        self.device.sync_directory(path)
 
 
-def _place(path: PurePath) -> tuple[str, str]:
+def _split(path: PurePath) -> tuple[str, str]:
     """The directory and the name in it. Asked for with every access: pathlib takes its time."""
     directory, slash, name = str(path).rpartition("/")
     assert slash, "a simulated disk has no working directory"
@@ -352,10 +352,10 @@ def _sectors(write: _Write) -> list[_Write]:
     """What of a write can be kept or lost by itself."""
     if write.raw is None:
         return [write]
-    pieces = []
+    chunks = []
     start, end = write.offset, write.offset + len(write.raw)
     while start < end:
         stop = min(end, (start // SECTOR_BYTES + 1) * SECTOR_BYTES)
-        pieces.append(_Write(start, write.raw[start - write.offset : stop - write.offset]))
+        chunks.append(_Write(start, write.raw[start - write.offset : stop - write.offset]))
         start = stop
-    return pieces
+    return chunks

@@ -24,7 +24,7 @@ class Tables:
     def __init__(self, faults: Faults) -> None:
         self.faults = faults
         self.pairs = MemoryKeyValues()
-        self.rotten: set[bytes] = set()
+        self.corrupted: set[bytes] = set()
         self._undo: list[Batch] = []
         """How to take back each unsynced batch."""
 
@@ -54,9 +54,9 @@ class Tables:
 
     def copy(self) -> "Tables":
         """A backup, as it would be taken of a stopped node."""
-        twin = Tables(self.faults)
-        twin.pairs.write_batch(self.pairs.scan(b"", None))
-        return twin
+        duplicate = Tables(self.faults)
+        duplicate.pairs.write_batch(self.pairs.scan(b"", None))
+        return duplicate
 
 
 class MachineKeyValues:
@@ -78,7 +78,7 @@ class MachineKeyValues:
 
     def get(self, key: bytes) -> bytes | None:
         """The value; `StoreDamaged` where it has rotted."""
-        if self._tables.rotten and key in self._tables.rotten:
+        if self._tables.corrupted and key in self._tables.corrupted:
             raise _damaged()
         return self._tables.pairs.get(key)
 
@@ -86,7 +86,7 @@ class MachineKeyValues:
         self, start: bytes, stop: bytes | None, *, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """Pairs with start <= key < stop, in order."""
-        if any(start <= key and (stop is None or key < stop) for key in self._tables.rotten):
+        if any(start <= key and (stop is None or key < stop) for key in self._tables.corrupted):
             raise _damaged()
         return self._tables.pairs.scan(start, stop, backwards=backwards)
 
@@ -99,8 +99,8 @@ class MachineKeyValues:
         self._tables.faults.check_write()
         handle_bytes(sum(len(key) + len(value or b"") for key, value in batch))
         self._tables.write(batch)
-        if self._tables.rotten:
-            self._tables.rotten.difference_update([key for key, _ in batch])
+        if self._tables.corrupted:
+            self._tables.corrupted.difference_update([key for key, _ in batch])
         if sync:
             self._power.spend("sync")
             self._tables.faults.check_sync()

@@ -15,7 +15,7 @@ from heapq import heappop, heappush
 from math import ceil
 from typing import Any, Final, Never
 
-CALLBACKS_PER_MOMENT_MAX: Final = 200_000
+CALLBACKS_PER_INSTANT_MAX: Final = 200_000
 """Callbacks without time passing; more are a loop that never waits."""
 _US: Final = 1_000_000
 
@@ -82,7 +82,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._waiting: deque[Call] = deque()
         self._timers: list[tuple[int, int, Call]] = []
         self._sequence = 0
-        self._in_this_moment = 0
+        self._callbacks_this_instant = 0
         self._is_halted = False
         self.set_exception_handler(lambda _, context: self.failures.append(context))
 
@@ -164,7 +164,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         The condition is asked after every callback. Raises `Stuck` where a callback never lets time
         pass.
         """
-        self._in_this_moment = 0
+        self._callbacks_this_instant = 0
         self._is_halted = False
         waiting, timers = self._waiting, self._timers
         with self._running():
@@ -196,7 +196,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         due_us, _, call = heappop(self._timers)
         if due_us > self.now_us:
             self.now_us = due_us
-            self._in_this_moment = 0
+            self._callbacks_this_instant = 0
         return call
 
     def _run(self, call: Call) -> None:
@@ -206,10 +206,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if owner is not None and owner.paused:
             owner.parked.append(call)
             return
-        self._in_this_moment += 1
-        if self._in_this_moment > CALLBACKS_PER_MOMENT_MAX:
-            sentence = f"livelock at {self.time():.6f} s: {call.name} and others never wait"
-            raise Stuck(sentence)
+        self._callbacks_this_instant += 1
+        if self._callbacks_this_instant > CALLBACKS_PER_INSTANT_MAX:
+            description = f"livelock at {self.time():.6f} s: {call.name} and others never wait"
+            raise Stuck(description)
         try:
             call.context.run(call.callback, *call.args)
         except (SystemExit, KeyboardInterrupt):

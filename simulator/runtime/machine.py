@@ -29,7 +29,7 @@ from node.peer_events import PeerEvents
 from node.software import installed_software
 from simulator.consortium import Keyring
 from simulator.runtime.clocks import InlineWorkers, MachineClock
-from simulator.runtime.disk import Files, Loss, MachineDisk, Platter
+from simulator.runtime.disk import Files, Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import Batch, MachineKeyValues, Tables
 from simulator.runtime.loop import OWNER, Owner, VirtualLoop
 from simulator.runtime.mesh import MachineMesh
@@ -56,11 +56,11 @@ ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
 """Small, so that a run of a minute writes several bucket files."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
-_OWN_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
+_NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
 """What a block writes at one node and not at another: its votes, and when its files are made."""
 _VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
 _VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "mark"))
-_UNTOLD: Final = {Domain.STATUS, Domain.READINESS}
+_UNREPORTED_DOMAINS: Final = {Domain.STATUS, Domain.READINESS}
 _NEVER_MS: Final = 1 << 62
 _RESTORE: Final = "put them back, or delete the data as well"
 
@@ -147,7 +147,7 @@ class _WatchedKey(SigningKey):
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
         """See `SigningKey.sign`."""
         signature = super().sign(genesis_hash, domain, canonical)
-        if domain not in _UNTOLD:
+        if domain not in _UNREPORTED_DOMAINS:
             self._listener.signed(self._machine, MESSAGE.decode(canonical))
         return signature
 
@@ -165,7 +165,7 @@ class NodeProcess:
             machine.loop,
             self.owner,
             self.context,
-            lambda: network.weather.work_ms_per_mb * machine.slowness,
+            lambda: network.conditions.work_ms_per_mb * machine.slowness,
         )
         self.endpoint = Endpoint(
             machine.name,
@@ -215,22 +215,22 @@ class Machine:
         self.release = installed_software()
         """What is installed; it changes only while no process runs."""
         self.clock = MachineClock(loop)
-        self.platter = Platter()
-        self.ledger = Tables(self.platter.faults)
-        self.index = Tables(self.platter.faults)
+        self.device = SimulatedDisk()
+        self.ledger = Tables(self.device.faults)
+        self.index = Tables(self.device.faults)
         self.slowness = 1.0
         self.honest = True
         self.data_lost = False
         """The disk was damaged or taken away: the chain here may be shorter than it was."""
         self.votes_lost = False
         """The vote record was damaged or taken away, or is an old one."""
-        self.votes_are_old = False
+        self.has_stale_votes = False
         """All of the vote record is a copy from before, which it cannot tell by itself."""
-        self.votes_regardless = False
+        self.ignores_own_votes = False
         """Whatever others show of its own votes, it goes on: a liar does not silence itself."""
         self.damaged = False
         """Once, something that was synced was damaged, taken away or replaced: see `is_sound`."""
-        self.refused = False
+        self.failed_to_start = False
         """The last start ended in a refusal."""
         self.outdated = False
         """Its node has ended, or did not start, because the chain needs a later release."""
@@ -241,12 +241,12 @@ class Machine:
         self.loop = loop
         self._rng = rng
         self._listener = listener
-        self._initialise()
+        self._initialize()
 
-    def _initialise(self) -> None:
+    def _initialize(self) -> None:
         """`medlock init`: an empty vote record, before the first start."""
-        self.platter.make_directory(ROOT)
-        VoteStore(VOTES, MachineDisk(self.platter, Power(_never))).create()
+        self.device.make_directory(ROOT)
+        VoteStore(VOTES, MachineDisk(self.device, Power(_never))).create()
 
     def has_durable_votes(self, blocks: Mapping[bytes, bytes]) -> bool:
         """True where no loss of power can take what was saved."""
@@ -255,7 +255,7 @@ class Machine:
             for name, raw in blocks.items()
             if len(raw) > BLOCK_BYTES_INLINE_MAX
         ]
-        return all(map(self.platter.is_durable, (*_VOTE_FILES, *paths)))
+        return all(map(self.device.is_durable, (*_VOTE_FILES, *paths)))
 
     def boot(self, network: Network, metrics: Metrics) -> NodeProcess:
         """Starts a process: opens the stores, as the daemon does, and assembles the node.
@@ -268,7 +268,7 @@ class Machine:
         return process
 
     def _assemble(self, process: NodeProcess, metrics: Metrics) -> None:
-        disk = MachineDisk(self.platter, process.power)
+        disk = MachineDisk(self.device, process.power)
         votes = _WatchedVotes(self, disk, self._listener)
         process.store = self._open_store(process.power, disk)
         attachments = self._open_attachments(process.power, disk)
@@ -292,13 +292,13 @@ class Machine:
         process.endpoint.slowness = self.slowness
         keys = tuple(_WatchedKey(self, key, self._listener) for key in self.keyring.held)
         process.node = process.events.node = assemble(parts, keys, votes)
-        if self.votes_regardless:
+        if self.ignores_own_votes:
             process.node.engine.replica.unrecorded_ms = _NEVER_MS
         process.backend = NodeBackend(process.node)
 
     def _open_store(self, power: Power, disk: MachineDisk) -> Store:
         pairs = MachineKeyValues(self.ledger, power, self._written)
-        if self.ledger.pairs.get(keyspace.FORMAT) is None and not self._is_begun():
+        if self.ledger.pairs.get(keyspace.FORMAT) is None and not self._has_keys():
             self.data_lost = self.data_lost or disk.exists(mark_path(DATA))
             begin_chain(
                 create_over(
@@ -312,7 +312,7 @@ class Machine:
             )
         return open_over(pairs, DATA, self.genesis.hash, disk, cycle_changes=CYCLE_CHANGES)
 
-    def _is_begun(self) -> bool:
+    def _has_keys(self) -> bool:
         """A database that lost its first keys only is damaged, not new."""
         return next(iter(self.ledger.pairs.scan(b"", None)), None) is not None
 
@@ -337,7 +337,7 @@ class Machine:
         assert certificate is not None, "the tip was just written"
         effects, validators = sha256(), None
         for name, value in batch:
-            if not name.startswith(_OWN_KEYS):
+            if not name.startswith(_NODE_SPECIFIC_KEYS):
                 effects.update(name + b"\0" + (value or b"\0"))
             if name == _VALIDATORS:
                 validators = value
@@ -350,25 +350,25 @@ class Machine:
         """The disk becomes what a restart finds; returns how many files were torn."""
         self.ledger.lose_power(loss, self._rng)
         self.index.lose_power(loss, self._rng)
-        return self.platter.lose_power(loss, self._rng)
+        return self.device.lose_power(loss, self._rng)
 
     def wipe_data(self) -> None:
         """The chain, its state and all attachments are deleted; the votes stay."""
         self.data_lost = self.damaged = True
-        self.ledger = Tables(self.platter.faults)
-        self.index = Tables(self.platter.faults)
-        self.platter.wipe(DATA)
-        self.platter.wipe(ATTACHMENTS)
-        self.platter.remove(mark_path(DATA))
+        self.ledger = Tables(self.device.faults)
+        self.index = Tables(self.device.faults)
+        self.device.wipe(DATA)
+        self.device.wipe(ATTACHMENTS)
+        self.device.remove(mark_path(DATA))
 
     def wipe_votes(self) -> None:
         """The vote record is deleted."""
         self.votes_lost = self.damaged = True
-        self.platter.wipe(VOTES)
+        self.device.wipe(VOTES)
 
     def back_up(self) -> None:
         """Copies what is durable."""
-        self._backup = (self.platter.copy(ROOT), self.ledger.copy(), self.index.copy())
+        self._backup = (self.device.copy(ROOT), self.ledger.copy(), self.index.copy())
 
     @property
     def has_backup(self) -> bool:
@@ -381,36 +381,36 @@ class Machine:
         files, ledger, index = self._backup
         self.ledger, self.index = ledger.copy(), index.copy()
         self.data_lost = self.damaged = True
-        votes_now = self.platter.copy(VOTES)
-        self.platter.restore(ROOT, files)
+        votes_now = self.device.copy(VOTES)
+        self.device.restore(ROOT, files)
         if votes == "kept":
-            self.platter.restore(VOTES, votes_now)
+            self.device.restore(VOTES, votes_now)
             return
         self.votes_lost = True
         if votes == "image":
-            self.honest, self.votes_are_old = False, True
+            self.honest, self.has_stale_votes = False, True
             return
-        for path, names in self.platter.copy(VOTES).items():
+        for path, names in self.device.copy(VOTES).items():
             marks = {name: file for name, file in votes_now.get(path, {}).items() if name == "mark"}
-            self.platter.restore(Path(path), {path: names | marks})
+            self.device.restore(Path(path), {path: names | marks})
 
     def rot(self) -> str:
         """Flips a bit somewhere; returns where."""
         self.data_lost = self.votes_lost = self.damaged = True
-        files = self.platter.files_below(VOTES)
+        files = self.device.files_below(VOTES)
         draw = self._rng.random()
         if files and draw < 0.5:
             self._rng.choice(files).flip(self._rng.randrange(1 << 20))
             return "in the vote record"
         keys = [key for key, _ in self.ledger.pairs.scan(b"", None)]
         if keys:
-            self.ledger.rotten.add(self._rng.choice(keys))
+            self.ledger.corrupted.add(self._rng.choice(keys))
         return "in the ledger's database"
 
     @property
     def is_sound(self) -> bool:
         """True where all that was ever synced is as it was: the node has no cause to refuse it."""
-        return not (self.damaged or self.ledger.rotten)
+        return not (self.damaged or self.ledger.corrupted)
 
     @property
     def height(self) -> int:

@@ -20,13 +20,13 @@ class MachineMesh:
         self._network = network
         self._endpoint = endpoint
         self._members: list[str] = []
-        self._know(members)
+        self._trust(members)
 
     def set_members(self, peers: Sequence[PeerAddress]) -> None:
         """See `Mesh.set_members`."""
-        self._know([peer.member for peer in peers])
+        self._trust([peer.member for peer in peers])
 
-    def _know(self, members: Collection[str]) -> None:
+    def _trust(self, members: Collection[str]) -> None:
         self._members = sorted(each for each in members if each != self._endpoint.member)
         self._network.trust(self._endpoint, self._members)
 

@@ -62,7 +62,7 @@ class FrameSummary(NamedTuple):
 
 
 @dataclass(slots=True)
-class Weather:
+class NetworkConditions:
     """How bad the network is. Shares of frames, and milliseconds."""
 
     loss: float = 0.0
@@ -81,9 +81,11 @@ class Weather:
     """How long a megabyte that a node handles keeps its processor busy."""
 
 
-def costly(link_ms_per_mb: float = 80.0, work_ms_per_mb: float = 20.0) -> Weather:
+def with_byte_costs(
+    link_ms_per_mb: float = 80.0, work_ms_per_mb: float = 20.0
+) -> NetworkConditions:
     """Fair weather, on links of 100 Mbit/s and usual processors."""
-    return Weather(link_ms_per_mb=link_ms_per_mb, work_ms_per_mb=work_ms_per_mb)
+    return NetworkConditions(link_ms_per_mb=link_ms_per_mb, work_ms_per_mb=work_ms_per_mb)
 
 
 class Endpoint:
@@ -122,7 +124,7 @@ class Endpoint:
         """Ends the process, with the reason; set before it joins."""
 
     @property
-    def answers(self) -> bool:
+    def is_responsive(self) -> bool:
         """True for a process that runs; a stopped one shakes no hands."""
         owner = self.context.get(OWNER)
         return self.power.on and not (owner is not None and owner.paused)
@@ -159,12 +161,12 @@ class Network:
     """All connections of one simulation."""
 
     def __init__(self, loop: VirtualLoop, rng: Random, trace: Trace) -> None:
-        self.weather = Weather()
+        self.conditions = NetworkConditions()
         self.filters: list[Callable[[Frame, FrameSummary], bool]] = []
         """A frame for which any of them is true is lost."""
         self.on_send: Callable[[Frame, Packet], None] = lambda _frame, _packet: None
         """Told of every consensus frame as it leaves."""
-        self.on_punish: Callable[[str, str, str], None] = lambda _by, _whom, _reason: None
+        self.on_penalty: Callable[[str, str, str], None] = lambda _by, _member, _reason: None
         self._loop = loop
         self._rng = rng
         self._trace = trace
@@ -218,7 +220,7 @@ class Network:
     def end_late_connections(self) -> None:
         """Ends connections whose frames would come later than today's weather allows, such as a
         slow machine's that is slow no longer: what is on their way is lost, they are made again."""
-        latest_us = self._loop.now_us + int(self.weather.delay_ms_max * 1_000)
+        latest_us = self._loop.now_us + int(self.conditions.delay_ms_max * 1_000)
         late = [key for key, at_us in self._last_us.items() if at_us > latest_us]
         for source, target, _ in late:
             self._break(source, target, "late")
@@ -260,11 +262,11 @@ class Network:
                 if other.member not in one.links:
                     self._dial(one, other)
 
-    def fall_silent(self, endpoint: Endpoint, still: Callable[[], bool]) -> None:
+    def fall_silent(self, endpoint: Endpoint, is_paused: Callable[[], bool]) -> None:
         """A process was stopped: its peers give it up unless it goes on before."""
 
         def give_up() -> None:
-            if still():
+            if is_paused():
                 for connection in list(endpoint.links.values()):
                     self._close(connection, "silent")
 
@@ -284,18 +286,18 @@ class Network:
     # Connections.
 
     def _dial(self, one: Endpoint, other: Endpoint) -> None:
-        if one.member != other.member and _know_each_other(one, other):
+        if one.member != other.member and _trust_each_other(one, other):
             delay_s = self._rng.random() * DIAL_S_MAX
             self._loop.call_later(delay_s, self._connect, one, other)
 
     def _connect(self, one: Endpoint, other: Endpoint) -> None:
         names = (one.name, other.name)
         is_possible = (
-            one.answers
-            and other.answers
+            one.is_responsive
+            and other.is_responsive
             and other.member not in one.links
             and one.member not in other.links
-            and _know_each_other(one, other)
+            and _trust_each_other(one, other)
             and names not in self._blocked
             and names[::-1] not in self._blocked
             and frozenset(names) not in self._apart
@@ -313,7 +315,7 @@ class Network:
         )
         one.links[other.member] = other.links[one.member] = connection
         for endpoint, peer in ((one, other), (other, one)):
-            self._tell("connect", endpoint, peer)
+            self._note_connection("connect", endpoint, peer)
             for channel in Channel:
                 self._call(endpoint, endpoint.events.connected, peer.member, channel)
 
@@ -335,7 +337,7 @@ class Network:
             for is_bulk in (False, True):
                 self._last_us.pop((endpoint.name, peer.name, is_bulk), None)
             if endpoint.power.on:
-                self._tell("disconnect", endpoint, peer, reason)
+                self._note_connection("disconnect", endpoint, peer, reason)
                 for channel in Channel:
                     self._call(endpoint, endpoint.events.disconnected, peer.member, channel)
         self._dial(one, other)
@@ -349,11 +351,11 @@ class Network:
     ) -> None:
         """In the endpoint's own context, so that a stopped process hears of it when it goes on."""
 
-        def tell() -> None:
+        def notify() -> None:
             if endpoint.power.on:
                 callback(member, channel)
 
-        self._loop.call_soon(tell, context=endpoint.context)
+        self._loop.call_soon(notify, context=endpoint.context)
 
     # Frames.
 
@@ -384,35 +386,35 @@ class Network:
             if frame.channel is Channel.CONSENSUS:
                 self._close(connection, "full")
             return False
-        words, packet = self._contents(frame)
-        self._note("send", frame.source, frame.target, words)
+        summary, packet = self._contents(frame)
+        self._note("send", frame.source, frame.target, summary)
         if packet is not None:
             self.on_send(frame, packet)
-        if self._is_lost(frame, words):
-            self._note("drop", frame.source, frame.target, words)
+        if self._is_lost(frame, summary):
+            self._note("drop", frame.source, frame.target, summary)
             return True
-        weather, rng = self.weather, self._rng
+        conditions, rng = self.conditions, self._rng
         draw = rng.random()
-        if draw < weather.loss:
+        if draw < conditions.loss:
             self._trace.faults["loss"] += 1
-            self._note("drop", frame.source, frame.target, words)
+            self._note("drop", frame.source, frame.target, summary)
             return True
-        draw -= weather.loss
-        if draw < weather.resets:
+        draw -= conditions.loss
+        if draw < conditions.resets:
             self._trace.faults["reset"] += 1
             self._close(connection, "reset")
             return True
-        draw -= weather.resets
-        if draw < weather.clogging:
+        draw -= conditions.resets
+        if draw < conditions.clogging:
             self._trace.faults["clog"] += 1
-            connection.clogged_until_us = self._loop.now_us + int(weather.clog_ms * 1_000)
+            connection.clogged_until_us = self._loop.now_us + int(conditions.clog_ms * 1_000)
         payload = outgoing(connection.versions[frame.source], frame.kind, frame.payload)
         if payload is not frame.payload:
             frame = replace(frame, payload=payload)
-        self._deliver_later(frame, words, connection, rng.random())
-        if weather.duplicates and rng.random() < weather.duplicates:
+        self._deliver_later(frame, summary, connection, rng.random())
+        if conditions.duplicates and rng.random() < conditions.duplicates:
             self._trace.faults["duplicate"] += 1
-            self._deliver_later(frame, words, connection, rng.random() * 20, in_order=False)
+            self._deliver_later(frame, summary, connection, rng.random() * 20, in_order=False)
         return True
 
     def _is_full(self, frame: Frame, connection: _Connection) -> bool:
@@ -420,61 +422,63 @@ class Network:
         most = _LIMITS.queue_bytes_max(frame.channel)
         return lane is not None and lane.waiting_bytes + len(frame.payload) > most
 
-    def _is_lost(self, frame: Frame, words: FrameSummary) -> bool:
+    def _is_lost(self, frame: Frame, summary: FrameSummary) -> bool:
         """True where its way is blocked, or somebody filters it out."""
         if self._blocked and (frame.source, frame.target) in self._blocked:
             return True
-        return bool(self.filters) and any(is_lost(frame, words) for is_lost in self.filters)
+        return bool(self.filters) and any(is_lost(frame, summary) for is_lost in self.filters)
 
     def _deliver_later(
         self,
         frame: Frame,
-        words: FrameSummary,
+        summary: FrameSummary,
         connection: _Connection,
         draw: float,
         *,
         in_order: bool = True,
     ) -> None:
-        weather, loop = self.weather, self._loop
+        conditions, loop = self.conditions, self._loop
         source, target = connection.one, connection.other
         if target.name != frame.target:
             source, target = target, source
         slowness = max(source.slowness, target.slowness)
-        delay_ms = weather.delay_ms_min + draw * (weather.delay_ms_max - weather.delay_ms_min)
+        delay_ms = conditions.delay_ms_min + draw * (
+            conditions.delay_ms_max - conditions.delay_ms_min
+        )
         left_us = loop.now_us
-        if weather.link_ms_per_mb or weather.work_ms_per_mb:
-            left_us = self._leave(frame, connection)
+        if conditions.link_ms_per_mb or conditions.work_ms_per_mb:
+            left_us = self._transmit(frame, connection)
         at_us = max(left_us + int(delay_ms * slowness * 1_000), connection.clogged_until_us)
-        if weather.reordering and self._rng.random() < weather.reordering:
+        if conditions.reordering and self._rng.random() < conditions.reordering:
             self._trace.faults["reordering"] += 1
             in_order = False
         if in_order:
             key = (frame.source, frame.target, frame.channel is Channel.BULK)
             at_us = self._last_us[key] = max(at_us, self._last_us.get(key, 0) + 1)
         context = target.context
-        loop.call_at_us(at_us, self._deliver, frame, words, connection, target, context=context)
+        loop.call_at_us(at_us, self._deliver, frame, summary, connection, target, context=context)
 
-    def _leave(self, frame: Frame, connection: _Connection) -> int:
+    def _transmit(self, frame: Frame, connection: _Connection) -> int:
         """When the last byte of `frame` has left, behind all others of its channel."""
         size = FRAME_BYTES + len(frame.payload)
         handle_bytes(size)
         lane = connection.lanes.setdefault((frame.target, frame.channel), _Lane())
         lane.waiting_bytes += len(frame.payload)
-        took_us = int(size * self.weather.link_ms_per_mb / 1_000)
+        took_us = int(size * self.conditions.link_ms_per_mb / 1_000)
         lane.free_at_us = max(lane.free_at_us, self._loop.now_us) + took_us
         return lane.free_at_us
 
     def _deliver(
-        self, frame: Frame, words: FrameSummary, connection: _Connection, target: Endpoint
+        self, frame: Frame, summary: FrameSummary, connection: _Connection, target: Endpoint
     ) -> None:
         if target.processor.is_free:
-            self._handle(frame, words, connection, target)
+            self._handle(frame, summary, connection, target)
         elif connection.is_open:
-            job = partial(self._handle, frame, words, connection, target)
+            job = partial(self._handle, frame, summary, connection, target)
             target.processor.take((frame.source, frame.channel), job)
 
     def _handle(
-        self, frame: Frame, words: FrameSummary, connection: _Connection, target: Endpoint
+        self, frame: Frame, summary: FrameSummary, connection: _Connection, target: Endpoint
     ) -> None:
         """Hands the frame to the node."""
         if not connection.is_open or not target.power.on:
@@ -483,14 +487,14 @@ class Network:
         if lane is not None:
             lane.waiting_bytes -= len(frame.payload)
             handle_bytes(FRAME_BYTES + len(frame.payload))
-        self._note("deliver", frame.target, frame.source, words)
+        self._note("deliver", frame.target, frame.source, summary)
         source = connection.end_of(target)
         try:
             payload = incoming(connection.versions[target.name], frame.kind, frame.payload)
             held = target.events.frame(source.member, frame.channel, frame.kind, payload)
-        except InvalidMessage as refusal:
-            self.penalize(target, source.member, MALFORMED_POINTS, refusal.code)
-            self._close(connection, refusal.code)
+        except InvalidMessage as error:
+            self.penalize(target, source.member, MALFORMED_POINTS, error.code)
+            self._close(connection, error.code)
         except PowerCut:
             pass
         except OSError as error:  # of its own disk, which ends a real node too
@@ -502,8 +506,8 @@ class Network:
         """See `Mesh.penalize`."""
         if not by.power.on:
             return
-        self._trace.add(Event(self._loop.now_us, "punish", by.name, member, note=reason))
-        self.on_punish(by.name, member, reason)
+        self._trace.add(Event(self._loop.now_us, "penalize", by.name, member, note=reason))
+        self.on_penalty(by.name, member, reason)
         connection = by.links.get(member)
         if by.scores.add(member, points, self._loop.time()) and connection is not None:
             self._close(connection, "banned")
@@ -520,7 +524,7 @@ class Network:
 
     def _contents(self, frame: Frame) -> tuple[FrameSummary, Packet | None]:
         if frame.channel is Channel.BULK:
-            return summary_of(frame, None), None
+            return summarize(frame, None), None
         raw = frame.payload
         contents = self._read.get(raw)
         if contents is None:
@@ -529,16 +533,18 @@ class Network:
             contents = self._read[raw] = _decode(raw)
         return contents
 
-    def _note(self, kind: EventKind, node: str, peer: str, words: FrameSummary) -> None:
-        what, author, height, view, block = words
+    def _note(self, kind: EventKind, node: str, peer: str, summary: FrameSummary) -> None:
+        what, author, height, view, block = summary
         note = f"of {author}" if author and kind != "deliver" and author != node else ""
         self._trace.add(Event(self._loop.now_us, kind, node, peer, what, height, view, block, note))
 
-    def _tell(self, kind: EventKind, endpoint: Endpoint, peer: Endpoint, reason: str = "") -> None:
+    def _note_connection(
+        self, kind: EventKind, endpoint: Endpoint, peer: Endpoint, reason: str = ""
+    ) -> None:
         self._trace.add(Event(self._loop.now_us, kind, endpoint.name, peer.name, note=reason))
 
 
-def _know_each_other(one: Endpoint, other: Endpoint) -> bool:
+def _trust_each_other(one: Endpoint, other: Endpoint) -> bool:
     """A node takes connections of those only whose certificates it knows."""
     return one.member in other.trusted and other.member in one.trusted
 
@@ -549,7 +555,7 @@ _BULK: Final[dict[int, FrameSummary]] = {
 }
 
 
-def summary_of(frame: Frame, packet: Packet | None) -> FrameSummary:
+def summarize(frame: Frame, packet: Packet | None) -> FrameSummary:
     """What `frame` says; `packet` is what it carries on the consensus channel."""
     if packet is None:
         return _BULK.get(frame.kind, _GARBAGE) if frame.channel is Channel.BULK else _GARBAGE

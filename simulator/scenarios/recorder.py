@@ -12,7 +12,7 @@ from simulator.cluster import Cluster
 from simulator.scenarios.scenario import ScenarioEvent
 from simulator.simulation import Simulation
 
-_VERBS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
+_ACTIONS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "crash": ("crash", ("node", "loss")),
     "crash_after": ("crash", ("node", "after_effects", "kind", "loss")),
     "pause": ("pause", ("node",)),
@@ -36,9 +36,9 @@ _VERBS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "remove": ("remove", ("node", "forced")),
 }
 """Methods of a simulation: the name of the event, and of its arguments in order."""
-_OF_MEMBERSHIP: Final = ("announce", "rotate", "admit", "remove")
-_OF_SUBMISSIONS: Final = ("attachment_bytes", "by_node_clock")
-_OTHERS: Final = ("start", "submit", "partition", "show", "drop")
+_MEMBERSHIP_METHODS: Final = ("announce", "rotate", "admit", "remove")
+_SUBMIT_OPTIONS: Final = ("attachment_bytes", "by_node_clock")
+_OTHER_METHODS: Final = ("start", "submit", "partition", "show", "drop")
 
 
 class ScenarioRecorder(Observer):
@@ -47,7 +47,7 @@ class ScenarioRecorder(Observer):
     simulation: Simulation
 
     def __init__(self) -> None:
-        self.scenario_events: list[ScenarioEvent] = []
+        self.events: list[ScenarioEvent] = []
         self.end_s: float | None = None
         self._begun = False
         self.drift_ppm: dict[str, int] = {}
@@ -58,45 +58,50 @@ class ScenarioRecorder(Observer):
     def attach(self, simulation: Cluster) -> None:
         """Wraps the methods of `simulation` that inject faults."""
         super().attach(simulation)
-        for name in (*_VERBS, *_OTHERS):
-            owner = self.simulation.membership if name in _OF_MEMBERSHIP else self.simulation
+        for name in (*_ACTIONS, *_OTHER_METHODS):
+            owner = self.simulation.membership if name in _MEMBERSHIP_METHODS else self.simulation
             setattr(owner, name, self._watched(name, getattr(owner, name)))
 
     def healing_started(self) -> None:
         """Stops recording."""
         self.end_s = self.simulation.now_s
 
-    def _watched(self, name: str, verb: Callable[..., Any]) -> Callable[..., Any]:
+    def _watched(self, name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         def watched(*arguments: Any, **named: Any) -> Any:
             if name == "start" and not self._begun:
                 machines = self.simulation.machines.values()
                 self.drift_ppm = {each.name: each.clock.drift_ppm for each in machines}
-            is_ours = self._begun and self.end_s is None and not self._depth and not self._inside()
+            is_ours = (
+                self._begun
+                and self.end_s is None
+                and not self._depth
+                and not self._is_in_callback()
+            )
             self._begun = self._begun or name == "start"
             self._depth += 1
             try:
-                done = verb(*arguments, **named)
+                result = method(*arguments, **named)
             finally:
                 self._depth -= 1
             if is_ours:
-                self._write(name, arguments, named, done)
-            return done
+                self._write(name, arguments, named, result)
+            return result
 
         return watched
 
-    def _inside(self) -> bool:
+    def _is_in_callback(self) -> bool:
         """True while a callback of the simulation runs: then an adversary does it, not chaos."""
         try:
             return asyncio.get_running_loop() is self.simulation.loop
         except RuntimeError:
             return False
 
-    def _write(self, name: str, given: tuple[Any, ...], named: dict[str, Any], done: Any) -> None:
+    def _write(self, name: str, given: tuple[Any, ...], named: dict[str, Any], result: Any) -> None:
         if name == "start":
             for node in given:
                 self._add("restart", {"node": node})
         elif name == "submit":
-            self._write_submission(given[0] if given else done.node, named, done)
+            self._write_submission(given[0] if given else result.node, named, result)
         elif name == "partition":
             self._add("partition", {"groups": [sorted(group) for group in given], **named})
         elif name == "show":
@@ -104,21 +109,26 @@ class ScenarioRecorder(Observer):
         elif name == "drop":
             self._add("drop", dict(getattr(given[0], "arguments", {})))
         else:
-            action, words = _VERBS[name]
-            arguments = {**dict(zip(words, given, strict=False)), **named}
-            self._add(action, {word: each for word, each in arguments.items() if each is not None})
+            action, parameters = _ACTIONS[name]
+            arguments = {**dict(zip(parameters, given, strict=False)), **named}
+            self._add(
+                action,
+                {parameter: each for parameter, each in arguments.items() if each is not None},
+            )
 
-    def _write_submission(self, node: str, named: dict[str, Any], done: Any) -> None:
+    def _write_submission(self, node: str, named: dict[str, Any], result: Any) -> None:
         again = self._submitted.get(named.get("raw") or b"")
         if again is not None:
             self._add("submit", {"node": node, "again": again})
             return
-        mark = f"t{len(self._submitted) + 1}"
-        self._submitted[done.raw] = mark
-        details = {word: named[word] for word in _OF_SUBMISSIONS if named.get(word)}
-        self._add("submit", {"node": node, **details}, mark)
+        event_id = f"t{len(self._submitted) + 1}"
+        self._submitted[result.raw] = event_id
+        details = {
+            parameter: named[parameter] for parameter in _SUBMIT_OPTIONS if named.get(parameter)
+        }
+        self._add("submit", {"node": node, **details}, event_id)
 
-    def _add(self, action: str, arguments: dict[str, Any], mark: str = "") -> None:
-        line = len(self.scenario_events) + 1
+    def _add(self, action: str, arguments: dict[str, Any], event_id: str = "") -> None:
+        line = len(self.events) + 1
         at_s = self.simulation.loop.now_us / 1e6
-        self.scenario_events.append(ScenarioEvent(line, action, arguments, at_s, id=mark))
+        self.events.append(ScenarioEvent(line, action, arguments, at_s, id=event_id))

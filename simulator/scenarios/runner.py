@@ -15,7 +15,7 @@ from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.consortium import PARAMETERS
 from simulator.faults.adversaries import ADVERSARIES
-from simulator.faults.chaos import Chaos, mend
+from simulator.faults.chaos import Chaos, repair
 from simulator.faults.filters import Filter
 from simulator.faults.swarm import TWINS
 from simulator.membership import ChangeKind
@@ -23,11 +23,11 @@ from simulator.run import (
     DecisionViews,
     Outcome,
     conclude,
-    demand_clean_end,
-    demand_convergence,
-    demand_liveness,
     heal_core,
-    known_and_honest,
+    honest_known_nodes,
+    require_clean_shutdown,
+    require_convergence,
+    require_liveness,
 )
 from simulator.runtime.machine import Committed, Machine
 from simulator.scenarios.scenario import ROLES, SAME, Scenario, ScenarioEvent, When
@@ -41,9 +41,9 @@ _STEPS: Final = {
     NewView: "new_view",
 }
 """The protocol step that a message shows its sender to have reached."""
-_OF_THE_RUNNING: Final = {"crash", "pause", "resume"}
-_OF_THE_DEAD: Final = {"wipe", "restore_backup"}
-_OF_VOTERS: Final[dict[str, ChangeKind]] = {"admit": "admit", "remove": "remove"}
+_NEED_RUNNING_NODE: Final = {"crash", "pause", "resume"}
+_NEED_STOPPED_NODE: Final = {"wipe", "restore_backup"}
+_VALIDATOR_CHANGES: Final[dict[str, ChangeKind]] = {"admit": "admit", "remove": "remove"}
 
 
 def play(
@@ -58,7 +58,7 @@ def play(
     """Runs `scenario` with `seed`. An event whose state never came, or that was impossible at its
     time, is an error of the scenario. A caller that passes `actions` finds those events there
     instead."""
-    views, judged = DecisionViews(), actions is None
+    views, is_strict = DecisionViews(), actions is None
     actions = actions or ScenarioActions(scenario)
     parameters = replace(
         PARAMETERS,
@@ -69,10 +69,10 @@ def play(
         scenario.nodes,
         seed,
         parameters=parameters,
-        weather=copy(scenario.weather),
+        conditions=copy(scenario.conditions),
         observers=(views, actions, *observers),
         keep_trace=keep_trace,
-        spares=scenario.spares,
+        standbys=scenario.standbys,
     )
     outcome = Outcome(seed, scenario.nodes, scenario=str(scenario.path))
     expected = str(scenario.expectations.get("violation", ""))
@@ -89,11 +89,9 @@ def play(
         conclude(simulation, outcome)
         finished(simulation)
         simulation.close()
-    if judged and outcome.passed and not expected:
-        for scenario_event, cause in actions.undone:
-            outcome.harness = (
-                f"{scenario.path}:{scenario_event.line}: {scenario_event.action}: {cause}"
-            )
+    if is_strict and outcome.passed and not expected:
+        for event, cause in actions.skipped:
+            outcome.harness_error = f"{scenario.path}:{event.line}: {event.action}: {cause}"
             break
     return outcome
 
@@ -102,9 +100,9 @@ def _play(
     simulation: Simulation, scenario: Scenario, actions: "ScenarioActions", views: DecisionViews
 ) -> None:
     if scenario.swarm is not None:
-        weather, chaos_s = copy(scenario.weather), scenario.seconds
-        knobs = with_fields(scenario.swarm, weather=weather, chaos_s=chaos_s)
-        chaos = Chaos(simulation, knobs)
+        conditions, chaos_s = copy(scenario.conditions), scenario.seconds
+        profile = with_fields(scenario.swarm, conditions=conditions, chaos_s=chaos_s)
+        chaos = Chaos(simulation, profile)
         chaos.prepare()
         simulation.start()
         chaos.run()
@@ -112,7 +110,7 @@ def _play(
         _perform_events(simulation, scenario, actions)
     for observer in simulation.observers:
         observer.healing_started()
-    _judge(simulation, scenario, views)
+    _check_expectations(simulation, scenario, views)
 
 
 def _perform_events(simulation: Simulation, scenario: Scenario, actions: "ScenarioActions") -> None:
@@ -124,13 +122,13 @@ def _perform_events(simulation: Simulation, scenario: Scenario, actions: "Scenar
     for name, drift_ppm in scenario.drift_ppm.items():
         simulation.machines[name].clock.drift_ppm = drift_ppm
     simulation.start()
-    for scenario_event in sorted(
-        (each for each in scenario.scenario_events if each.at_s is not None),
+    for event in sorted(
+        (each for each in scenario.events if each.at_s is not None),
         key=lambda each: each.at_s or 0.0,
     ):
-        assert scenario_event.at_s is not None, "so they were chosen"
-        _advance_to(simulation, scenario_event.at_s)
-        actions.do(scenario_event)
+        assert event.at_s is not None, "so they were chosen"
+        _advance_to(simulation, event.at_s)
+        actions.do(event)
     _advance_to(simulation, scenario.seconds)
 
 
@@ -140,9 +138,9 @@ def _advance_to(simulation: Simulation, at_s: float) -> None:
         simulation.advance(at_s - simulation.now_s)
 
 
-def _judge(simulation: Simulation, scenario: Scenario, views: DecisionViews) -> None:
+def _check_expectations(simulation: Simulation, scenario: Scenario, views: DecisionViews) -> None:
     expected = scenario.expectations
-    honest = known_and_honest(simulation)
+    honest = honest_known_nodes(simulation)
     lowest = min((simulation.height(each) for each in honest), default=0)
     decided = max(views.highest.values(), default=0)
     unanswered = sum(each.state != "acknowledged" for each in simulation.submissions)
@@ -158,12 +156,12 @@ def _judge(simulation: Simulation, scenario: Scenario, views: DecisionViews) -> 
         ),
         "decided_view_at_most": (lambda most: decided <= most, f"decided in view {decided}"),
         "converged": (
-            lambda _: len({simulation.exported(each) for each in honest}) <= 1,
+            lambda _: len({simulation.state_digest(each) for each in honest}) <= 1,
             f"running nodes differ: {simulation.heights()}",
         ),
         "validators": (
-            lambda names: sorted(names) == list(simulation.validators.present.members),
-            f"{', '.join(simulation.validators.present.members)} vote",
+            lambda names: sorted(names) == list(simulation.validators.current.members),
+            f"{', '.join(simulation.validators.current.members)} vote",
         ),
         "changes_decided": (lambda _: not undecided, f"not decided: {', '.join(undecided)}"),
     }
@@ -172,9 +170,9 @@ def _judge(simulation: Simulation, scenario: Scenario, views: DecisionViews) -> 
             raise Violation("expectation", "", lowest, f"{name} = {value}: {facts[name][1]}")
     if expected.get("live"):
         core = heal_core(simulation)
-        demand_liveness(simulation, core, views)
-        demand_convergence(simulation)
-        demand_clean_end(simulation)
+        require_liveness(simulation, core, views)
+        require_convergence(simulation)
+        require_clean_shutdown(simulation)
 
 
 class ScenarioActions(Observer):
@@ -183,9 +181,9 @@ class ScenarioActions(Observer):
     simulation: Simulation
 
     def __init__(self, scenario: Scenario) -> None:
-        self.waiting = [each for each in scenario.scenario_events if each.when is not None]
-        self._left = list(scenario.scenario_events)
-        self._followers = [each for each in scenario.scenario_events if each.after]
+        self.waiting = [each for each in scenario.events if each.when is not None]
+        self._left = list(scenario.events)
+        self._followers = [each for each in scenario.events if each.after]
         self._impossible: list[tuple[ScenarioEvent, str]] = []
         self._submitted: dict[str, Submission] = {}
         self.is_over = False
@@ -195,7 +193,7 @@ class ScenarioActions(Observer):
         self.is_over = True
 
     @property
-    def undone(self) -> list[tuple[ScenarioEvent, str]]:
+    def skipped(self) -> list[tuple[ScenarioEvent, str]]:
         """Events that were not performed, with the cause; impossible ones first."""
         never = "the state that this event waits for never came"
         unfollowed = "the event that this one comes after never came, or too late"
@@ -206,78 +204,81 @@ class ScenarioActions(Observer):
         """A message shows the step that its sender has reached."""
         step = _STEPS.get(type(signed.message))
         if step is not None and self.waiting:
-            self._come(machine, step, signed.message.height, signed.message.view)
+            self._on_step(machine, step, signed.message.height, signed.message.view)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         """A block is durable."""
         certificate = committed.certificate
-        self._come(machine, "committed", certificate.height, certificate.view)
+        self._on_step(machine, "committed", certificate.height, certificate.view)
 
-    def _come(self, machine: Machine, step: str, height: int, view: int) -> None:
+    def _on_step(self, machine: Machine, step: str, height: int, view: int) -> None:
         if self.is_over:
             return
-        for scenario_event in list(self.waiting):
-            when = scenario_event.when
+        for event in list(self.waiting):
+            when = event.when
             assert when is not None, "so they were chosen"
-            if _fits(when, machine, step, height, view):
-                self.waiting.remove(scenario_event)
-                self.do(scenario_event, machine.name)
+            if _matches(when, machine, step, height, view):
+                self.waiting.remove(event)
+                self.do(event, machine.name)
 
-    def do(self, scenario_event: ScenarioEvent, here: str | None = None) -> None:
-        """Performs the event now. `here` is the node whose state was awaited, or the node of the
+    def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
+        """Performs the event now. `context_node` is the node whose state was awaited, or the node of the
         preceding event."""
-        simulation, arguments = self.simulation, dict(scenario_event.arguments)
-        self._left.remove(scenario_event)
+        simulation, arguments = self.simulation, dict(event.arguments)
+        self._left.remove(event)
         wanted = arguments.pop("node", None)
-        node = self._named(wanted, here) if wanted else ""
+        node = self._resolve_node(wanted, context_node) if wanted else ""
         for each in self._followers:
-            if each.after == scenario_event.id:
+            if each.after == event.id:
                 # Ends with the simulation where it is later than the scenario.
                 simulation.loop.call_later(each.delay_s, partial(self._do_later, each, node))
-        action = getattr(self, f"_{scenario_event.action}", None)
+        action = getattr(self, f"_{event.action}", None)
         if wanted and not node:
-            self._impossible.append((scenario_event, f"no node is {wanted} at that moment"))
-        elif cause := self._hindrance(scenario_event.action, node):
-            self._impossible.append((scenario_event, cause))
-        elif scenario_event.action == "submit":
-            self._submit(node, arguments, scenario_event.id)
+            self._impossible.append((event, f"no node is {wanted} at that moment"))
+        elif cause := self._why_impossible(event.action, node):
+            self._impossible.append((event, cause))
+        elif event.action == "submit":
+            self._submit(node, arguments, event.id)
         elif action is not None:
             action(node, arguments)
         elif node:
-            getattr(simulation, scenario_event.action)(node, **arguments)
+            getattr(simulation, event.action)(node, **arguments)
         else:
-            getattr(simulation, scenario_event.action)(**arguments)
+            getattr(simulation, event.action)(**arguments)
 
-    def _do_later(self, scenario_event: ScenarioEvent, here: str) -> None:
+    def _do_later(self, event: ScenarioEvent, context_node: str) -> None:
         if not self.is_over:
-            self.do(scenario_event, here)
+            self.do(event, context_node)
 
-    def _hindrance(self, action: str, node: str) -> str:
+    def _why_impossible(self, action: str, node: str) -> str:
         """Why it is impossible now; empty if it is possible."""
         machine = self.simulation.machines.get(node)
         if machine is None:
             return ""
         is_up, votes = (
             machine.process is not None,
-            machine.member in self.simulation.validators.present,
+            machine.member in self.simulation.validators.current,
         )
         causes = (
-            (action in _OF_THE_RUNNING and not is_up, "is down at that moment"),
-            (action in _OF_THE_DEAD and is_up, "is up at that moment, and uses its directories"),
+            (action in _NEED_RUNNING_NODE and not is_up, "is down at that moment"),
+            (
+                action in _NEED_STOPPED_NODE and is_up,
+                "is up at that moment, and uses its directories",
+            ),
             (action == "restore_backup" and not machine.has_backup, "was not backed up until then"),
-            (action in {"restart", "mend"} and is_up, "is up at that moment"),
+            (action in {"restart", "repair"} and is_up, "is up at that moment"),
             (action == "admit" and votes, "votes already at that moment"),
             (action == "remove" and not votes, "does not vote at that moment"),
-            (self._is_too_bold(action, machine.member), "would leave more than f of a set who lie"),
+            (self._exceeds_f(action, machine.member), "would leave more than f of a set who lie"),
         )
-        return next((f"{node} {cause}" for is_so, cause in causes if is_so), "")
+        return next((f"{node} {cause}" for applies, cause in causes if applies), "")
 
-    def _is_too_bold(self, action: str, member: str) -> bool:
-        kind = _OF_VOTERS.get(action)
-        membership, liars = self.simulation.membership, self.simulation.byzantine
-        return kind is not None and not membership.allows(kind, member, liars)
+    def _exceeds_f(self, action: str, member: str) -> bool:
+        kind = _VALIDATOR_CHANGES.get(action)
+        membership, byzantine = self.simulation.membership, self.simulation.byzantine
+        return kind is not None and not membership.allows(kind, member, byzantine)
 
-    def _submit(self, node: str, arguments: dict[str, Any], mark: str) -> None:
+    def _submit(self, node: str, arguments: dict[str, Any], event_id: str) -> None:
         old = self._submitted.get(arguments.get("again", ""))
         for _ in range(arguments.get("count", 1)):
             if old is not None:
@@ -288,8 +289,8 @@ class ScenarioActions(Observer):
                 attachment_bytes=arguments.get("attachment_bytes", 0),
                 by_node_clock=arguments.get("by_node_clock", False),
             )
-            if mark:
-                self._submitted.setdefault(mark, submission)
+            if event_id:
+                self._submitted.setdefault(event_id, submission)
 
     def _announce(self, node: str, _: dict[str, Any]) -> None:
         self.simulation.membership.announce(self.simulation.machines[node].member)
@@ -306,8 +307,8 @@ class ScenarioActions(Observer):
     def _restart(self, node: str, _: dict[str, Any]) -> None:
         self.simulation.start(node)
 
-    def _mend(self, node: str, _: dict[str, Any]) -> None:
-        mend(self.simulation, node)
+    def _repair(self, node: str, _: dict[str, Any]) -> None:
+        repair(self.simulation, node)
 
     def _partition(self, _: str, arguments: dict[str, Any]) -> None:
         self.simulation.partition(*arguments["groups"], abrupt=arguments.get("abrupt", False))
@@ -327,24 +328,24 @@ class ScenarioActions(Observer):
         else:
             self.simulation.crash(node, loss)
 
-    def _named(self, name: str, here: str | None) -> str:
+    def _resolve_node(self, name: str, context_node: str | None) -> str:
         """The node with that name or role; empty if there is none now."""
         simulation = self.simulation
         if name == SAME:
-            return here or ""
+            return context_node or ""
         if name not in ROLES:
             return name
         if not simulation.running:
             return ""
         if name == "any":
-            return here or simulation.streams["story"].choice(simulation.running)
-        primary = simulation.primary(here if here in simulation.running else None)
+            return context_node or simulation.streams["any node"].choice(simulation.running)
+        primary = simulation.primary(context_node if context_node in simulation.running else None)
         if name == "primary":
             return primary
         return next((each for each in simulation.running if each != primary), "")
 
 
-def _fits(when: When, machine: Machine, step: str, height: int, view: int) -> bool:
+def _matches(when: When, machine: Machine, step: str, height: int, view: int) -> bool:
     if step != when.step or (when.height or height) != height:
         return False
     if when.view is not None and when.view != view:

@@ -16,8 +16,8 @@ from typing import Any, Final
 from chain.validators import faults_max
 from simulator.consortium import MEMBERS_MAX, NAMES, PARAMETERS
 from simulator.faults.adversaries import ADVERSARIES
-from simulator.faults.swarm import LOSSES, TWINS, Knobs
-from simulator.runtime.network import Weather
+from simulator.faults.swarm import DISK_FAILURES, TWINS, FaultProfile
+from simulator.runtime.network import NetworkConditions
 
 STEPS: Final = ("proposed", "accepted", "prepared", "view_change", "new_view", "committed")
 ROLES: Final = ("primary", "backup", "any")
@@ -69,17 +69,17 @@ class Scenario:
     seconds: float
     timeout_base_ms: int
     timeout_ms_max: int
-    weather: Weather
+    conditions: NetworkConditions
     byzantine: Mapping[str, str]
-    scenario_events: tuple[ScenarioEvent, ...]
+    events: tuple[ScenarioEvent, ...]
     expectations: Mapping[str, Any]
     seed: int = 1
     """Unless the command line gives others."""
     drift_ppm: Mapping[str, int] = field(default_factory=dict)
     """How much too fast a member's clock goes."""
-    swarm: Knobs | None = None
+    swarm: FaultProfile | None = None
     """Random trouble instead of events."""
-    spares: int = 0
+    standbys: int = 0
     """Members beyond `nodes` that have a machine, and no seat in the beginning."""
 
 
@@ -103,7 +103,7 @@ _ARGUMENTS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     "rot": {"node": str},
     "fill_disk": {"node": str, "full": bool},
     "fail_syncs": {"node": str, "fail": bool},
-    "mend": {"node": str},
+    "repair": {"node": str},
     "shift_clock": {"node": str, "offset_ms": int},
     "partition": {"groups": list, "abrupt": bool},
     "isolate": {"node": str, "abrupt": bool},
@@ -147,19 +147,19 @@ _EXPECTED: Final[dict[str, type | tuple[type, ...]]] = {
     "live": bool,
     "violation": str,
 }
-PROMISES: Final = (
-    "S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "seat", "valid", "blame", "held", "live",
+INVARIANT_NAMES: Final = (
+    "S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "validator", "valid", "blame", "held", "live",
     "leak", "stopped", "stuck",
 )  # fmt: skip
 """What a run may report as broken (`simulator.checks.invariants` and `run`)."""
 _TOP: Final = {
-    "title", "seed", "nodes", "spares", "seconds", "timing", "weather", "byzantine", "drift_ppm",
+    "title", "seed", "nodes", "standbys", "seconds", "timing", "network", "byzantine", "drift_ppm",
     "swarm", "event", "expect",
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
-_UNDONE: Final = {"restore_backup": "back_up", "resume": "pause"}
+_PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
 """What has to come first."""
-_NOT_RATES: Final = {"n", "spares", "chaos_s", "weather", "byzantine", "disk_losers"}
+_NOT_RATES: Final = {"n", "standbys", "chaos_s", "conditions", "byzantine", "disk_failures"}
 """Knobs of a swarm that the file tells elsewhere, or otherwise."""
 RATE_MAX: Final = 100_000
 DRIFT_PPM_MAX: Final = 100_000
@@ -168,7 +168,7 @@ SEED_MAX: Final = 2**63 - 1
 
 def swarm_rates() -> list[str]:
     """The knobs of `[swarm]` that are numbers."""
-    return [each for each in Knobs.__dataclass_fields__ if each not in _NOT_RATES]
+    return [each for each in FaultProfile.__dataclass_fields__ if each not in _NOT_RATES]
 
 
 def load_scenario(path: Path) -> Scenario:
@@ -180,8 +180,8 @@ def load_scenario(path: Path) -> Scenario:
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        place = re.search(r"at line (\d+)", str(error))
-        line = place.group(1) if place else max(1, text.count("\n"))
+        location = re.search(r"at line (\d+)", str(error))
+        line = location.group(1) if location else max(1, text.count("\n"))
         raise InvalidInput(f"{path}:{line}: {error}") from None
     return _Reader(path, text).scenario(document)
 
@@ -193,22 +193,22 @@ class _Reader:
         self._path = path
         self._lines = text.splitlines()
         self._nodes = 0
-        self._spares = 0
+        self._standbys = 0
         self._twins: set[str] = set()
 
     def fault(self, line: int, cause: str) -> InvalidInput:
         return InvalidInput(f"{self._path}:{line}: {cause}")
 
     def scenario(self, document: dict[str, Any]) -> Scenario:
-        self._known(document, _TOP, "")
+        self._check_keys(document, _TOP, "")
         self._nodes = self._integer(document, "nodes", 1, MEMBERS_MAX)
-        self._spares = self._integer(document, "spares", 0, MEMBERS_MAX - self._nodes, 0)
+        self._standbys = self._integer(document, "standbys", 0, MEMBERS_MAX - self._nodes, 0)
         byzantine = self._byzantine(document.get("byzantine", {}))
         self._twins = {name for name, kind in byzantine.items() if kind == TWINS}
         seconds = self._seconds(document)
         timing = document.get("timing", {})
-        self._known(timing, {"timeout_base_ms", "timeout_ms_max"}, "timing")
-        scenario_events = self._scenario_events(document.get("event", []), seconds)
+        self._check_keys(timing, {"timeout_base_ms", "timeout_ms_max"}, "timing")
+        events = self._events(document.get("event", []), seconds)
         swarm = self._swarm(document, byzantine)
         title = document.get("title", "")
         if not isinstance(title, str) or not title:
@@ -220,14 +220,14 @@ class _Reader:
             seconds,
             self._integer(timing, "timeout_base_ms", 10, 60_000, TIMEOUT_BASE_MS),
             self._integer(timing, "timeout_ms_max", 10, 600_000, TIMEOUT_MS_MAX),
-            self._weather(document.get("weather", {})),
+            self._conditions(document.get("network", {})),
             byzantine,
-            scenario_events,
+            events,
             self._expectations(document.get("expect", {})),
             self._integer(document, "seed", 0, SEED_MAX, 1),
             self._drift(document.get("drift_ppm", {})),
             swarm,
-            self._spares,
+            self._standbys,
         )
 
     # Tables.
@@ -240,34 +240,34 @@ class _Reader:
             at = self._line(name, line)
             self._node(name, at)
             if kind not in ADVERSARIES and kind != TWINS:
-                known = _known_words(kind, (*ADVERSARIES, TWINS))
+                known = _suggestions(kind, (*ADVERSARIES, TWINS))
                 raise self.fault(at, f"byzantine.{name}: no adversary {kind!r}{known}")
-        self._few(line, table, "lie")
+        self._check_faulty_count(line, table, "lie")
         return dict(table)
 
-    def _few(self, line: int, names: Iterable[str], what: str) -> None:
+    def _check_faulty_count(self, line: int, names: Iterable[str], what: str) -> None:
         """At most f of those who vote in the beginning; later ones are looked at when they come."""
         faulty, most = len(set(names).intersection(NAMES[: self._nodes])), faults_max(self._nodes)
         if faulty > most:
             raise self.fault(line, f"{faulty} of {self._nodes} {what}; at most {most} are allowed")
 
-    def _weather(self, table: object) -> Weather:
-        line = self._line("weather")
-        weather = Weather()
+    def _conditions(self, table: object) -> NetworkConditions:
+        line = self._line("network")
+        conditions = NetworkConditions()
         if not isinstance(table, dict):
-            raise self.fault(line, "weather: a table")
+            raise self.fault(line, "network: a table")
         for name, value in table.items():
             at = self._line(name, line)
-            if name not in Weather.__dataclass_fields__:
-                known = _known_words(name, Weather.__dataclass_fields__)
-                raise self.fault(at, f"weather.{name}: unknown key{known}")
+            if name not in NetworkConditions.__dataclass_fields__:
+                known = _suggestions(name, NetworkConditions.__dataclass_fields__)
+                raise self.fault(at, f"network.{name}: unknown key{known}")
             most = 60_000 if "_ms" in name else 1
             if isinstance(value, bool) or not isinstance(value, int | float):
-                raise self.fault(at, f"weather.{name}: a number")
+                raise self.fault(at, f"network.{name}: a number")
             if not 0 <= value <= most:
-                raise self.fault(at, f"weather.{name}: between 0 and {most}")
-            setattr(weather, name, float(value))
-        return weather
+                raise self.fault(at, f"network.{name}: between 0 and {most}")
+            setattr(conditions, name, float(value))
+        return conditions
 
     def _drift(self, table: object) -> dict[str, int]:
         line = self._line("drift_ppm")
@@ -281,19 +281,19 @@ class _Reader:
                 raise self.fault(at, f"drift_ppm.{name}: a whole number from {most}")
         return dict(table)
 
-    def _swarm(self, document: dict[str, Any], byzantine: Mapping[str, str]) -> Knobs | None:
+    def _swarm(self, document: dict[str, Any], byzantine: Mapping[str, str]) -> FaultProfile | None:
         """The knobs of random trouble; the network's own are those of the whole file."""
         table, line = document.get("swarm"), self._line("swarm")
         if table is None:
             return None
         if "event" in document:
             raise self.fault(line, "swarm: it makes its own events; leave [[event]] out")
-        knobs = Knobs(self._nodes, byzantine=dict(byzantine), spares=self._spares)
-        self._known(table, {*swarm_rates(), "disk_losers"}, "swarm")
+        profile = FaultProfile(self._nodes, byzantine=dict(byzantine), standbys=self._standbys)
+        self._check_keys(table, {*swarm_rates(), "disk_failures"}, "swarm")
         for name, value in table.items():
-            at, default = self._line(name, line), getattr(knobs, name)
-            if name == "disk_losers":
-                self._losers(value, knobs, at)
+            at, default = self._line(name, line), getattr(profile, name)
+            if name == "disk_failures":
+                self._disk_failures(value, profile, at)
             elif isinstance(default, int) and not _is(value, int):
                 raise self.fault(at, f"swarm.{name}: a whole number")
             elif isinstance(value, bool) or not isinstance(value, int | float):
@@ -301,19 +301,19 @@ class _Reader:
             elif not 0 <= value <= RATE_MAX:
                 raise self.fault(at, f"swarm.{name}: between 0 and {RATE_MAX}")
             else:
-                setattr(knobs, name, type(default)(value))
-        return knobs
+                setattr(profile, name, type(default)(value))
+        return profile
 
-    def _losers(self, table: object, knobs: Knobs, line: int) -> None:
+    def _disk_failures(self, table: object, profile: FaultProfile, line: int) -> None:
         if not isinstance(table, dict):
-            raise self.fault(line, "swarm.disk_losers: a table of nodes and kinds")
+            raise self.fault(line, "swarm.disk_failures: a table of nodes and kinds")
         for name, kind in table.items():
             self._node(name, line)
-            if kind not in LOSSES:
-                known = _known_words(kind, LOSSES)
-                raise self.fault(line, f"swarm.disk_losers.{name} = {kind!r}{known}")
-            knobs.disk_losers[name] = kind
-        self._few(line, {*knobs.byzantine, *knobs.disk_losers}, "fail")
+            if kind not in DISK_FAILURES:
+                known = _suggestions(kind, DISK_FAILURES)
+                raise self.fault(line, f"swarm.disk_failures.{name} = {kind!r}{known}")
+            profile.disk_failures[name] = kind
+        self._check_faulty_count(line, {*profile.byzantine, *profile.disk_failures}, "fail")
 
     def _expectations(self, table: object) -> dict[str, Any]:
         line = self._line("expect")
@@ -323,117 +323,106 @@ class _Reader:
             at = self._line(name, line)
             kind = _EXPECTED.get(name)
             if kind is None:
-                known = _known_words(name, _EXPECTED)
+                known = _suggestions(name, _EXPECTED)
                 raise self.fault(at, f"expect.{name}: unknown key{known}")
             if not _is(value, kind):
-                raise self.fault(at, f"expect.{name}: {_named(kind)}")
+                raise self.fault(at, f"expect.{name}: {_type_name(kind)}")
             if value is False:
                 raise self.fault(at, f"expect.{name}: false expects nothing; leave it out")
             if name == "validators":
-                self._nodes_of(value, at)
+                self._check_nodes(value, at)
             if name.endswith("_at_least") and value < 1:
                 raise self.fault(at, f"expect.{name}: below 1 it expects nothing; leave it out")
             if name.endswith("_at_most") and value < 0:
                 raise self.fault(at, f"expect.{name}: below 0 nothing can be")
-            if name == "violation" and value not in PROMISES:
-                known = _known_words(value, PROMISES)
+            if name == "violation" and value not in INVARIANT_NAMES:
+                known = _suggestions(value, INVARIANT_NAMES)
                 raise self.fault(at, f"expect.violation: no invariant {value!r}{known}")
         return dict(table)
 
-    def _scenario_events(self, events: object, seconds: float) -> tuple[ScenarioEvent, ...]:
-        if not isinstance(events, list) or len(events) > EVENTS_MAX:
+    def _events(self, tables: object, seconds: float) -> tuple[ScenarioEvent, ...]:
+        if not isinstance(tables, list) or len(tables) > EVENTS_MAX:
             raise self.fault(1, f"event: at most {EVENTS_MAX} tables, each [[event]]")
         lines = [
             number
             for number, line in enumerate(self._lines, 1)
             if re.match(r"\s*\[\[\s*event\s*\]\]", line)
         ]
-        if len(lines) != len(events):
+        if len(lines) != len(tables):
             raise self.fault(self._line("event"), "event: tables, each under [[event]]")
-        scenario_events = tuple(
-            self._scenario_event(event, line, seconds)
-            for event, line in zip(events, lines, strict=True)
+        events = tuple(
+            self._event(event, line, seconds) for event, line in zip(tables, lines, strict=True)
         )
-        self._connected(scenario_events, seconds)
-        return scenario_events
+        self._check_references(events, seconds)
+        return events
 
-    def _connected(self, scenario_events: tuple[ScenarioEvent, ...], seconds: float) -> None:
+    def _check_references(self, events: tuple[ScenarioEvent, ...], seconds: float) -> None:
         """What events say of each other is possible."""
         by_id: dict[str, ScenarioEvent] = {}
-        for each in scenario_events:
+        for each in events:
             if each.id in by_id:
                 before = by_id[each.id].line
                 raise self.fault(each.line, f"id {each.id!r} is taken, in line {before}")
             if each.id:
                 by_id[each.id] = each
-        for each in scenario_events:
+        for each in events:
             again = each.arguments.get("again", "")
             for word, other in (("after", each.after), ("again", again)):
                 if other and other not in by_id:
                     at = self._line(word, each.line)
-                    known = _known_words(other, by_id)
+                    known = _suggestions(other, by_id)
                     raise self.fault(at, f"{word}: no event has the id {other!r}{known}")
             if again and by_id[again].action != "submit":
                 raise self.fault(self._line("again", each.line), f"again: {again!r} is no submit")
-            self._follows(each, by_id, seconds)
-            self._prepared(each, scenario_events)
+            self._check_chain(each, by_id, seconds)
+            self._check_prerequisite(each, events)
 
-    def _follows(
-        self, scenario_event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
+    def _check_chain(
+        self, event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
     ) -> None:
         """It has a beginning, and comes before the end."""
-        chain, delay_s = [scenario_event], scenario_event.delay_s
+        chain, delay_s = [event], event.delay_s
         while chain[-1].after:
             before = by_id[chain[-1].after]
             if before in chain:
                 ids = " waits for ".join(each.after for each in chain)
-                raise self.fault(
-                    scenario_event.line, f"{ids} waits for itself: this can never fire"
-                )
+                raise self.fault(event.line, f"{ids} waits for itself: this can never fire")
             chain.append(before)
             delay_s += before.delay_s
         at_s = chain[-1].at_s or 0.0
         if at_s + delay_s > seconds:
             cause = f"not before {at_s + delay_s:g} s: this can never fire, the run ends after"
-            raise self.fault(scenario_event.line, f"{cause} {seconds:g} s")
+            raise self.fault(event.line, f"{cause} {seconds:g} s")
 
-    def _prepared(
-        self, scenario_event: ScenarioEvent, scenario_events: tuple[ScenarioEvent, ...]
-    ) -> None:
+    def _check_prerequisite(self, event: ScenarioEvent, events: tuple[ScenarioEvent, ...]) -> None:
         """A backup was made before it is restored, a process stopped before it goes on."""
-        first = _UNDONE.get(scenario_event.action)
+        first = _PREREQUISITES.get(event.action)
         if first is None:
             return
-        node = scenario_event.arguments["node"]
+        node = event.arguments["node"]
         known = {*NAMES, *(f"{each}2" for each in NAMES)}
-        for each in scenario_events:
+        for each in events:
             both_named = node in known and each.arguments.get("node") in known
             is_other = both_named and each.arguments["node"] != node
-            is_later = (
-                each.at_s is not None
-                and scenario_event.at_s is not None
-                and each.at_s > scenario_event.at_s
-            )
+            is_later = each.at_s is not None and event.at_s is not None and each.at_s > event.at_s
             if each.action == first and not is_other and not is_later:
                 return
-        cause = (
-            f"{scenario_event.action} of {node}: no {first} comes before it, this can never fire"
-        )
-        raise self.fault(scenario_event.line, cause)
+        cause = f"{event.action} of {node}: no {first} comes before it, this can never fire"
+        raise self.fault(event.line, cause)
 
-    def _scenario_event(self, event: dict[str, Any], line: int, seconds: float) -> ScenarioEvent:
+    def _event(self, event: dict[str, Any], line: int, seconds: float) -> ScenarioEvent:
         action = event.get("do")
         if not isinstance(action, str) or action not in _ARGUMENTS:
-            raise self.fault(line, f"do = {action!r}{_known_words(action, _ARGUMENTS)}")
+            raise self.fault(line, f"do = {action!r}{_suggestions(action, _ARGUMENTS)}")
         allowed = _ARGUMENTS[action]
         for name in event:
             if name not in {*_EVENT, *allowed}:
                 at = self._line(name, line)
-                known = _known_words(name, (*_EVENT, *allowed))
+                known = _suggestions(name, (*_EVENT, *allowed))
                 raise self.fault(at, f"{name}: unknown key of {action}{known}")
         arguments = {name: event[name] for name in allowed if name in event}
-        after, mark = event.get("after", ""), event.get("id", "")
-        for name, value in (("after", after), ("id", mark)):
+        after, event_id = event.get("after", ""), event.get("id", "")
+        for name, value in (("after", after), ("id", event_id)):
             if not isinstance(value, str):
                 raise self.fault(self._line(name, line), f"{name}: a string")
         self._arguments(action, arguments, line, follows=bool(after))
@@ -442,12 +431,12 @@ class _Reader:
             raise self.fault(line, cause)
         if "delay_s" in event and not after:
             raise self.fault(self._line("delay_s", line), "delay_s: only with `after`")
-        at_s = self._moment(event, "at", line, seconds) if "at" in event else None
-        delay_s = self._moment(event, "delay_s", line, seconds) if "delay_s" in event else 0.0
+        at_s = self._time(event, "at", line, seconds) if "at" in event else None
+        delay_s = self._time(event, "delay_s", line, seconds) if "delay_s" in event else 0.0
         when = self._when(event["when"], line) if "when" in event else None
-        return ScenarioEvent(line, action, arguments, at_s, when, after, delay_s, mark)
+        return ScenarioEvent(line, action, arguments, at_s, when, after, delay_s, event_id)
 
-    def _moment(self, event: dict[str, Any], name: str, line: int, seconds: float) -> float:
+    def _time(self, event: dict[str, Any], name: str, line: int, seconds: float) -> float:
         value, at = event[name], self._line(name, line)
         if isinstance(value, bool) or not isinstance(value, int | float) or not value >= 0:
             raise self.fault(at, f"{name}: seconds, 0 or more")
@@ -468,7 +457,7 @@ class _Reader:
                 raise self.fault(line, f"{action} needs {name}")
             at, value = self._line(name, line), arguments[name]
             if not _is(value, kind):
-                raise self.fault(at, f"{name}: {_named(kind)}")
+                raise self.fault(at, f"{name}: {_type_name(kind)}")
             self._argument(name, value, at)
         node = arguments.get("node")
         if action == "show_twin" and node not in self._twins:
@@ -483,13 +472,13 @@ class _Reader:
         elif name == "groups":
             if not all(isinstance(group, list) for group in value):
                 raise self.fault(line, "groups: a list of lists of nodes")
-            self._nodes_of([node for group in value for node in group], line)
+            self._check_nodes([node for group in value for node in group], line)
         elif isinstance(value, list):
-            self._nodes_of(value, line)
+            self._check_nodes(value, line)
         elif isinstance(value, int) and name != "offset_ms" and value < 0:
             raise self.fault(line, f"{name}: not below 0")
 
-    def _nodes_of(self, nodes: list[object], line: int) -> None:
+    def _check_nodes(self, nodes: list[object], line: int) -> None:
         for index, node in enumerate(nodes):
             self._node(node, line)
             if node in nodes[:index]:
@@ -501,7 +490,7 @@ class _Reader:
             raise self.fault(at, "when: a table like {height = 3, view = 0, step = ...}")
         for name in table:
             if name not in {"height", "view", "step", "node"}:
-                known = _known_words(name, ("height", "view", "step", "node"))
+                known = _suggestions(name, ("height", "view", "step", "node"))
                 raise self.fault(at, f"when.{name}: unknown key{known}")
         step, node = table.get("step"), table.get("node", "any")
         height, view = table.get("height"), table.get("view")
@@ -513,10 +502,10 @@ class _Reader:
                 continue
             if not _is(value, int) or not least <= value <= HEIGHT_MAX:
                 raise self.fault(at, f"when.{name} = {value!r}: this can never fire")
-        self._possible(step, node, view, at)
+        self._check_reachable(step, node, view, at)
         return When(step, node, height, view)
 
-    def _possible(self, step: str, node: str, view: int | None, line: int) -> None:
+    def _check_reachable(self, step: str, node: str, view: int | None, line: int) -> None:
         """Some states never come, whatever happens."""
         if step in {"view_change", "new_view"} and view == 0:
             raise self.fault(line, f"when: a {step} has a view above 0, this can never fire")
@@ -528,7 +517,7 @@ class _Reader:
     # Values.
 
     def _node(self, name: object, line: int, *, role: bool = False) -> None:
-        names = NAMES[: self._nodes + self._spares]
+        names = NAMES[: self._nodes + self._standbys]
         twins = {f"{each}2" for each in self._twins}
         if name in names or name in twins or (role and name in ROLES):
             return
@@ -552,14 +541,14 @@ class _Reader:
             raise self.fault(self._line(name), f"{name}: a whole number from {least} to {most}")
         return int(value)
 
-    def _known(self, table: object, known: set[str], where: str) -> None:
+    def _check_keys(self, table: object, known: set[str], where: str) -> None:
         if not isinstance(table, dict):
             raise self.fault(self._line(where), f"{where}: a table")
         for name in table:
             if name not in known:
-                place = f"{where}.{name}" if where else name
-                listed = _known_words(name, sorted(known))
-                raise self.fault(self._line(name), f"{place}: unknown key{listed}")
+                location = f"{where}.{name}" if where else name
+                listed = _suggestions(name, sorted(known))
+                raise self.fault(self._line(name), f"{location}: unknown key{listed}")
 
     def _line(self, name: str, after: int = 1) -> int:
         """Where `name` stands first, from line `after` on; `after` where it is not found."""
@@ -570,7 +559,7 @@ class _Reader:
         return after
 
 
-def _known_words(word: object, known: Iterable[str]) -> str:
+def _suggestions(word: object, known: Iterable[str]) -> str:
     """The likely one, and all that there are."""
     words = list(known)
     close = get_close_matches(str(word), words, 1)
@@ -583,6 +572,6 @@ def _is(value: object, kind: type | tuple[type, ...]) -> bool:
     return isinstance(value, kind) and (kind is bool or not isinstance(value, bool))
 
 
-def _named(kind: type | tuple[type, ...]) -> str:
+def _type_name(kind: type | tuple[type, ...]) -> str:
     names = {int: "a whole number", str: "a string", bool: "true or false", list: "a list"}
     return names.get(kind, "a number") if isinstance(kind, type) else "a number"

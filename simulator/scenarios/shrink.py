@@ -17,9 +17,9 @@ from typing import Any, Final
 
 from simulator.campaign import Run, guarded
 from simulator.consortium import NAMES
-from simulator.faults.swarm import Knobs, draw
+from simulator.faults.swarm import FaultProfile, draw
 from simulator.run import Outcome
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.recorder import ScenarioRecorder
 from simulator.scenarios.runner import ScenarioActions, play
 from simulator.scenarios.scenario import (
@@ -36,7 +36,7 @@ OTHER_SEEDS: Final = 6
 """How many other seeds a candidate is tried under whose history has nothing in common with the
 one that is known to fail."""
 _SIZES: Final = (1, 2, 3, 4, 5, 6, 7, 10)
-_CALM: Final = Weather()
+_IDEAL: Final = NetworkConditions()
 
 
 class NothingToShrink(Exception):  # noqa: N818 - what was found
@@ -44,7 +44,7 @@ class NothingToShrink(Exception):  # noqa: N818 - what was found
 
 
 @dataclass(slots=True)
-class Shrunk:
+class ShrinkResult:
     """The smallest that was found."""
 
     scenario: Scenario
@@ -54,39 +54,39 @@ class Shrunk:
     """False where time was up before everything had been tried."""
 
 
-def of_seed(seed: int) -> Scenario:
+def scenario_for_seed(seed: int) -> Scenario:
     """The scenario that a seed of the swarm means."""
-    knobs = draw(seed)
+    profile = draw(seed)
     return Scenario(
         path=Path(f"seed {seed}"),
         title=f"What seed {seed} came to",
-        nodes=knobs.n,
-        seconds=knobs.chaos_s,
+        nodes=profile.n,
+        seconds=profile.chaos_s,
         timeout_base_ms=TIMEOUT_BASE_MS,
         timeout_ms_max=TIMEOUT_MS_MAX,
-        weather=knobs.weather,
-        byzantine=knobs.byzantine,
-        scenario_events=(),
+        conditions=profile.conditions,
+        byzantine=profile.byzantine,
+        events=(),
         expectations={"live": True},
         seed=seed,
-        swarm=knobs,
-        spares=knobs.spares,
+        swarm=profile,
+        standbys=profile.standbys,
     )
 
 
-def shrink(scenario: Scenario, *, within_s: float, say: Callable[[str], None]) -> Shrunk:
+def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], None]) -> ShrinkResult:
     """Raises `NothingToShrink`. `scenario.seed` is the one that fails."""
-    search = _Search(scenario, time.monotonic() + within_s, say)
+    search = _Search(scenario, time.monotonic() + within_s, progress)
     is_finished = True
     try:
-        search.go_down(_of_knobs)
-        search.write_down()
-        search.thin_out()
-        search.go_down(_of_events)
-        search.thin_out()
+        search.descend(_simpler_profiles)
+        search.record_events()
+        search.remove_events()
+        search.descend(_simpler_events)
+        search.remove_events()
     except _TimeIsUp:
         is_finished = False
-    return Shrunk(search.best, search.outcome, search.tries, is_finished)
+    return ShrinkResult(search.best, search.outcome, search.tries, is_finished)
 
 
 class _TimeIsUp(Exception):  # noqa: N818 - what happened
@@ -97,7 +97,7 @@ class _TimeIsUp(Exception):  # noqa: N818 - what happened
 class _Search:
     best: Scenario
     deadline_s: float
-    say: Callable[[str], None]
+    progress: Callable[[str], None]
     tries: int = 0
     outcome: Outcome = field(init=False)
     invariant: str = field(init=False)
@@ -106,46 +106,42 @@ class _Search:
         self.outcome = self._run(self.best, ScenarioActions(self.best))
         self.invariant = self.outcome.invariant
         if not self.invariant:
-            harness = self.outcome.harness
-            raise NothingToShrink(harness or f"{self.best.path}: seed {self.best.seed} holds")
-        self._tell()
+            harness_error = self.outcome.harness_error
+            raise NothingToShrink(harness_error or f"{self.best.path}: seed {self.best.seed} holds")
+        self._report_progress()
 
-    def go_down(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
+    def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
         """Takes the first smaller one that fails, until none does."""
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 
-    def write_down(self) -> None:
+    def record_events(self) -> None:
         """From random trouble to the events that it came to."""
         if self.best.swarm is None:
             return
-        scenario_recorder = ScenarioRecorder()
-        outcome = self._run(self.best, ScenarioActions(self.best), scenario_recorder)
-        events = tuple(scenario_recorder.scenario_events)
-        drift = {name: ppm for name, ppm in scenario_recorder.drift_ppm.items() if ppm}
-        end_s = max(
-            scenario_recorder.end_s or outcome.virtual_s, events[-1].at_s or 0.0 if events else 0.0
-        )
-        recorded = replace(
-            self.best, scenario_events=events, seconds=end_s, drift_ppm=drift, swarm=None
-        )
+        recorder = ScenarioRecorder()
+        outcome = self._run(self.best, ScenarioActions(self.best), recorder)
+        events = tuple(recorder.events)
+        drift = {name: ppm for name, ppm in recorder.drift_ppm.items() if ppm}
+        end_s = max(recorder.end_s or outcome.virtual_s, events[-1].at_s or 0.0 if events else 0.0)
+        recorded = replace(self.best, events=events, seconds=end_s, drift_ppm=drift, swarm=None)
         self.accepts(recorded)
 
-    def thin_out(self) -> None:
+    def remove_events(self) -> None:
         """Leaves out events: whole families, halves, quarters, …, single ones."""
-        if not self.best.scenario_events:
+        if not self.best.events:
             return
-        for action in sorted({each.action for each in self.best.scenario_events}):
-            self._without([each for each in self.best.scenario_events if each.action == action])
-        size = (len(self.best.scenario_events) + 1) // 2
+        for action in sorted({each.action for each in self.best.events}):
+            self._without([each for each in self.best.events if each.action == action])
+        size = (len(self.best.events) + 1) // 2
         while size:
-            for at in range(len(self.best.scenario_events) - size, -size, -size):
-                self._without(self.best.scenario_events[max(0, at) : at + size])
+            for at in range(len(self.best.events) - size, -size, -size):
+                self._without(self.best.events[max(0, at) : at + size])
             size //= 2
 
     def _without(self, left_out: Sequence[ScenarioEvent]) -> bool:
-        kept = [each for each in self.best.scenario_events if each not in left_out]
-        smaller = replace(self.best, scenario_events=_connected(kept))
+        kept = [each for each in self.best.events if each not in left_out]
+        smaller = replace(self.best, events=_without_dangling(kept))
         return bool(left_out) and self.accepts(smaller)
 
     def accepts(self, candidate: Scenario) -> bool:
@@ -157,11 +153,11 @@ class _Search:
             actions = ScenarioActions(tried)
             outcome = self._run(tried, actions)
             if outcome.invariant == self.invariant:
-                undone = [scenario_event for scenario_event, _ in actions.undone]
-                kept = [each for each in tried.scenario_events if each not in undone]
-                self.best = replace(tried, scenario_events=_connected(kept))
+                skipped = [event for event, _ in actions.skipped]
+                kept = [each for each in tried.events if each not in skipped]
+                self.best = replace(tried, events=_without_dangling(kept))
                 self.outcome = outcome
-                self._tell()
+                self._report_progress()
                 return True
         return False
 
@@ -175,81 +171,84 @@ class _Search:
         make = partial(play, scenario, scenario.seed, actions=actions, observers=observers)
         return guarded(Run(scenario.seed), make, min(RUN_S_MAX, left_s))
 
-    def _tell(self) -> None:
-        best, knobs = self.best, self.best.swarm
-        what = f"{len(best.scenario_events)} events" if knobs is None else _words(knobs)
-        self.say(
+    def _report_progress(self) -> None:
+        best, profile = self.best, self.best.swarm
+        what = f"{len(best.events)} events" if profile is None else _describe(profile)
+        self.progress(
             f"try {self.tries}: {self.invariant} with seed {best.seed}, {best.nodes} nodes, "
             f"{best.seconds:.3f} s, {what}"
         )
 
 
-def _words(knobs: Knobs) -> str:
-    on = [name for name in swarm_rates() if getattr(knobs, name)]
-    return f"{len(on)} knobs turned up, {len(knobs.byzantine) + len(knobs.disk_losers)} faulty"
+def _describe(profile: FaultProfile) -> str:
+    on = [name for name in swarm_rates() if getattr(profile, name)]
+    return (
+        f"{len(on)} knobs turned up, {len(profile.byzantine) + len(profile.disk_failures)} faulty"
+    )
 
 
 # Smaller ones, the largest steps first.
 
 
-def _of_knobs(scenario: Scenario) -> Iterator[Scenario]:
-    knobs = scenario.swarm
-    if knobs is None:
+def _simpler_profiles(scenario: Scenario) -> Iterator[Scenario]:
+    profile = scenario.swarm
+    if profile is None:
         return
-    yield from _of_fewer(scenario)
-    yield from _of_all(scenario)
-    idle = Knobs()
+    yield from _with_fewer_members(scenario)
+    yield from _with_fewer_faults(scenario)
+    idle = FaultProfile()
     for name in swarm_rates():
         least = 1 if name == "transactions" else 0
-        if getattr(knobs, name) > least and name != "torn":
-            quiet = replace(knobs, **{name: type(getattr(idle, name))(least)})
+        if getattr(profile, name) > least and name != "torn":
+            quiet = replace(profile, **{name: type(getattr(idle, name))(least)})
             yield replace(scenario, swarm=quiet)
-    for name in knobs.disk_losers:
-        yield replace(scenario, swarm=replace(knobs, disk_losers=_but(knobs.disk_losers, name)))
-    if knobs.transactions > 1:
-        yield replace(scenario, swarm=replace(knobs, transactions=knobs.transactions // 2))
+    for name in profile.disk_failures:
+        yield replace(
+            scenario,
+            swarm=replace(profile, disk_failures=_without_key(profile.disk_failures, name)),
+        )
+    if profile.transactions > 1:
+        yield replace(scenario, swarm=replace(profile, transactions=profile.transactions // 2))
     if scenario.seconds > 2:
         yield replace(scenario, seconds=round(scenario.seconds / 2, 3))
 
 
-def _of_fewer(scenario: Scenario) -> Iterator[Scenario]:
+def _with_fewer_members(scenario: Scenario) -> Iterator[Scenario]:
     for n in (each for each in _SIZES if each < scenario.nodes):
-        yield _with_members(scenario, n, scenario.spares)
-    for spares in range(scenario.spares):
-        yield _with_members(scenario, scenario.nodes, spares)
+        yield _with_members(scenario, n, scenario.standbys)
+    for standbys in range(scenario.standbys):
+        yield _with_members(scenario, scenario.nodes, standbys)
 
 
-def _of_all(scenario: Scenario) -> Iterator[Scenario]:
+def _with_fewer_faults(scenario: Scenario) -> Iterator[Scenario]:
     """What every scenario has."""
-    if scenario.weather != _CALM:
-        yield replace(scenario, weather=Weather())
-        for name, usual in vars_of(_CALM).items():
-            if getattr(scenario.weather, name) != usual:
-                yield replace(scenario, weather=replace(scenario.weather, **{name: usual}))
+    if scenario.conditions != _IDEAL:
+        yield replace(scenario, conditions=NetworkConditions())
+        for name, usual in vars_of(_IDEAL).items():
+            if getattr(scenario.conditions, name) != usual:
+                yield replace(scenario, conditions=replace(scenario.conditions, **{name: usual}))
     for name in scenario.byzantine:
-        left = _but(scenario.byzantine, name)
-        knobs = scenario.swarm
+        left = _without_key(scenario.byzantine, name)
+        profile = scenario.swarm
         yield replace(
-            scenario, byzantine=left, swarm=replace(knobs, byzantine=left) if knobs else None
+            scenario, byzantine=left, swarm=replace(profile, byzantine=left) if profile else None
         )
     if scenario.drift_ppm:
         yield replace(scenario, drift_ppm={})
 
 
-def _of_events(scenario: Scenario) -> Iterator[Scenario]:
-    yield from _of_fewer(scenario)
-    yield from _of_all(scenario)
-    events = scenario.scenario_events
+def _simpler_events(scenario: Scenario) -> Iterator[Scenario]:
+    yield from _with_fewer_members(scenario)
+    yield from _with_fewer_faults(scenario)
+    events = scenario.events
     last_s = max((each.at_s or 0.0 for each in events), default=0.0)
     if all(each.at_s is not None for each in events):
         for seconds in (last_s, (last_s + scenario.seconds) / 2):
             if round(seconds, 3) + 0.1 < scenario.seconds:
                 yield replace(scenario, seconds=max(0.001, round(seconds + 0.0005, 3)))
     for index, event in enumerate(events):
-        for plainer in _plainer(event):
-            yield replace(
-                scenario, scenario_events=(*events[:index], plainer, *events[index + 1 :])
-            )
+        for simpler in _simplifications(event):
+            yield replace(scenario, events=(*events[:index], simpler, *events[index + 1 :]))
     for digits in (0, 1, 2):
         rounded = tuple(
             replace(each, at_s=round(each.at_s, digits)) if each.at_s is not None else each
@@ -258,49 +257,51 @@ def _of_events(scenario: Scenario) -> Iterator[Scenario]:
         in_order = all((a.at_s or 0) <= (b.at_s or 0) for a, b in pairwise(rounded))
         if rounded != events and in_order and not _is_round(events, digits):
             seconds = max(scenario.seconds, *(each.at_s or 0.0 for each in rounded))
-            yield replace(scenario, scenario_events=rounded, seconds=seconds)
+            yield replace(scenario, events=rounded, seconds=seconds)
 
 
 def _is_round(events: Sequence[ScenarioEvent], digits: int) -> bool:
     return all(each.at_s is None or round(each.at_s, digits) == each.at_s for each in events)
 
 
-def _plainer(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
+def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
     """The same deed with less to it."""
     arguments = event.arguments
     for name in ("attachment_bytes", "abrupt", "kind", "forced"):
         if arguments.get(name):
-            yield replace(event, arguments=_but(arguments, name))
+            yield replace(event, arguments=_without_key(arguments, name))
     if arguments.get("count", 1) > 1:
         yield replace(event, arguments={**arguments, "count": arguments["count"] // 2})
     for effects in range(arguments.get("after_effects", 0)):
         yield replace(event, arguments={**arguments, "after_effects": effects})
     if event.action == "crash" and arguments.get("loss", "lost") != "lost":
-        yield replace(event, arguments=_but(arguments, "loss"))
+        yield replace(event, arguments=_without_key(arguments, "loss"))
 
 
-def _with_members(scenario: Scenario, n: int, spares: int) -> Scenario:
-    """Only the first `n` members and the next `spares`, and what concerns them."""
-    members = NAMES[: n + spares]
+def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
+    """Only the first `n` members and the next `standbys`, and what concerns them."""
+    members = NAMES[: n + standbys]
     names = {*members, *(f"{each}2" for each in members)}
     byzantine = {name: kind for name, kind in scenario.byzantine.items() if name in names}
-    knobs = scenario.swarm
-    if knobs is not None:
-        losers = {name: kind for name, kind in knobs.disk_losers.items() if name in names}
-        knobs = replace(knobs, n=n, spares=spares, byzantine=byzantine, disk_losers=losers)
-    kept = [_among(each, names) for each in scenario.scenario_events]
+    profile = scenario.swarm
+    if profile is not None:
+        failures = {name: kind for name, kind in profile.disk_failures.items() if name in names}
+        profile = replace(
+            profile, n=n, standbys=standbys, byzantine=byzantine, disk_failures=failures
+        )
+    kept = [_restricted_to(each, names) for each in scenario.events]
     return replace(
         scenario,
         nodes=n,
-        spares=spares,
+        standbys=standbys,
         byzantine=byzantine,
         drift_ppm={name: ppm for name, ppm in scenario.drift_ppm.items() if name in names},
-        scenario_events=_connected([each for each in kept if each is not None]),
-        swarm=knobs,
+        events=_without_dangling([each for each in kept if each is not None]),
+        swarm=profile,
     )
 
 
-def _among(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | None:
+def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | None:
     """The event as far as it concerns `names`; None where it does not."""
     arguments = dict(event.arguments)
     members = {*NAMES, *(f"{each}2" for each in NAMES)}
@@ -318,7 +319,7 @@ def _among(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | None:
     return replace(event, arguments=arguments)
 
 
-def _connected(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, ...]:
+def _without_dangling(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, ...]:
     """Without those that refer to one that is left out, and without names that nobody uses."""
     left = list(events)
     while True:
@@ -337,13 +338,13 @@ def _connected(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, ...]:
 
 
 def _members(scenario: Scenario) -> tuple[int, int]:
-    return scenario.nodes, scenario.spares
+    return scenario.nodes, scenario.standbys
 
 
-def _but(table: Mapping[str, Any], name: str) -> dict[str, Any]:
+def _without_key(table: Mapping[str, Any], name: str) -> dict[str, Any]:
     return {key: value for key, value in table.items() if key != name}
 
 
-def vars_of(weather: Weather) -> dict[str, float]:
+def vars_of(conditions: NetworkConditions) -> dict[str, float]:
     """Its fields by name."""
-    return {name: getattr(weather, name) for name in Weather.__dataclass_fields__}
+    return {name: getattr(conditions, name) for name in NetworkConditions.__dataclass_fields__}

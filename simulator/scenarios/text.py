@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any, Final
 
-from simulator.faults.swarm import Knobs
-from simulator.runtime.network import Weather
+from simulator.faults.swarm import FaultProfile
+from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.scenario import (
     TIMEOUT_BASE_MS,
     TIMEOUT_MS_MAX,
@@ -15,43 +15,45 @@ from simulator.scenarios.scenario import (
     swarm_rates,
 )
 
-_CALM: Final = Weather()
-_IDLE: Final = Knobs()
+_IDEAL: Final = NetworkConditions()
+_IDLE: Final = FaultProfile()
 
 
-def text_of(scenario: Scenario, comment: str = "") -> str:
+def to_toml(scenario: Scenario, comment: str = "") -> str:
     """The file; `comment` comes first."""
     lines = [f"# {line}".rstrip() for line in comment.splitlines()]
     lines += [
         f"title = {_value(scenario.title)}",
         f"seed = {scenario.seed}",
         f"nodes = {scenario.nodes}",
-        *([f"spares = {scenario.spares}"] if scenario.spares else []),
+        *([f"standbys = {scenario.standbys}"] if scenario.standbys else []),
         f"seconds = {_value(scenario.seconds)}",
     ]
     timing = {
         "timeout_base_ms": (scenario.timeout_base_ms, TIMEOUT_BASE_MS),
         "timeout_ms_max": (scenario.timeout_ms_max, TIMEOUT_MS_MAX),
     }
-    lines += _table("timing", {name: now for name, (now, usual) in timing.items() if now != usual})
     lines += _table(
-        "weather", _unlike(scenario.weather, _CALM, [each.name for each in fields(_CALM)])
+        "timing", {name: now for name, (now, default) in timing.items() if now != default}
+    )
+    lines += _table(
+        "network", _non_default(scenario.conditions, _IDEAL, [each.name for each in fields(_IDEAL)])
     )
     lines += _table("byzantine", scenario.byzantine)
     lines += _table("drift_ppm", scenario.drift_ppm)
     if scenario.swarm is not None:
-        knobs = _unlike(scenario.swarm, _IDLE, swarm_rates())
-        lines += ["", "[swarm]", *(f"{name} = {_value(value)}" for name, value in knobs.items())]
-        lines += _table("swarm.disk_losers", scenario.swarm.disk_losers)
-    for scenario_event in scenario.scenario_events:
-        lines += ["", "[[event]]", *_event(scenario_event)]
+        profile = _non_default(scenario.swarm, _IDLE, swarm_rates())
+        lines += ["", "[swarm]", *(f"{name} = {_value(value)}" for name, value in profile.items())]
+        lines += _table("swarm.disk_failures", scenario.swarm.disk_failures)
+    for event in scenario.events:
+        lines += ["", "[[event]]", *_event(event)]
     lines += _table("expect", scenario.expectations)
     return "\n".join(lines) + "\n"
 
 
-def _unlike(one: object, usual: object, names: list[str]) -> dict[str, Any]:
+def _non_default(one: object, default: object, names: list[str]) -> dict[str, Any]:
     values = {name: getattr(one, name) for name in names}
-    return {name: value for name, value in values.items() if value != getattr(usual, name)}
+    return {name: value for name, value in values.items() if value != getattr(default, name)}
 
 
 def _table(name: str, values: Mapping[str, Any]) -> list[str]:
@@ -60,19 +62,19 @@ def _table(name: str, values: Mapping[str, Any]) -> list[str]:
     return ["", f"[{name}]", *(f"{key} = {_value(value)}" for key, value in values.items())]
 
 
-def _event(scenario_event: ScenarioEvent) -> list[str]:
+def _event(event: ScenarioEvent) -> list[str]:
     entries: dict[str, Any] = {}
-    if scenario_event.id:
-        entries["id"] = scenario_event.id
-    if scenario_event.when is not None:
-        entries["when"] = _state(scenario_event.when)
-    elif scenario_event.after:
-        entries["after"] = scenario_event.after
-        if scenario_event.delay_s:
-            entries["delay_s"] = scenario_event.delay_s
+    if event.id:
+        entries["id"] = event.id
+    if event.when is not None:
+        entries["when"] = _state(event.when)
+    elif event.after:
+        entries["after"] = event.after
+        if event.delay_s:
+            entries["delay_s"] = event.delay_s
     else:
-        entries["at"] = scenario_event.at_s
-    entries |= {"do": scenario_event.action, **scenario_event.arguments}
+        entries["at"] = event.at_s
+    entries |= {"do": event.action, **event.arguments}
     return [f"{name} = {_value(value)}" for name, value in entries.items()]
 
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.genesis import PARAMETER_RANGES, Parameters, check_parameters
 from ledger.schema.consortium import ParametersChange
-from simulator.faults.chaos import Chaos, mend
-from simulator.faults.swarm import Knobs
+from simulator.faults.chaos import Chaos, repair
+from simulator.faults.swarm import FaultProfile
 from simulator.simulation import NotReached, Simulation
 from simulator.upgrade.releases import Samples
 
@@ -22,11 +22,11 @@ DOWNGRADE_SHARE: Final = 0.2
 """Of the visits of an operator to a machine that has the new release."""
 ALL_IN_TIME_SHARE: Final = 0.4
 """Of the seeds; in the others up to half of the operators upgrade only when their node stops."""
-WAIT_MS_MAX: Final = 20_000
+TIMEOUT_MS_MAX: Final = 20_000
 """The highest time-out that is drawn: a run has minutes for everything that it waits for."""
-_WAITS: Final = ("timeout_base_ms", "timeout_ms_max", "idle_timeout_ms", "censorship_ms")
-_FELT: Final = (
-    *_WAITS,
+_TIMEOUTS: Final = ("timeout_base_ms", "timeout_ms_max", "idle_timeout_ms", "censorship_ms")
+_EXERCISED: Final = (
+    *_TIMEOUTS,
     "term_blocks",
     "block_transactions_max",
     "actions_max",
@@ -42,8 +42,8 @@ ATTACHMENT_BYTES: Final = (1_000, PARAMETER_RANGES["attachment_bytes_max"].lowes
 class UpgradeChaos(Chaos):
     """Every machine begins with the old release."""
 
-    def __init__(self, simulation: Simulation, knobs: Knobs, samples: Samples) -> None:
-        super().__init__(simulation, knobs)
+    def __init__(self, simulation: Simulation, profile: FaultProfile, samples: Samples) -> None:
+        super().__init__(simulation, profile)
         self._samples = samples
         self._releases = samples.releases
         self._upgrades = rng = simulation.streams["upgrades"]
@@ -54,9 +54,9 @@ class UpgradeChaos(Chaos):
         """The activations that are still to be proposed: a plain one may never be decided."""
         self.is_proposed = False
         """An activation was proposed, and so may come to be."""
-        once = 60 / knobs.chaos_s
+        once = 60 / profile.chaos_s
         self._faults += [
-            (5 * len(members) * once, self._visit),
+            (5 * len(members) * once, self._change_version),
             (5 * once, self._propose),
             (rng.choice((0, 4, 12)) * once, self._change_parameters),
             (12 * once, self._submit_sample),
@@ -81,9 +81,9 @@ class UpgradeChaos(Chaos):
             for _ in range(rng.randint(1, 4)):
                 rng.choice((self._submit_sample, self._submit_sample, self._submit_plain))()
                 simulation.advance(rng.random() * 0.004)
-            trouble = (self._crash, self._arm, self._partition, self._filter, self._pause)
+            faults = (self._crash, self._arm, self._partition, self._filter, self._pause)
             if rng.random() < 0.6:
-                rng.choice((*trouble, self._visit, self._visit, self._cut_power))()
+                rng.choice((*faults, self._change_version, self._change_version, self._cut_power))()
 
     def _is_near(self) -> bool:
         """From the deciding block to the first one of the new rules."""
@@ -92,27 +92,27 @@ class UpgradeChaos(Chaos):
 
     # Operators.
 
-    def _visit(self) -> None:
+    def _change_version(self) -> None:
         """An operator changes the release of one machine: first of one that has stopped for it."""
         simulation, rng = self._simulation, self._upgrades
         old, new = self._releases.old, self._releases.new
         machines = list(simulation.machines.values())
         stopped = [each for each in machines if each.outdated]
         due = [each for each in machines if each.release == old and each.member not in self._late]
-        may_go_back = [
+        downgradable = [
             each
             for each in machines
             if each.release == new
             and simulation.parameters.version_at(each.height + 1) == old.rules_version
             and simulation.validators.decided >= each.height
         ]
-        if may_go_back and rng.random() < DOWNGRADE_SHARE:
-            simulation.install(rng.choice(may_go_back).name, old)
+        if downgradable and rng.random() < DOWNGRADE_SHARE:
+            simulation.install(rng.choice(downgradable).name, old)
         elif stopped or due:
             machine = rng.choice(stopped or due)
             simulation.install(machine.name, new)
             if machine.outdated:
-                mend(simulation, machine.name)
+                repair(simulation, machine.name)
 
     # Administrators.
 
@@ -120,7 +120,7 @@ class UpgradeChaos(Chaos):
         """Whether or not anybody has the new release yet."""
         if self._forced and self._simulation.parameters.activation is None:
             after_blocks = self._upgrades.choice(AFTER_BLOCKS)
-            if self._knobs.membership:
+            if self._profile.membership:
                 after_blocks *= CHANGE_BLOCKS
             subject = self._releases.activation(after_blocks, forced=self._forced.pop(0))
             self._simulation.amendments.activate(subject)
@@ -133,13 +133,13 @@ class UpgradeChaos(Chaos):
             isinstance(each.subject, ParametersChange) for each in simulation.amendments.pending
         ):
             return
-        if values := draw_parameters(simulation.parameters.present, self._upgrades):
+        if values := draw_parameters(simulation.parameters.current, self._upgrades):
             simulation.amendments.change(**values)
 
     # Clients.
 
     def _client_node(self) -> str | None:
-        node = self._up()
+        node = self._random_running()
         return node if node is not None and self._is_known(node) else None
 
     def _submit_plain(self) -> None:
@@ -165,23 +165,23 @@ class UpgradeChaos(Chaos):
             case 1:
                 simulation.submit(node, attachment_bytes=rng.choice(ATTACHMENT_BYTES))
             case _:
-                valid_ms = simulation.parameters.present.validity_ms_max * 9 // 10
+                valid_ms = simulation.parameters.current.validity_ms_max * 9 // 10
                 raw = simulation.consortium.transaction(sender, now_ms, valid_ms=valid_ms)
                 simulation.submit(node, raw=raw)
 
 
-def draw_parameters(present: Parameters, rng: Random) -> dict[str, int]:
+def draw_parameters(current: Parameters, rng: Random) -> dict[str, int]:
     """New values for a few parameters, often at an end of their range; none if they do not go
     together."""
     values: dict[str, int] = {}
-    for name in (*rng.sample(_FELT, 3), rng.choice(list(PARAMETER_RANGES))):
+    for name in (*rng.sample(_EXERCISED, 3), rng.choice(list(PARAMETER_RANGES))):
         lowest, highest, _ = PARAMETER_RANGES[name]
-        if name in _WAITS:
-            highest = WAIT_MS_MAX
+        if name in _TIMEOUTS:
+            highest = TIMEOUT_MS_MAX
         between = rng.randint(lowest, min(highest, 4 * lowest + 1))
         values[name] = rng.choice((lowest, between, highest))
     try:
-        check_parameters(replace(present, **values))
+        check_parameters(replace(current, **values))
     except InvalidMessage:
         return {}
     return values

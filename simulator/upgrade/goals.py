@@ -8,7 +8,7 @@ from simulator.simulation import Simulation
 from simulator.upgrade.invariants import is_converted
 from simulator.upgrade.releases import Samples
 
-UPGRADE_GOALS: Final[dict[str, str]] = {
+UPGRADE_COVERAGE_GOALS: Final[dict[str, str]] = {
     "mixed": "nodes of both releases sealed one block",
     "downgrade": "a node went back to the old release",
     "too early": "a vote for an activation was refused for too little readiness",
@@ -34,7 +34,7 @@ _OVER_A_LIMIT: Final = {
 }
 
 
-class UpgradeGoalWatch(Observer):
+class UpgradeCoverageTracker(Observer):
     """Which of these goals one run reached."""
 
     simulation: Simulation
@@ -78,15 +78,15 @@ class UpgradeGoalWatch(Observer):
             }
         )
         if height == self.simulation.validators.decided:
-            self._look_at_activation(committed)
+            self._track_activation(committed)
 
-    def _look_at_activation(self, committed: Committed) -> None:
+    def _track_activation(self, committed: Committed) -> None:
         simulation, releases = self.simulation, self._samples.releases
         activation, height = simulation.parameters.activation, committed.block.header.height
         if activation is None:
             return
-        seats = simulation.validators.at(height).members
-        has_old = any(simulation.machines[each].release == releases.old for each in seats)
+        validators = simulation.validators.at(height).members
+        has_old = any(simulation.machines[each].release == releases.old for each in validators)
         carried = {self._samples.versions.get(raw) for raw in committed.block.transactions}
         is_deciding, is_first = height == activation.decided, height == activation.height
         is_between = activation.decided < height < activation.height
@@ -106,12 +106,12 @@ class UpgradeGoalWatch(Observer):
         """Those that were seen on the way, and those that the answers to clients show."""
         simulation = self.simulation
         votes = simulation.administrators.submissions
-        dropped = [each for each in simulation.submissions if each.id and each.state == "refused"]
+        dropped = [each for each in simulation.submissions if each.id and each.state == "rejected"]
         self._note(
             {
-                "too early": any(each.refusal == "rules.not_ready" for each in votes),
+                "too early": any(each.error == "rules.not_ready" for each in votes),
                 "rules refuse": any(each.raw in self._samples.versions for each in dropped),
-                "limits refuse": any(each.refusal in _OVER_A_LIMIT for each in dropped),
+                "limits refuse": any(each.error in _OVER_A_LIMIT for each in dropped),
             }
         )
         return self._reached

@@ -42,10 +42,10 @@ class ActivatedWhenReady(Invariant):
             len(ready & voters) >= (quorum_of(len(voters)) if subject.forced else len(voters))
             for voters in self._validators_within(height)
         ):
-            sentence = (
+            description = (
                 f"version {subject.version} is activated, which only {sorted(ready)} have run"
             )
-            self.broken(machine.name, height, sentence)
+            self.fail(machine.name, height, description)
 
     def _validators_within(self, height: int) -> list[set[str]]:
         """The block may change the validators as well, before the deciding vote or after it."""
@@ -60,7 +60,7 @@ class ActivatedWhenReady(Invariant):
         ]
 
 
-class RulesOfTheirHeight(Invariant):
+class ActiveRulesApply(Invariant):
     """A block carries only what the rules of its height take, and the state names these."""
 
     name = "rules"
@@ -76,15 +76,15 @@ class RulesOfTheirHeight(Invariant):
         version = history.version_at(height)
         for raw in committed.block.transactions:
             if (needed := self._samples.versions.get(raw, version)) != version:
-                sentence = f"a block of version {version} carries what only {needed} takes"
-                self.broken(machine.name, height, sentence)
+                description = f"a block of version {version} carries what only {needed} takes"
+                self.fail(machine.name, height, description)
         named, due = history.at(height + 1).rules_version, history.version_at(height + 1)
         if named != due:
-            sentence = f"the state names version {named} for the next block, and not {due}"
-            self.broken(machine.name, height, sentence)
+            description = f"the state names version {named} for the next block, and not {due}"
+            self.fail(machine.name, height, description)
 
 
-class WithinItsRelease(Invariant):
+class WithinSoftwareVersion(Invariant):
     """No node votes at a height whose rules it lacks, or commits its block. None converts its store
     while its operator may still go back to the earlier release."""
 
@@ -104,15 +104,15 @@ class WithinItsRelease(Invariant):
         history = self.simulation.parameters
         is_early = history.version_at(height + 1) == history.version_at(1)
         if machine.honest and is_early and is_converted(machine):
-            self.broken(machine.name, height, "converted its store before the activation")
+            self.fail(machine.name, height, "converted its store before the activation")
 
-    def _check(self, machine: Machine, height: int, deed: str) -> None:
+    def _check(self, machine: Machine, height: int, action: str) -> None:
         version = self.simulation.parameters.version_at(height)
         if machine.honest and version > machine.release.rules_version:
-            self.broken(machine.name, height, f"{deed} of version {version}, which it lacks")
+            self.fail(machine.name, height, f"{action} of version {version}, which it lacks")
 
 
-class ParametersOfTheirHeight(Invariant):
+class ActiveParametersApply(Invariant):
     """A block is within the limits of its height, and terms end as often as that height says."""
 
     name = "parameters"
@@ -138,8 +138,8 @@ class ParametersOfTheirHeight(Invariant):
         limits = self.simulation.parameters.at(header.height)
         for name, value in measured:
             if value > getattr(limits, name):
-                sentence = f"{value} is above {name}, which is {getattr(limits, name)}"
-                self.broken(machine.name, header.height, sentence)
+                description = f"{value} is above {name}, which is {getattr(limits, name)}"
+                self.fail(machine.name, header.height, description)
 
     def signed(self, machine: Machine, message: Message) -> None:
         """The proposer of the block before proposes first, unless their term or seat has ended."""
@@ -148,11 +148,11 @@ class ParametersOfTheirHeight(Invariant):
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:
             return
         term = self.simulation.parameters.at(height).term_blocks
-        seats = sorted(self.simulation.validators.at(height).members)
-        following = next((each for each in seats if each > last), seats[0])
-        due = last if height % term and last in seats else following
+        validators = sorted(self.simulation.validators.at(height).members)
+        following = next((each for each in validators if each > last), validators[0])
+        due = last if height % term and last in validators else following
         if machine.member != due:
-            self.broken(machine.name, height, f"proposes; with terms of {term} blocks {due} does")
+            self.fail(machine.name, height, f"proposes; with terms of {term} blocks {due} does")
 
 
 def is_converted(machine: Machine) -> bool:
@@ -164,7 +164,7 @@ def upgrade_invariants(samples: Samples) -> tuple[Callable[[], Invariant], ...]:
     """For the run whose clients make `samples`."""
     return (
         ActivatedWhenReady,
-        partial(RulesOfTheirHeight, samples),
-        WithinItsRelease,
-        ParametersOfTheirHeight,
+        partial(ActiveRulesApply, samples),
+        WithinSoftwareVersion,
+        ActiveParametersApply,
     )

@@ -64,7 +64,7 @@ def decision_ms() -> float:
 
 
 def _entries() -> dict[bytes, bytes]:
-    in_force = Policies().consents_in_force_max
+    active = Policies().consents_in_force_max
     reader = PrincipalEntry(
         _HOSPITAL,
         "clinician",
@@ -72,9 +72,9 @@ def _entries() -> dict[bytes, bytes]:
         EncryptionKey(Suite.X25519.value, b"e" * 32),
     )
     entries = {PRINCIPAL.key(_READER): PRINCIPAL.encode(reader)}
-    entries |= _consents(_READER, in_force) | _consents(organization_owner(_HOSPITAL), in_force)
-    for number in range((CONSENTS_ALL - 2 * in_force) // in_force + 1):
-        entries |= _consents(number.to_bytes(16, "little"), in_force)
+    entries |= _consents(_READER, active) | _consents(organization_owner(_HOSPITAL), active)
+    for number in range((CONSENTS_ALL - 2 * active) // active + 1):
+        entries |= _consents(number.to_bytes(16, "little"), active)
     return entries
 
 

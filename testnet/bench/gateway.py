@@ -22,7 +22,7 @@ from testnet.state import Testnet
 
 BUNDLE_RESOURCES: Final = 70
 """Resources per transaction bundle: one patient with observations."""
-AT_ONCE: Final = 4
+CONCURRENT_BUNDLES: Final = 4
 """Bundles that are under way at once."""
 WAIT_S: Final = 120.0
 BASE: Final = "/fhir/R4"
@@ -42,7 +42,7 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
                 await _post(transport, body)
 
         async with asyncio.TaskGroup() as tasks:
-            for _ in range(AT_ONCE):
+            for _ in range(CONCURRENT_BUNDLES):
                 tasks.create_task(post())
         return bundles * BUNDLE_RESOURCES / (time.perf_counter() - started)
 

@@ -156,8 +156,8 @@ class Hospital:
         consent = new_consent_id(patient, grantee, bytes(16))
         entry = ConsentEntry("permit", ("TREAT",), (), None, 0, None, patient, 0, None, None)
         self._state[CONSENT.key(consent)] = CONSENT.encode(entry)
-        in_force = ACTIVE_CONSENTS.encode(ConsentsEntry((consent,)))
-        self._state[ACTIVE_CONSENTS.key(patient, grantee)] = in_force
+        active = ACTIVE_CONSENTS.encode(ConsentsEntry((consent,)))
+        self._state[ACTIVE_CONSENTS.key(patient, grantee)] = active
 
     def close(self) -> None:
         """Closes the database."""

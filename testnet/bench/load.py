@@ -66,17 +66,17 @@ async def open_author(testnet: Testnet, member: str) -> Author:
 def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
     """Bodies for `POST /v1/transactions/batch`, of about `BODY_BYTES` each."""
     made: list[bytes] = []
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     size = 0
     for each in transactions:
         raw = SUBMISSION.encode(Submission(each.raw, each.attachments))
-        pieces.append(len(raw).to_bytes(_LENGTH_BYTES, "big") + raw)
+        chunks.append(len(raw).to_bytes(_LENGTH_BYTES, "big") + raw)
         size += len(raw)
         if size >= BODY_BYTES:
-            made.append(b"".join(pieces))
-            pieces, size = [], 0
-    if pieces:
-        made.append(b"".join(pieces))
+            made.append(b"".join(chunks))
+            chunks, size = [], 0
+    if chunks:
+        made.append(b"".join(chunks))
     return made
 
 
@@ -84,7 +84,7 @@ async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
     """Posts one body after the other; a line that is not "accepted" fails the measurement."""
     for body in made:
         call = Request("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
-        answer = await transport.call(call)
-        for line in answer.body.splitlines():
+        response = await transport.call(call)
+        for line in response.body.splitlines():
             if b'"accepted"' not in line:
                 raise RequestRejected(f"the batch was refused: {line[:200].decode()}")

@@ -78,7 +78,7 @@ def resident_mb(pid: int) -> float:
     raise AssertionError("every process has a resident size")
 
 
-def processor_s(pid: int) -> float:
+def cpu_time_s(pid: int) -> float:
     """Processor time that a process has taken, in seconds."""
     with open(f"/proc/{pid}/stat", encoding="ascii") as stat:  # noqa: PTH123 - not a real file
         # The name, in parentheses, may hold anything; user and system time are 12 and 13 after it.

@@ -57,7 +57,7 @@ ITEMS_FROM: Final = 10_000
 TRACE_MS: Final = 20.0
 RECALL_S: Final = 2.0
 
-Say = Callable[[str], None]
+Progress = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,30 +79,30 @@ class Figure:
 
 
 async def measure(
-    scale: float, grow_to: int | None, items_to: int | None, say: Say
+    scale: float, grow_to: int | None, items_to: int | None, progress: Progress
 ) -> dict[str, Any]:
     """The report. `scale` multiplies the sizes of the loads: 1 takes about a minute.
 
     `grow_to` adds the cost of a transaction on a chain of that many: 1,000,000 take ten minutes.
     `items_to` adds what an event costs, and a trace takes, where there are that many items.
     """
-    say("measuring the machine")
+    progress("measuring the machine")
     rate, processors = verifications_per_s(), cores()
     bound = processors * rate / VALIDATORS
     figures = [Figure("Ed25519 verifications, one core", rate, "/s")]
-    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as place:
-        testnet = make_testnet(Path(place) / "testnet", Settings(VALIDATORS))
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
+        testnet = make_testnet(Path(directory_name) / "testnet", Settings(VALIDATORS))
         try:
             started = start(testnet, [node.name for node in testnet.nodes])
             await await_ready(testnet, started, lambda _: None)
             author = await open_author(testnet, AUTHOR)
-            figures += await _latency(testnet, author, scale, say)
-            figures += await _gateway(testnet, scale, say)
-            figures += await _throughput(testnet, author, scale, bound, say)
-            figures += await _supply(testnet, scale, items_to, say)
-            figures += await _recovery(testnet, author, scale, say)
+            figures += await _latency(testnet, author, scale, progress)
+            figures += await _gateway(testnet, scale, progress)
+            figures += await _throughput(testnet, author, scale, bound, progress)
+            figures += await _supply(testnet, scale, items_to, progress)
+            figures += await _recovery(testnet, author, scale, progress)
             if grow_to is not None:
-                figures += await _growth(testnet, author, grow_to, say)
+                figures += await _growth(testnet, author, grow_to, progress)
         finally:
             stop_all(testnet)
     return {
@@ -116,8 +116,10 @@ async def measure(
     }
 
 
-async def _latency(testnet: Testnet, author: Author, scale: float, say: Say) -> list[Figure]:
-    say("latency at light load")
+async def _latency(
+    testnet: Testnet, author: Author, scale: float, progress: Progress
+) -> list[Figure]:
+    progress("latency at light load")
     taken = await latency_ms(testnet, author, max(20, int(200 * scale)))
     return [
         Figure(
@@ -131,12 +133,12 @@ async def _latency(testnet: Testnet, author: Author, scale: float, say: Say) -> 
     ]
 
 
-async def _gateway(testnet: Testnet, scale: float, say: Say) -> list[Figure]:
-    say("one decision among many consents")
+async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
+    progress("one decision among many consents")
     decided = await asyncio.to_thread(decision_ms)
-    say("reading by consent, through the FHIR gateway")
+    progress("reading by consent, through the FHIR gateway")
     read = await consented_read_ms(testnet, AUTHOR, READER, max(20, int(100 * scale)))
-    say("writing bundles, through the FHIR gateway")
+    progress("writing bundles, through the FHIR gateway")
     written = await resources_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
     return [
         Figure(f"decision at {CONSENTS_ALL:,} consents", decided, "ms", DECISION_MS, at_most=True),
@@ -147,8 +149,10 @@ async def _gateway(testnet: Testnet, scale: float, say: Say) -> list[Figure]:
     ]
 
 
-async def _supply(testnet: Testnet, scale: float, items_to: int | None, say: Say) -> list[Figure]:
-    say(f"goods, in events of {EVENT_ITEMS:,}")
+async def _supply(
+    testnet: Testnet, scale: float, items_to: int | None, progress: Progress
+) -> list[Figure]:
+    progress(f"goods, in events of {EVENT_ITEMS:,}")
     goods = await Goods.open(testnet)
     pack = await travel(goods)
     count = max(10, int(60 * scale)) if items_to is None else ITEMS_FROM // EVENT_ITEMS
@@ -156,11 +160,11 @@ async def _supply(testnet: Testnet, scale: float, items_to: int | None, say: Say
     figures = [Figure(f"item updates, {EVENT_ITEMS:,} an event", updates, "/s", ITEMS_PER_S)]
     items = count * EVENT_ITEMS
     if items_to is not None:
-        figures += await _item_growth(goods, items, items_to, say)
+        figures += await _item_growth(goods, items, items_to, progress)
         items = max(items, items_to)
-    say("the way of one pack")
+    progress("the way of one pack")
     taken = await trace_ms(goods, pack, max(20, int(100 * scale)))
-    say("a recall")
+    progress("a recall")
     recalled = await recall_s(goods)
     name = f"trace, {len(ROUTE)} handovers, {LEVELS} levels, {items:,} items, p50"
     return [
@@ -170,16 +174,16 @@ async def _supply(testnet: Testnet, scale: float, items_to: int | None, say: Say
     ]
 
 
-async def _item_growth(goods: Goods, present: int, target: int, say: Say) -> list[Figure]:
+async def _item_growth(goods: Goods, present: int, target: int, progress: Progress) -> list[Figure]:
     early = await event_cost(goods)
-    await fill(goods, present + SAMPLED_ITEMS, target, say)
+    await fill(goods, present + SAMPLED_ITEMS, target, progress)
     late = await event_cost(goods)
     ratio = f"cost of an event at {target:,} items, times that at {present:,}"
     return [
-        Figure(f"processor time of an event, {present:,} items", early.processor_us / 1e3, "ms"),
-        Figure(f"processor time of an event, {target:,} items", late.processor_us / 1e3, "ms"),
+        Figure(f"processor time of an event, {present:,} items", early.cpu_us / 1e3, "ms"),
+        Figure(f"processor time of an event, {target:,} items", late.cpu_us / 1e3, "ms"),
         Figure(f"memory of the largest node, {target:,} items", late.resident_mb, "MB"),
-        Figure(f"{ratio}, in time", late.processor_us / early.processor_us, "×"),
+        Figure(f"{ratio}, in time", late.cpu_us / early.cpu_us, "×"),
         Figure(
             f"{ratio}, in verifications",
             late.verifications / early.verifications,
@@ -191,11 +195,11 @@ async def _item_growth(goods: Goods, present: int, target: int, say: Say) -> lis
 
 
 async def _throughput(
-    testnet: Testnet, author: Author, scale: float, bound: float, say: Say
+    testnet: Testnet, author: Author, scale: float, bound: float, progress: Progress
 ) -> list[Figure]:
-    say("throughput, 1 action a transaction")
+    progress("throughput, 1 action a transaction")
     one = await throughput(testnet, author, int(10_000 * scale), 1)
-    say(f"throughput, {MANY_ACTIONS} actions a transaction")
+    progress(f"throughput, {MANY_ACTIONS} actions a transaction")
     fifty = await throughput(testnet, author, int(400 * scale), MANY_ACTIONS)
     aim = ED25519_SHARE * bound
     memory = max(one.resident_mb, fifty.resident_mb)
@@ -213,11 +217,13 @@ async def _throughput(
     ]
 
 
-async def _recovery(testnet: Testnet, author: Author, scale: float, say: Say) -> list[Figure]:
-    say("failover")
+async def _recovery(
+    testnet: Testnet, author: Author, scale: float, progress: Progress
+) -> list[Figure]:
+    progress("failover")
     aim = Parameters().timeout_base_ms / 1_000 + FAILOVER_SLACK_S
     elapsed = await failover_s(testnet, author)
-    say("catch-up")
+    progress("catch-up")
     network, behind = await catch_up(testnet, author, int(10_000 * scale))
     return [
         Figure("first commit after kill -9 of the primary", elapsed, "s", aim, at_most=True),
@@ -225,8 +231,10 @@ async def _recovery(testnet: Testnet, author: Author, scale: float, say: Say) ->
     ]
 
 
-async def _growth(testnet: Testnet, author: Author, target: int, say: Say) -> list[Figure]:
-    grown = await growth(testnet, author, target, say)
+async def _growth(
+    testnet: Testnet, author: Author, target: int, progress: Progress
+) -> list[Figure]:
+    grown = await growth(testnet, author, target, progress)
     early, late = grown.early, grown.late
     ratio = f"cost of a transaction after {target:,}, times that after {GROWTH_FROM:,}"
     figures = []
@@ -237,13 +245,13 @@ async def _growth(testnet: Testnet, author: Author, target: int, say: Say) -> li
     ):
         name = f"processor time of all nodes, {actions}, after {size:,}"
         figures += [
-            Figure(name, cost.processor_us, "µs/transaction"),
+            Figure(name, cost.cpu_us, "µs/transaction"),
             Figure(name, cost.verifications, "verifications/transaction"),
         ]
     return [
         *figures,
         Figure(f"memory of the largest node after {target:,}", late.resident_mb, "MB"),
-        Figure(f"{ratio}, in time", late.processor_us / early.processor_us, "×"),
+        Figure(f"{ratio}, in time", late.cpu_us / early.cpu_us, "×"),
         Figure(
             f"{ratio}, in verifications",
             late.verifications / early.verifications,

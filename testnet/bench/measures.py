@@ -13,7 +13,7 @@ from client.transport import Request
 from node.operator.errors import NodeNotRunning
 from testnet import processes
 from testnet.bench.load import Author, bodies, post_batches
-from testnet.bench.machine import VerificationMeter, processor_s, resident_mb
+from testnet.bench.machine import VerificationMeter, cpu_time_s, resident_mb
 from testnet.network import await_agreement, node_statuses, operating, start
 from testnet.state import Testnet
 
@@ -34,7 +34,7 @@ _COMMITTED: Final = b'medlock_transactions_committed_total{result="ok"} '
 
 @dataclass(frozen=True, slots=True)
 class Throughput:
-    """`blocks_per_s` is the network's own pace, for the catch-up figure; `processor_us` what all
+    """`blocks_per_s` is the network's own pace, for the catch-up figure; `cpu_us` what all
     nodes together spend on one transaction."""
 
     transactions_per_s: float
@@ -42,7 +42,7 @@ class Throughput:
     blocks_per_s: float
     bytes_per_transaction: float
     resident_mb: float
-    processor_us: float
+    cpu_us: float
 
 
 async def throughput(testnet: Testnet, author: Author, count: int, actions: int) -> Throughput:
@@ -58,7 +58,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
     before = await committed(testnet, names[0])
     height = await height_of(testnet, names[0])
     disk = _disk_bytes(testnet, names[0])
-    spent_s = _processor_s(testnet)
+    spent_s = _total_cpu_time_s(testnet)
     started = time.perf_counter()
 
     async def post(name: str, share: Sequence[bytes]) -> None:
@@ -79,7 +79,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
         blocks / elapsed,
         (_disk_bytes(testnet, names[0]) - disk) / count,
         max(resident_mb(pid) for pid in _pids(testnet)),
-        (_processor_s(testnet) - spent_s) / count * 1e6,
+        (_total_cpu_time_s(testnet) - spent_s) / count * 1e6,
     )
 
 
@@ -88,14 +88,14 @@ class Cost:
     """What one transaction costs all nodes together, in µs of processor time, and what one
     verification of a signature cost meanwhile."""
 
-    processor_us: float
+    cpu_us: float
     verification_us: float
     resident_mb: float
 
     @property
     def verifications(self) -> float:
         """The same in verifications, which the machine's slower minutes do not change."""
-        return self.processor_us / self.verification_us
+        return self.cpu_us / self.verification_us
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class Growth:
 
 
 async def growth(
-    testnet: Testnet, author: Author, target: int, say: Callable[[str], None]
+    testnet: Testnet, author: Author, target: int, progress: Callable[[str], None]
 ) -> Growth:
     """Measures on a chain of `GROWTH_FROM` transactions and on one of `target`. Fills the chain on
     the way."""
@@ -118,9 +118,9 @@ async def growth(
     for size in (GROWTH_FROM, target):
         while (present := await committed(testnet, names[0])) < size:
             step = await _cost(testnet, author, min(GROWTH_STEP, size - present), 1)
-            say(
+            progress(
                 f"filling the chain: {present:,} of {target:,} transactions, each at "
-                f"{step.processor_us:.0f} µs, {step.verifications:.1f} verifications; "
+                f"{step.cpu_us:.0f} µs, {step.verifications:.1f} verifications; "
                 f"{step.resident_mb:.0f} MB"
             )
         costs.append(await _typical_cost(testnet, author, GROWTH_STEP, 1))
@@ -138,7 +138,7 @@ async def _cost(testnet: Testnet, author: Author, count: int, actions: int) -> C
     signed = author.transactions(count, actions)
     with VerificationMeter() as meter:
         spent = await load(testnet, signed, actions)
-    return Cost(spent.processor_us, meter.us, spent.resident_mb)
+    return Cost(spent.cpu_us, meter.us, spent.resident_mb)
 
 
 async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float]:
@@ -206,7 +206,7 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
     network = count / (time.perf_counter() - started)
     height = await height_of(testnet, present)
     start(testnet, [away])
-    await _first_answer(testnet, away)
+    await _first_height(testnet, away)
     already = await committed(testnet, away)
     started = time.perf_counter()
     await _until_height(testnet, away, height)
@@ -217,8 +217,8 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
 async def committed(testnet: Testnet, name: str) -> int:
     """Transactions that a node has committed since it started."""
     async with operating(testnet, name) as transport:
-        answer = await transport.call(Request("GET", "/metrics"))
-    for line in answer.body.splitlines():
+        response = await transport.call(Request("GET", "/metrics"))
+    for line in response.body.splitlines():
         if line.startswith(_COMMITTED):
             return int(float(line[len(_COMMITTED) :]))
     return 0
@@ -246,8 +246,8 @@ async def _backup(testnet: Testnet) -> str:
 async def _until_committed(testnet: Testnet, name: str, count: int) -> None:
     async with asyncio.timeout(WAIT_S), operating(testnet, name) as transport:
         while True:
-            answer = await transport.call(Request("GET", "/metrics"))
-            for line in answer.body.splitlines():
+            response = await transport.call(Request("GET", "/metrics"))
+            for line in response.body.splitlines():
                 if line.startswith(_COMMITTED) and float(line[len(_COMMITTED) :]) >= count:
                     return
             await asyncio.sleep(POLL_S)
@@ -262,7 +262,7 @@ async def _until_height(testnet: Testnet, name: str, height: int) -> None:
             await asyncio.sleep(POLL_S)
 
 
-async def _first_answer(testnet: Testnet, name: str) -> int:
+async def _first_height(testnet: Testnet, name: str) -> int:
     """The height that a node shows when it answers for the first time."""
     async with asyncio.timeout(WAIT_S):
         while True:
@@ -272,18 +272,18 @@ async def _first_answer(testnet: Testnet, name: str) -> int:
             await asyncio.sleep(POLL_S)
 
 
-def _processor_s(testnet: Testnet) -> float:
+def _total_cpu_time_s(testnet: Testnet) -> float:
     """What all nodes together have taken."""
-    return sum(processor_s(pid) for pid in _pids(testnet))
+    return sum(cpu_time_s(pid) for pid in _pids(testnet))
 
 
 async def _until_idle(testnet: Testnet) -> None:
     """What nodes do right after a commit is part of its cost, and of no later one's."""
     async with asyncio.timeout(WAIT_S):
-        before_s = _processor_s(testnet)
+        before_s = _total_cpu_time_s(testnet)
         while True:
             await asyncio.sleep(IDLE_S)
-            now_s = _processor_s(testnet)
+            now_s = _total_cpu_time_s(testnet)
             if now_s - before_s < IDLE_SHARE * IDLE_S:
                 return
             before_s = now_s

@@ -24,7 +24,7 @@ from testnet.bench.hospital import (
     written_ms,
 )
 from testnet.bench.machine import resident_mb
-from testnet.bench.main import Figure, Say
+from testnet.bench.main import Figure, Progress
 
 OPEN_MS: Final = 1_000.0
 MEMORY_MB: Final = 150.0
@@ -40,18 +40,18 @@ class _Run(NamedTuple):
     searches: list[Figure]
 
 
-def measure_resources(count: int, say: Say) -> dict[str, Any]:
+def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
     """The report for a database with at least `count` resources. Blocks."""
     patients = -(-count // PATIENT_RESOURCES)
     count = patients * PATIENT_RESOURCES
-    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as place:
-        folder = Path(place)
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
+        folder = Path(directory_name)
         empty = _in_new_process(folder, patients)
         before_mb, started_s = resident_mb(os.getpid()), time.process_time()
-        writing_mb = _fill(folder, patients, say) - before_mb
+        writing_mb = _fill(folder, patients, progress) - before_mb
         taken_us = (time.process_time() - started_s) * 1e6 / count
         size = sum(each.stat().st_size for each in folder.iterdir())
-        say("searching")
+        progress("searching")
         full = _in_new_process(folder, patients)
     searching_mb = full.resident_mb - empty.resident_mb
     figures = [
@@ -67,13 +67,13 @@ def measure_resources(count: int, say: Say) -> dict[str, Any]:
     return {"resources": count, "figures": [each.document() for each in figures]}
 
 
-def _fill(folder: Path, patients: int, say: Say) -> float:
+def _fill(folder: Path, patients: int, progress: Progress) -> float:
     """Returns the most memory that the process had after a batch, in MB."""
     most_mb = 0.0
     with closing(Hospital(folder)) as hospital:
         for batch, start in enumerate(range(0, patients, BATCH_PATIENTS)):
             if batch % 25 == 0:
-                say(f"indexing: {start * PATIENT_RESOURCES:,} resources so far")
+                progress(f"indexing: {start * PATIENT_RESOURCES:,} resources so far")
             hospital.admit(range(start, min(start + BATCH_PATIENTS, patients)))
             most_mb = max(most_mb, resident_mb(os.getpid()))
     return most_mb

@@ -32,7 +32,7 @@ from testnet.state import PASSPHRASE, Testnet
 
 EVENT_ITEMS: Final = 1_000
 """Packs that one event commissions."""
-MAKER: Final = "manufacturer"
+MANUFACTURER: Final = "manufacturer"
 ROUTE: Final = (
     "wholesaler",
     "hospital-a",
@@ -60,7 +60,7 @@ class Goods:
     testnet: Testnet
     authors: dict[str, Author]
     product: str
-    officer: Wallet
+    administrator: Wallet
     """The maker's administrator."""
     lots: list[str] = field(default_factory=list)
     """One for each load, the latest last."""
@@ -69,26 +69,29 @@ class Goods:
     async def open(testnet: Testnet) -> "Goods":
         """Registers a product of the maker's; opens everybody's category."""
         authors = {
-            each: await open_author(testnet, each) for each in (MAKER, *dict.fromkeys(ROUTE))
+            each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
         product = names.gtin(PRODUCT_NUMBER)
-        name = f"{MAKER}{ADMINISTRATOR}"
+        name = f"{MANUFACTURER}{ADMINISTRATOR}"
         passphrase = (testnet.wallets / PASSPHRASE).read_bytes().strip()
-        officer = load_wallet(testnet.wallets / f"{name}.wallet", passphrase)
-        goods = Goods(testnet, authors, product, officer)
-        builder = goods.builder(MAKER)
+        administrator = load_wallet(testnet.wallets / f"{name}.wallet", passphrase)
+        goods = Goods(testnet, authors, product, administrator)
+        builder = goods.builder(MANUFACTURER)
         builder.add(ProductRegister(product, None, 0, None, True, None, None))
-        await goods.commit(MAKER, _signed(builder))
+        await goods.commit(MANUFACTURER, _signed(builder))
         return goods
 
     def commissionings(self, count: int) -> list[BuiltTransaction]:
         """Signed transactions of one event each, which commission `EVENT_ITEMS` new packs."""
         self.lots.append(os.urandom(4).hex())
-        return [_signed(self.capture(MAKER, self._new_packs(self.lots[-1]))) for _ in range(count)]
+        return [
+            _signed(self.capture(MANUFACTURER, self._new_packs(self.lots[-1])))
+            for _ in range(count)
+        ]
 
     def _new_packs(self, lot: str) -> Event:
         packs = [names.pack(self.product, os.urandom(7).hex()) for _ in range(EVENT_ITEMS)]
-        return events.commissioning(MAKER, packs, lot, _EXPIRY, _now_ms())
+        return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:
         """A transaction in which `member` captures `event`; a dispense has a `tag`."""
@@ -128,16 +131,18 @@ async def travel(goods: Goods) -> str:
     """Sends a new pack, in `LEVELS` containers, along `ROUTE`; its name."""
     pack = names.pack(goods.product, os.urandom(7).hex())
     await _commit_capture(
-        goods, MAKER, events.commissioning(MAKER, [pack], "TRACED", _EXPIRY, _now_ms())
+        goods,
+        MANUFACTURER,
+        events.commissioning(MANUFACTURER, [pack], "TRACED", _EXPIRY, _now_ms()),
     )
     outermost = pack
     for _ in range(LEVELS):
         container = names.sscc(int.from_bytes(os.urandom(4), "big") % 10**9)
         await _commit_capture(
-            goods, MAKER, events.packing(MAKER, container, [outermost], _now_ms())
+            goods, MANUFACTURER, events.packing(MANUFACTURER, container, [outermost], _now_ms())
         )
         outermost = container
-    for sender, receiver in zip((MAKER, *ROUTE), ROUTE, strict=False):
+    for sender, receiver in zip((MANUFACTURER, *ROUTE), ROUTE, strict=False):
         await _commit_capture(
             goods, sender, events.shipping(sender, [outermost], receiver, _now_ms())
         )
@@ -154,7 +159,7 @@ async def _commit_capture(goods: Goods, member: str, event: Event) -> None:
 async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
     """How long a node takes to tell the whole way of `pack`, asked `count` times; sorted."""
     taken: list[float] = []
-    async with operating(goods.testnet, MAKER, WAIT_S) as transport:
+    async with operating(goods.testnet, MANUFACTURER, WAIT_S) as transport:
         supply = SupplyApi(Client(transport))
         steps = len((await supply.trace(pack))["trace"]["legs"][0]["steps"])
         if steps != 1 + LEVELS + 2 * len(ROUTE):
@@ -166,28 +171,28 @@ async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
     return sorted(taken)
 
 
-async def fill(goods: Goods, present: int, target: int, say: Callable[[str], None]) -> None:
+async def fill(goods: Goods, present: int, target: int, progress: Callable[[str], None]) -> None:
     """Commissions packs until there are `target`; `present` are how many there are already."""
     while present < target:
         count = min(STEP_EVENTS, -(-(target - present) // EVENT_ITEMS))
         step = await _cost(goods, count)
         present += count * EVENT_ITEMS
-        say(
+        progress(
             f"making goods: {present:,} of {target:,} items, an event of {EVENT_ITEMS:,} at "
-            f"{step.processor_us / 1_000:.0f} ms; {step.resident_mb:.0f} MB"
+            f"{step.cpu_us / 1_000:.0f} ms; {step.resident_mb:.0f} MB"
         )
 
 
 async def recall_s(goods: Goods) -> float:
     """From sending the recall of the latest lot until a node has named all who hold some of it."""
     lot = names.lot(goods.product, goods.lots[-1])
-    author, recall = goods.authors[MAKER], os.urandom(16)
-    builder = TransactionBuilder(author.network, goods.officer, os.urandom)
+    author, recall = goods.authors[MANUFACTURER], os.urandom(16)
+    builder = TransactionBuilder(author.network, goods.administrator, os.urandom)
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     built = _signed(builder)
     started = time.perf_counter()
-    await goods.commit(MAKER, built)
-    async with operating(goods.testnet, MAKER, WAIT_S) as transport:
+    await goods.commit(MANUFACTURER, built)
+    async with operating(goods.testnet, MANUFACTURER, WAIT_S) as transport:
         found = await SupplyApi(Client(transport)).lot(lot)
     elapsed_s = time.perf_counter() - started
     if not found["holders"]:
@@ -205,7 +210,7 @@ async def _cost(goods: Goods, count: int) -> Cost:
     made = await asyncio.to_thread(goods.commissionings, count)
     with VerificationMeter() as meter:
         spent = await load(goods.testnet, made, EVENT_ITEMS)
-    return Cost(spent.processor_us, meter.us, spent.resident_mb)
+    return Cost(spent.cpu_us, meter.us, spent.resident_mb)
 
 
 def _signed(builder: TransactionBuilder) -> BuiltTransaction:

@@ -69,12 +69,12 @@ def unpacking(member: str, parent: str, at_ms: int) -> Event:
     }
 
 
-def shipping(member: str, things: Sequence[str], receiver: str, at_ms: int) -> Event:
-    """`things` leave for `receiver`."""
+def shipping(member: str, items: Sequence[str], receiver: str, at_ms: int) -> Event:
+    """`items` leave for `receiver`."""
     return {
         **_event("ObjectEvent", member, "shipping", "in_transit", at_ms),
         "action": "OBSERVE",
-        "epcList": [link(each) for each in things],
+        "epcList": [link(each) for each in items],
         "sourceList": [{"type": "possessing_party", "source": party(member)}],
         "destinationList": [{"type": "possessing_party", "destination": party(receiver)}],
     }
@@ -90,12 +90,12 @@ def shipping_of_amount(
     }
 
 
-def receiving(member: str, things: Sequence[str], at_ms: int) -> Event:
-    """`things` have arrived."""
+def receiving(member: str, items: Sequence[str], at_ms: int) -> Event:
+    """`items` have arrived."""
     return {
         **_event("ObjectEvent", member, "receiving", "in_progress", at_ms),
         "action": "OBSERVE",
-        "epcList": [link(each) for each in things],
+        "epcList": [link(each) for each in items],
     }
 
 

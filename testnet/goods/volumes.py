@@ -56,7 +56,7 @@ class Round:
 class Route:
     """Who takes part."""
 
-    maker: str = "manufacturer"
+    manufacturer: str = "manufacturer"
     wholesaler: str = "wholesaler"
     hospital: str = "hospital-a"
 
@@ -83,15 +83,15 @@ def _lot(
 ) -> Iterator[Round]:
     pallets = [_pallet(volumes, product, rng) for _ in range(volumes.pallets)]
     packs = [pack for pallet in pallets for case in pallet.cases for pack in case.packs]
-    maker = route.maker
+    manufacturer = route.manufacturer
 
     def commissioned(some: Sequence[str]) -> Event:
-        return events.commissioning(maker, some, number, EXPIRY, now_ms())
+        return events.commissioning(manufacturer, some, number, EXPIRY, now_ms())
 
     yield Round(
         "commissioning",
         tuple(
-            Capture(maker, (commissioned(some),), len(some))
+            Capture(manufacturer, (commissioned(some),), len(some))
             for some in _batches(packs, PACKS_EVENT_MAX)
         ),
     )
@@ -100,8 +100,10 @@ def _lot(
         "packing cases",
         tuple(
             Capture(
-                maker,
-                tuple(events.packing(maker, each.name, each.packs, now_ms()) for each in some),
+                manufacturer,
+                tuple(
+                    events.packing(manufacturer, each.name, each.packs, now_ms()) for each in some
+                ),
                 sum(len(each.packs) for each in some),
             )
             for some in _batches(cases, EVENTS_CAPTURE_MAX)
@@ -112,14 +114,18 @@ def _lot(
         "packing pallets",
         tuple(
             Capture(
-                maker,
-                (events.packing(maker, each.name, [case.name for case in each.cases], now_ms()),),
+                manufacturer,
+                (
+                    events.packing(
+                        manufacturer, each.name, [case.name for case in each.cases], now_ms()
+                    ),
+                ),
                 each_packs,
             )
             for each in pallets
         ),
     )
-    for sender, receiver in ((maker, route.wholesaler), (route.wholesaler, route.hospital)):
+    for sender, receiver in ((manufacturer, route.wholesaler), (route.wholesaler, route.hospital)):
         yield from _handover(pallets, each_packs, sender, receiver, now_ms)
     hospital = route.hospital
 
@@ -204,5 +210,5 @@ def _each(
     )
 
 
-def _batches(things: Sequence[_T], size: int) -> Iterator[Sequence[_T]]:
-    return (things[at : at + size] for at in range(0, len(things), size))
+def _batches(items: Sequence[_T], size: int) -> Iterator[Sequence[_T]]:
+    return (items[at : at + size] for at in range(0, len(items), size))

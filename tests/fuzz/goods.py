@@ -12,7 +12,7 @@ from client.builder import TransactionBuilder
 from ledger.schema.consortium import OrganizationSuspend
 from ledger.schema.goods import PartyRegister
 from ledger.schema.quality import RecallOpen
-from testnet.bench.supply import MAKER, Goods
+from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.goods import events, names
 from testnet.state import load_testnet
 from tests.network.harness import WAIT_S, Testnet, in_half_an_hour_ms
@@ -31,19 +31,19 @@ def with_goods(network: Testnet) -> dict[str, list[str]]:
 async def _with_goods(network: Testnet) -> dict[str, list[str]]:
     goods = await Goods.open(load_testnet(network.path))
     pack = names.pack(goods.product, "1")
-    event = events.commissioning(MAKER, [pack], LOT, EXPIRY, time.time_ns() // 1_000_000)
-    await goods.commit(MAKER, goods.capture(MAKER, event).sign(in_half_an_hour_ms()))
-    officer = network.wallet(f"{MAKER}-administrator")
+    event = events.commissioning(MANUFACTURER, [pack], LOT, EXPIRY, time.time_ns() // 1_000_000)
+    await goods.commit(MANUFACTURER, goods.capture(MANUFACTURER, event).sign(in_half_an_hour_ms()))
+    officer = network.wallet(f"{MANUFACTURER}-administrator")
     builder = TransactionBuilder(network.network, officer, os.urandom)
     recall, lot = os.urandom(16), names.lot(goods.product, LOT)
-    builder.add(PartyRegister(names.gln(MAKER)))
+    builder.add(PartyRegister(names.gln(MANUFACTURER)))
     builder.add(RecallOpen(recall, (lot,), True, "II", None))
     proposal = builder.open_proposal(OrganizationSuspend("pharmacy"))
-    await goods.commit(MAKER, builder.sign(in_half_an_hour_ms()))
+    await goods.commit(MANUFACTURER, builder.sign(in_half_an_hour_ms()))
     return {
         "class": [lot.replace("/", "%2F")],
         "gtin": [goods.product],
-        "gln": [names.gln(MAKER)],
+        "gln": [names.gln(MANUFACTURER)],
         "goods_id": [recall.hex(), proposal.hex()],
     }
 

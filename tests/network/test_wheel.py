@@ -157,7 +157,7 @@ def test_every_page_is_served_without_node_js(testnet: Project) -> None:
 def test_the_simulator_runs_seeds_and_scenarios_and_draws_its_page(installed: Project) -> None:
     installed.run("medlock", "simulate", "--seeds", "1..4", "--report", "report.json")
     report = json.loads((installed.path / "report.json").read_text("utf-8"))
-    assert report["ending"] == "pass"
+    assert report["result"] == "pass"
     assert report["commit"] == "unknown", "the project's commit is not Medlock's"
     assert "holds" in installed.run("medlock", "simulate", SCENARIO)
     installed.run("medlock", "simulate", "--repro", "3", "--trace", "run.html")

@@ -10,7 +10,7 @@ from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, SIGNED, AttachmentRef
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from node.blocks.admission import Admitted, Offered, OnChain, Outcome
-from simulator.consortium import _enrolment
+from simulator.consortium import enroll_action
 from tests.node.lone_validator import LoneValidator
 
 
@@ -28,7 +28,7 @@ def refusal(outcome: Outcome) -> tuple[str, str]:
 def test_a_client_hears_at_once_what_the_ledger_would_reject() -> None:
     with LoneValidator() as one:
         first, second = (
-            one.simulation.consortium.transaction("a", one.now_ms, _enrolment(bytes(16)))
+            one.simulation.consortium.transaction("a", one.now_ms, enroll_action(bytes(16)))
             for _ in range(2)
         )
         one.decide(one.executed(first).block)

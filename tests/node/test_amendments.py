@@ -26,7 +26,7 @@ from node.software import warnings_of
 from p2p.mesh import Channel, PeerView
 from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
-from simulator.consortium import VALID_MS, _enrolment
+from simulator.consortium import VALID_MS, enroll_action
 from simulator.simulation import Simulation
 from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
@@ -84,7 +84,7 @@ def one() -> Iterator[Voted]:
 
 
 def enrolments(count: int) -> list[Action]:
-    return [_enrolment(bytes([number]) * 16) for number in range(count)]
+    return [enroll_action(bytes([number]) * 16) for number in range(count)]
 
 
 def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:

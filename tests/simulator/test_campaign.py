@@ -12,11 +12,11 @@ import pytest
 from node.blocks.engine import Engine
 from simulator import campaign
 from simulator.campaign import Run, run_campaign, run_checked, run_guarded
-from simulator.checks.coverage_goals import GOALS, SEEDS_FOR_GOALS
+from simulator.checks.coverage_goals import COVERAGE_GOALS, SEEDS_FOR_GOALS
 from simulator.checks.violation import Violation
-from simulator.faults.adversaries import LATER
+from simulator.faults.adversaries import ADDED_ADVERSARIES
 from simulator.faults.swarm import SIZES, TWINS, draw
-from simulator.reports.report import Ending, Report
+from simulator.reports.report import ExitCode, Report
 from simulator.reports.trace import Event, Trace
 from simulator.run import Outcome, run_seed
 from simulator.scenarios.scenario import swarm_rates
@@ -39,12 +39,12 @@ def simulate(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 def test_a_swarm_breaks_no_promise() -> None:
     """Forty seeds here; the campaign runs thousands."""
     report = run_campaign(1, 40, jobs=2)
-    assert [each.violation or each.harness for each in report.failures] == []
+    assert [each.violation or each.harness_error for each in report.failures] == []
     assert report.nondeterministic == []
     assert report.seeds == 40
     assert set(report.sizes) == {1, 2, 3, 4, 5, 6, 7, 10, 13}
     assert report.goals["carried over"]
-    assert report.ending is Ending.PASS
+    assert report.exit_code is ExitCode.PASS
 
 
 @pytest.mark.long
@@ -90,8 +90,15 @@ def test_every_family_of_faults_comes_in_a_hundred_seeds() -> None:
     assert {
         name for name in swarm_rates() if not any(getattr(each, name) for each in drawn)
     } == set()
-    assert {kind for each in drawn for kind in each.byzantine.values()} >= {*LATER, TWINS}
-    assert {each.n for each in drawn if each.bursts and each.weather.work_ms_per_mb} >= {4, 10, 13}
+    assert {kind for each in drawn for kind in each.byzantine.values()} >= {
+        *ADDED_ADVERSARIES,
+        TWINS,
+    }
+    assert {each.n for each in drawn if each.bursts and each.conditions.work_ms_per_mb} >= {
+        4,
+        10,
+        13,
+    }
 
 
 def test_a_trace_hash_covers_every_event() -> None:
@@ -119,7 +126,7 @@ def test_a_passing_campaign_ends_with_0_and_reports(tmp_path: Path) -> None:
     document = json.loads(outcome.stdout)
     assert document == json.loads(report.read_text())
     assert document["seeds"] == {"first": 1, "last": 4, "run": 4}
-    assert document["ending"] == "pass"
+    assert document["result"] == "pass"
     suite = ET.fromstring(junit.read_text())
     assert suite.attrib["failures"] == "0"
 
@@ -160,20 +167,23 @@ def report(*outcomes: Outcome) -> Report:
 
 
 def test_an_unreached_goal_ends_with_2_where_seeds_were_enough() -> None:
-    all_but_one = list(GOALS)[:-1]
+    all_but_one = list(COVERAGE_GOALS)[:-1]
     few = report(*(Outcome(seed, goals=all_but_one) for seed in range(SEEDS_FOR_GOALS - 1)))
-    assert few.ending is Ending.PASS
+    assert few.exit_code is ExitCode.PASS
     few.add(Outcome(0, goals=all_but_one))
-    assert few.ending is Ending.UNREACHED
-    assert few.unreached == list(GOALS)[-1:]
+    assert few.exit_code is ExitCode.UNREACHED
+    assert few.unreached == list(COVERAGE_GOALS)[-1:]
 
 
 def test_the_worst_ending_counts() -> None:
-    assert report(Outcome(1, violation="x")).ending is Ending.VIOLATION
-    assert report(Outcome(1, violation="x"), Outcome(2, harness="y")).ending is Ending.HARNESS
+    assert report(Outcome(1, violation="x")).exit_code is ExitCode.VIOLATION
+    assert (
+        report(Outcome(1, violation="x"), Outcome(2, harness_error="y")).exit_code
+        is ExitCode.HARNESS
+    )
     twice = report(Outcome(1, violation="x"))
     twice.nondeterministic.append("seed 1")
-    assert twice.ending is Ending.NONDETERMINISM
+    assert twice.exit_code is ExitCode.NONDETERMINISM
 
 
 def test_another_hash_the_second_time_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -182,7 +192,7 @@ def test_another_hash_the_second_time_is_found(monkeypatch: pytest.MonkeyPatch) 
         campaign, "run_seed", lambda seed, **_: Outcome(seed, trace_hash=next(hashes))
     )
     found = report(run_checked(Run(50)))
-    assert found.ending is Ending.NONDETERMINISM
+    assert found.exit_code is ExitCode.NONDETERMINISM
     assert found.nondeterministic == ["seed 50: another trace hash: a and b"]
 
 
@@ -190,8 +200,10 @@ def test_a_worker_that_dies_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(campaign, "prepare_worker", die)
     made = run_campaign(1, 3, jobs=2)
     assert made.seeds == 3
-    assert made.ending is Ending.HARNESS
-    assert {each.harness for each in made.failures} == {"the worker process died (exit code 1)"}
+    assert made.exit_code is ExitCode.HARNESS
+    assert {each.harness_error for each in made.failures} == {
+        "the worker process died (exit code 1)"
+    }
 
 
 def die() -> None:
@@ -203,7 +215,7 @@ def test_an_error_of_the_simulator_is_a_failure(monkeypatch: pytest.MonkeyPatch)
         raise ZeroDivisionError("ours")
 
     monkeypatch.setattr(campaign, "run_seed", fail)
-    assert run_guarded(3).harness == "ZeroDivisionError: ours"
+    assert run_guarded(3).harness_error == "ZeroDivisionError: ours"
 
 
 def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,7 +225,7 @@ def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None
 
     monkeypatch.setattr(campaign, "run_seed", hang)
     monkeypatch.setattr(campaign, "SEED_S_MAX", 1)
-    assert "not finished after 1" in run_guarded(3).harness
+    assert "not finished after 1" in run_guarded(3).harness_error
 
 
 def test_a_broken_rule_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

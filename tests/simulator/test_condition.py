@@ -70,8 +70,8 @@ def test_transactions_that_make_no_progress_are_named() -> None:
         simulation.advance(5)
         simulation.drop(is_lost)
         submission = simulation.submit("a")
-        patience_s = STALLED_TIMEOUTS * simulation.genesis.parameters.timeout_base_ms / 1_000
-        assert watched(simulation, patience_s - 1, *"abcd") == set()
+        timeout_s = STALLED_TIMEOUTS * simulation.genesis.parameters.timeout_base_ms / 1_000
+        assert watched(simulation, timeout_s - 1, *"abcd") == set()
         simulation.advance(2)
         assert "transactions.stalled" in codes(simulation, "a")
         simulation.heal()

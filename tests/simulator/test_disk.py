@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from simulator.runtime.disk import Faults, MachineDisk, Platter
+from simulator.runtime.disk import Faults, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import MachineKeyValues, Tables
 from simulator.runtime.power_loss import Power, PowerCut
 from storage.errors import StoreDamaged
@@ -15,121 +15,121 @@ HERE = Path("/node")
 FILE = HERE / "file"
 
 
-def machine() -> tuple[Platter, MachineDisk]:
-    platter = Platter()
-    disk = MachineDisk(platter, Power(lambda: None))
+def machine() -> tuple[SimulatedDisk, MachineDisk]:
+    device = SimulatedDisk()
+    disk = MachineDisk(device, Power(lambda: None))
     disk.make_directory(HERE)
-    return platter, disk
+    return device, disk
 
 
-def written(platter: Platter, disk: MachineDisk, raw: bytes) -> None:
+def written(device: SimulatedDisk, disk: MachineDisk, raw: bytes) -> None:
     """A file whose bytes and name are durable."""
     file = disk.open(FILE, create=True)
     file.write_at(0, raw)
     file.sync()
     disk.sync_directory(HERE)
-    assert platter.is_durable(FILE)
+    assert device.is_durable(FILE)
 
 
-def content(platter: Platter) -> bytes | None:
-    file = platter.file(FILE)
+def content(device: SimulatedDisk) -> bytes | None:
+    file = device.file(FILE)
     return None if file is None else bytes(file.content)
 
 
 def test_what_was_synced_stays() -> None:
-    platter, disk = machine()
-    written(platter, disk, b"kept")
-    platter.lose_power("torn", Random(1))
-    assert content(platter) == b"kept"
+    device, disk = machine()
+    written(device, disk, b"kept")
+    device.lose_power("torn", Random(1))
+    assert content(device) == b"kept"
 
 
 def test_what_was_not_synced_is_lost_or_kept_as_the_crash_wills() -> None:
     for loss, left in (("lost", b"old"), ("kept", b"new")):
-        platter, disk = machine()
-        written(platter, disk, b"old")
+        device, disk = machine()
+        written(device, disk, b"old")
         disk.open(FILE).write_at(0, b"new")
-        assert not platter.is_durable(FILE)
-        platter.lose_power(loss, Random(1))
-        assert content(platter) == left
+        assert not device.is_durable(FILE)
+        device.lose_power(loss, Random(1))
+        assert content(device) == left
 
 
 def test_a_torn_write_is_torn_at_sectors() -> None:
     found = set()
     for seed in range(40):
-        platter, disk = machine()
-        written(platter, disk, b"a" * 1_024)
+        device, disk = machine()
+        written(device, disk, b"a" * 1_024)
         disk.open(FILE).write_at(0, b"b" * 1_024)
-        platter.lose_power("torn", Random(seed))
-        found.add(content(platter))
+        device.lose_power("torn", Random(seed))
+        found.add(content(device))
     halves = (b"a" * 512, b"b" * 512)
     assert found == {one + other for one in halves for other in halves}
 
 
 def test_a_name_is_durable_only_with_its_directory() -> None:
-    platter, disk = machine()
+    device, disk = machine()
     file = disk.open(FILE, create=True)
     file.write_at(0, b"bytes")
     file.sync()
-    assert not platter.is_durable(FILE)
-    platter.lose_power("lost", Random(1))
-    assert content(platter) is None
+    assert not device.is_durable(FILE)
+    device.lose_power("lost", Random(1))
+    assert content(device) is None
 
 
 def test_a_removed_file_may_come_back() -> None:
-    platter, disk = machine()
-    written(platter, disk, b"back")
+    device, disk = machine()
+    written(device, disk, b"back")
     disk.remove(FILE)
     assert not disk.exists(FILE)
-    platter.lose_power("lost", Random(1))
-    assert content(platter) == b"back"
+    device.lose_power("lost", Random(1))
+    assert content(device) == b"back"
 
 
 def test_a_replaced_file_is_the_old_or_the_new_one() -> None:
-    platter, disk = machine()
-    written(platter, disk, b"old")
+    device, disk = machine()
+    written(device, disk, b"old")
     other = disk.open(HERE / "other", create=True)
     other.write_at(0, b"new")
     other.sync()
     disk.replace(HERE / "other", FILE)
-    assert content(platter) == b"new"
-    platter.lose_power("lost", Random(1))
-    assert content(platter) == b"old"
+    assert content(device) == b"new"
+    device.lose_power("lost", Random(1))
+    assert content(device) == b"old"
 
 
 def test_a_full_disk_and_a_broken_one_say_so() -> None:
-    platter, disk = machine()
+    device, disk = machine()
     file = disk.open(FILE, create=True)
-    platter.faults.full = True
+    device.faults.full = True
     with pytest.raises(OSError, match="space") as full:
         file.write_at(0, b"x")
     assert full.value.errno == errno.ENOSPC
-    platter.faults.full, platter.faults.sync_fails = False, True
+    device.faults.full, device.faults.sync_fails = False, True
     with pytest.raises(OSError, match="error") as broken:
         file.sync()
     assert broken.value.errno == errno.EIO
 
 
 def test_a_flipped_bit_is_read_as_it_is() -> None:
-    platter, disk = machine()
-    written(platter, disk, b"\0\0")
-    file = platter.file(FILE)
+    device, disk = machine()
+    written(device, disk, b"\0\0")
+    file = device.file(FILE)
     assert file is not None
     file.flip(9)
     assert disk.open(FILE).read_at(0, 2) == b"\0\2"
 
 
 def test_a_backup_is_of_its_time() -> None:
-    platter, disk = machine()
-    written(platter, disk, b"old")
-    backup = platter.copy(HERE)
+    device, disk = machine()
+    written(device, disk, b"old")
+    backup = device.copy(HERE)
     disk.open(FILE).write_at(0, b"new")
-    platter.restore(HERE, backup)
-    assert content(platter) == b"old"
+    device.restore(HERE, backup)
+    assert content(device) == b"old"
 
 
 def test_a_dead_process_has_no_effects() -> None:
-    platter, disk = machine()
-    written(platter, disk, b"before")
+    device, disk = machine()
+    written(device, disk, b"before")
     disk.power.crash_after(1, "write")
     file = disk.open(FILE)
     file.write_at(0, b"first!")
@@ -137,7 +137,7 @@ def test_a_dead_process_has_no_effects() -> None:
         file.write_at(0, b"second")
     with pytest.raises(PowerCut):
         file.sync()
-    assert content(platter) == b"first!"
+    assert content(device) == b"first!"
 
 
 def database() -> tuple[Tables, MachineKeyValues]:
@@ -178,7 +178,7 @@ def test_a_later_sync_makes_earlier_batches_durable() -> None:
 def test_rot_is_refused_and_never_returned() -> None:
     tables, pairs = database()
     pairs.write_batch([(b"a", b"1"), (b"b", b"1")])
-    tables.rotten.add(b"a")
+    tables.corrupted.add(b"a")
     with pytest.raises(StoreDamaged):
         pairs.get(b"a")
     with pytest.raises(StoreDamaged):

@@ -4,14 +4,14 @@ import asyncio
 
 from chain.certificate import Commit
 from consensus.messages import PrePrepare
-from simulator.checks.coverage_goals import GoalWatch
+from simulator.checks.coverage_goals import CoverageTracker
 from simulator.faults.byzantine import Adversary
 from simulator.faults.filters import Filter
-from simulator.run import VALID_MS, DecisionViews, demand_clean_end, demand_liveness
+from simulator.run import VALID_MS, DecisionViews, require_clean_shutdown, require_liveness
 from simulator.simulation import Simulation
 from storage import keyspace
 from storage.keyspace import at_height
-from tests.simulator.seeded_bugs.scripts import HOUR_MS, begun, have_sent, lose
+from tests.simulator.seeded_bugs.scripts import HOUR_MS, have_sent, lose, start_connected
 
 
 def test_a_wrong_clock_does_not_condemn_a_block_for_ever() -> None:
@@ -70,11 +70,11 @@ def test_a_client_may_meet_the_rotten_database_of_its_node() -> None:
         simulation.advance(1)
         first = simulation.submit("a")
         simulation.until(lambda: first.state == "acknowledged")
-        simulation.machines["a"].ledger.rotten.add(at_height(keyspace.RESULTS, 1))
+        simulation.machines["a"].ledger.corrupted.add(at_height(keyspace.RESULTS, 1))
         again = simulation.submit("a", raw=first.raw)
         simulation.advance(1)
         assert again.state == "unknown"
-        assert "rotted" in again.refusal
+        assert "rotted" in again.error
         assert "a" in simulation.running
 
 
@@ -82,8 +82,8 @@ def test_a_chain_ahead_of_its_members_goes_on() -> None:
     """Found by seed 16357. Three clocks of four jumped an hour ahead, and a block was decided by
     them. When the clocks were right again a block after it was refused as too far ahead of
     everybody's clock, and what clients signed had expired."""
-    goals = GoalWatch()
-    with Simulation(spares=1, observers=[goals]) as simulation:
+    goals = CoverageTracker()
+    with Simulation(standbys=1, observers=[goals]) as simulation:
         simulation.start()
         simulation.advance(1)
         for name in "abc":
@@ -104,7 +104,7 @@ def test_a_chain_ahead_of_its_members_goes_on() -> None:
         simulation.membership.announce("e")
         simulation.until(lambda: not simulation.membership.pending)
         simulation.membership.admit("e")
-        simulation.until(lambda: "e" in simulation.validators.present, within_s=20)
+        simulation.until(lambda: "e" in simulation.validators.current, within_s=20)
         passed_ms = simulation.signing_ms("a") - begun_ms
         assert passed_ms == simulation.height("a") - 1, "a millisecond a block"
 
@@ -114,7 +114,7 @@ def test_a_client_signs_again_whose_transaction_a_block_of_another_hour_overtook
     they were right again; what the healed core had been given just before had expired by then."""
     views = DecisionViews()
     with Simulation(observers=[views]) as simulation:
-        begun(simulation)
+        start_connected(simulation)
         for name in simulation.names:
             simulation.shift_clock(name, HOUR_MS)
         lose(simulation, Commit, view=0)
@@ -125,7 +125,7 @@ def test_a_client_signs_again_whose_transaction_a_block_of_another_hour_overtook
         for name in simulation.names:
             simulation.shift_clock(name, 0)
         simulation.heal()
-        demand_liveness(simulation, ["a", "b", "c"], views)
+        require_liveness(simulation, ["a", "b", "c"], views)
         first, overtaken, again = simulation.submissions
         assert [each.state for each in (first, overtaken, again)] == [
             "acknowledged",
@@ -137,7 +137,7 @@ def test_a_client_signs_again_whose_transaction_a_block_of_another_hour_overtook
 class Staying(Adversary):
     """Goes on while the others heal."""
 
-    stays = True
+    runs_during_healing = True
 
 
 def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> None:
@@ -145,7 +145,7 @@ def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> Non
     that the core had decided before, in a late view."""
     views = DecisionViews()
     with Simulation(byzantine={"d": Staying()}, observers=[views]) as simulation:
-        begun(simulation)
+        start_connected(simulation)
         simulation.isolate("d", abrupt=True)
         for view in range(4):
             lose(simulation, Commit, view=view)
@@ -154,7 +154,7 @@ def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> Non
         simulation.until(lambda: [simulation.height(name) for name in "abcd"] == [1, 1, 1, 0])
         simulation.heal()
         lose(simulation, PrePrepare, view=0)  # the core is slower than the liar
-        demand_liveness(simulation, ["a", "b", "c"], views)
+        require_liveness(simulation, ["a", "b", "c"], views)
         assert views.highest[1] >= 4
 
 
@@ -188,7 +188,7 @@ def test_a_transaction_whose_attachment_the_core_lacks_is_not_owed() -> None:
         assert process is not None
         simulation.until(lambda: process.node.parts.mempool.find(submission.raw) is not None)
 
-        demand_liveness(simulation, ["a", "b", "c"], views)
+        require_liveness(simulation, ["a", "b", "c"], views)
         assert not simulation.has_transaction("b", submission.id)
 
 
@@ -200,10 +200,10 @@ def test_a_cancelled_task_that_still_closes_a_file_is_no_leak() -> None:
             await asyncio.sleep(0.002)
 
     with Simulation(1) as simulation:
-        begun(simulation)
+        start_connected(simulation)
         process = simulation.machines["a"].process
         assert process is not None
         process.tasks.append(simulation.loop.create_task(fetch(), context=process.context))
         simulation.advance(0.1)
 
-        demand_clean_end(simulation)
+        require_clean_shutdown(simulation)

@@ -73,7 +73,7 @@ def signed(simulation: Simulation, message: Message, name: str) -> Signed:
     return Signed(name, message, key.sign(simulation.genesis.hash, domain, canonical))
 
 
-def say(simulation: Simulation, message: Message, name: str = "a") -> None:
+def send(simulation: Simulation, message: Message, name: str = "a") -> None:
     for observer in simulation.observers:
         observer.sent(simulation.machines[name], signed(simulation, message, name))
 
@@ -85,7 +85,7 @@ def persist(
         observer.persisted(simulation.machines[name], record, durable=durable)
 
 
-def found(simulation: Simulation) -> str:
+def violated(simulation: Simulation) -> str:
     with pytest.raises(Violation) as caught:
         simulation.advance(0.001)
     return caught.value.invariant
@@ -99,20 +99,20 @@ def test_s1_two_blocks_at_one_height(simulation: Simulation) -> None:
     committed = last(simulation)
     block = changed(committed.block, proposer="d")
     commit(simulation, committed._replace(block=block), "b")
-    assert found(simulation) == "S1"
+    assert violated(simulation) == "S1"
 
 
 def test_s2_a_gap(simulation: Simulation) -> None:
     committed = last(simulation)
     commit(simulation, committed._replace(block=changed(committed.block, height=9)))
-    assert found(simulation) == "S2"
+    assert violated(simulation) == "S2"
 
 
 def test_s2_another_parent(simulation: Simulation) -> None:
     committed = last(simulation)
     block = changed(committed.block, height=3, parent_hash=A)
     commit(simulation, committed._replace(block=block))
-    assert found(simulation) == "S2"
+    assert violated(simulation) == "S2"
 
 
 def test_s2_a_block_no_younger_than_its_parent(simulation: Simulation) -> None:
@@ -124,7 +124,7 @@ def test_s2_a_block_no_younger_than_its_parent(simulation: Simulation) -> None:
             block=changed(committed.block, height=header.height + 1, parent_hash=header.hash)
         ),
     )
-    assert found(simulation) == "S2"
+    assert violated(simulation) == "S2"
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ def test_s2_a_block_ahead_of_the_clocks_of_f_plus_1(
         if isinstance(observer, invariants.PrefixChains):
             observer.committed(simulation.machines["a"], last(simulation)._replace(block=block))
     if is_broken:
-        assert found(simulation) == "S2"
+        assert violated(simulation) == "S2"
     else:
         simulation.advance(0.001)
 
@@ -164,7 +164,7 @@ def test_s2_durable_blocks_that_are_gone(simulation: Simulation) -> None:
     simulation.machines["a"].wipe_data()
     simulation.machines["a"].data_lost = False
     simulation.start("a")
-    assert found(simulation) == "S2"
+    assert violated(simulation) == "S2"
 
 
 def test_s3_other_effects(simulation: Simulation) -> None:
@@ -172,7 +172,7 @@ def test_s3_other_effects(simulation: Simulation) -> None:
     for observer in simulation.observers:
         if isinstance(observer, invariants.EqualEffects):
             observer.committed(simulation.machines["b"], committed._replace(effects=A))
-    assert found(simulation) == "S3"
+    assert violated(simulation) == "S3"
 
 
 def vote(height: int, view: int, block_hash: bytes) -> VoteRecord:
@@ -181,32 +181,32 @@ def vote(height: int, view: int, block_hash: bytes) -> VoteRecord:
 
 def test_s4_a_second_word(simulation: Simulation) -> None:
     persist(simulation, vote(3, 0, A))
-    say(simulation, Prepare(3, 0, A))
+    send(simulation, Prepare(3, 0, A))
     persist(simulation, vote(3, 0, B))
-    say(simulation, Prepare(3, 0, B))
-    assert found(simulation) == "S4"
+    send(simulation, Prepare(3, 0, B))
+    assert violated(simulation) == "S4"
 
 
 def test_s4_holds_across_restarts(simulation: Simulation) -> None:
     persist(simulation, vote(3, 0, A))
-    say(simulation, Prepare(3, 0, A))
+    send(simulation, Prepare(3, 0, A))
     simulation.crash("a")
     simulation.start("a")
     persist(simulation, vote(3, 0, B))
-    say(simulation, Prepare(3, 0, B))
-    assert found(simulation) == "S4"
+    send(simulation, Prepare(3, 0, B))
+    assert violated(simulation) == "S4"
 
 
-def asked(height: int, view: int) -> VoteRecord:
+def view_change_record(height: int, view: int) -> VoteRecord:
     message = ViewChange(height, view, None)
     return VoteRecord(height, view, view_change=Signed("a", message, bytes(64)))
 
 
 def test_s4_a_vote_in_a_view_that_was_left(simulation: Simulation) -> None:
-    persist(simulation, asked(3, 2))
-    say(simulation, ViewChange(3, 2, None))
-    say(simulation, Prepare(3, 1, A))
-    assert found(simulation) == "S4"
+    persist(simulation, view_change_record(3, 2))
+    send(simulation, ViewChange(3, 2, None))
+    send(simulation, Prepare(3, 1, A))
+    assert violated(simulation) == "S4"
 
 
 def forged(certificate: Certificate, how: str) -> Certificate:
@@ -227,7 +227,7 @@ def test_s5_a_certificate_of_too_few(simulation: Simulation, how: str) -> None:
         if isinstance(observer, invariants.Certified):
             bad = committed._replace(certificate=forged(committed.certificate, how))
             observer.committed(simulation.machines["b"], bad)
-    assert found(simulation) == "S5"
+    assert violated(simulation) == "S5"
 
 
 def test_s5_another_blocks_certificate(simulation: Simulation) -> None:
@@ -236,20 +236,20 @@ def test_s5_another_blocks_certificate(simulation: Simulation) -> None:
         if isinstance(observer, invariants.Certified):
             other = replace(committed.certificate, block_hash=A)
             observer.committed(simulation.machines["b"], committed._replace(certificate=other))
-    assert found(simulation) == "S5"
+    assert violated(simulation) == "S5"
 
 
 def change_validators(simulation: Simulation, *members: str, key_of: str = "") -> None:
     """As if the last block had made these the validators; `key_of` got a new key with it."""
     if key_of:
         simulation.consortium.keys[key_of].make_next(None)
-    seats = tuple(
+    validators = tuple(
         Validator(name, simulation.consortium.keys[name].newest.public) for name in members
     )
     committed = last(simulation)
     height = committed.block.header.height
     simulation.validators.decided = height - 1
-    changed_set = committed._replace(validators=ValidatorSet(seats).encode())
+    changed_set = committed._replace(validators=ValidatorSet(validators).encode())
     simulation.validators.committed(simulation.machines["a"], changed_set)
 
 
@@ -287,7 +287,7 @@ def test_s5_counts_the_validators_of_the_height(simulation: Simulation) -> None:
 def test_s5_a_removed_member_seals(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c")
     certified(simulation, sealed(simulation, "a", "d", of=3))
-    assert found(simulation) == "S5"
+    assert violated(simulation) == "S5"
 
 
 def test_s5_a_key_that_votes_no_more(simulation: Simulation) -> None:
@@ -298,67 +298,67 @@ def test_s5_a_key_that_votes_no_more(simulation: Simulation) -> None:
     simulation.consortium.keys["c"].held = (old,)
     later = sealed(simulation, "a", "b", "c", of=3)
     certified(simulation, later)
-    assert found(simulation) == "S5"
+    assert violated(simulation) == "S5"
 
 
 def test_s5_a_header_that_names_validators_of_before(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c", "d", key_of="d")
     certified(simulation, sealed(simulation, "a", "b", "c", of=2))
-    assert found(simulation) == "S5"
+    assert violated(simulation) == "S5"
 
 
 def test_says_something_without_a_seat(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c")
-    say(simulation, Status(3, 0, "new", None, (), 1), "d")
-    assert found(simulation) == "seat"
+    send(simulation, Status(3, 0, "new", None, (), 1), "d")
+    assert violated(simulation) == "validator"
 
 
 def test_says_something_with_a_key_of_another_height(simulation: Simulation) -> None:
     old = simulation.consortium.keys["d"].newest
     change_validators(simulation, "a", "b", "c", "d", key_of="d")
-    say(simulation, Status(3, 0, "new", None, (), 1), "d")
+    send(simulation, Status(3, 0, "new", None, (), 1), "d")
     simulation.advance(0.001)
     simulation.consortium.keys["d"].held = (old,)
-    say(simulation, Status(3, 0, "new", None, (), 2), "d")
-    assert found(simulation) == "seat"
+    send(simulation, Status(3, 0, "new", None, (), 2), "d")
+    assert violated(simulation) == "validator"
 
 
 def locked(simulation: Simulation) -> invariants.LockedValue:
     return next(each for each in simulation.observers if isinstance(each, invariants.LockedValue))
 
 
-def tell(simulation: Simulation, name: str, message: Message) -> None:
+def send_to_s6(simulation: Simulation, name: str, message: Message) -> None:
     locked(simulation).sent(simulation.machines[name], Signed(name, message, bytes(64)))
 
 
 def test_s6_another_block_after_one_that_could_be_decided(simulation: Simulation) -> None:
     for name in "abc":
-        tell(simulation, name, Commit(3, 0, A))
-    tell(simulation, "d", Prepare(3, 1, B))
-    assert found(simulation) == "S6"
+        send_to_s6(simulation, name, Commit(3, 0, A))
+    send_to_s6(simulation, "d", Prepare(3, 1, B))
+    assert violated(simulation) == "S6"
 
 
 def test_s6_whatever_comes_first(simulation: Simulation) -> None:
-    tell(simulation, "d", Prepare(3, 1, B))
+    send_to_s6(simulation, "d", Prepare(3, 1, B))
     for name in "abc":
-        tell(simulation, name, Commit(3, 0, A))
-    assert found(simulation) == "S6"
+        send_to_s6(simulation, name, Commit(3, 0, A))
+    assert violated(simulation) == "S6"
 
 
 def test_s6_lets_go_what_could_not_be_decided(simulation: Simulation) -> None:
     for name in "ab":
-        tell(simulation, name, Commit(3, 0, A))
-    tell(simulation, "d", Prepare(3, 1, B))
-    tell(simulation, "d", Prepare(3, 2, A))
+        send_to_s6(simulation, name, Commit(3, 0, A))
+    send_to_s6(simulation, "d", Prepare(3, 1, B))
+    send_to_s6(simulation, "d", Prepare(3, 2, A))
     simulation.advance(0.001)
 
 
 def test_s6_counts_the_votes_that_a_liar_may_add(simulation: Simulation) -> None:
     simulation.machines["c"].honest = False
     for name in "ab":
-        tell(simulation, name, Commit(3, 0, A))
-    tell(simulation, "d", Prepare(3, 1, B))
-    assert found(simulation) == "S6"
+        send_to_s6(simulation, name, Commit(3, 0, A))
+    send_to_s6(simulation, "d", Prepare(3, 1, B))
+    assert violated(simulation) == "S6"
 
 
 def test_s6_looks_at_the_quorum_of_the_height_and_at_liars_who_vote_there(
@@ -367,11 +367,11 @@ def test_s6_looks_at_the_quorum_of_the_height_and_at_liars_who_vote_there(
     change_validators(simulation, "a", "b", "c")
     simulation.machines["d"].honest = False
     for name in "ad":
-        tell(simulation, name, Commit(3, 0, A))
-    tell(simulation, "c", Prepare(3, 1, B))
+        send_to_s6(simulation, name, Commit(3, 0, A))
+    send_to_s6(simulation, "c", Prepare(3, 1, B))
     simulation.advance(0.001)
-    tell(simulation, "b", Commit(3, 0, A))
-    assert found(simulation) == "S6"
+    send_to_s6(simulation, "b", Commit(3, 0, A))
+    assert violated(simulation) == "S6"
 
 
 @pytest.mark.parametrize(
@@ -385,19 +385,19 @@ def test_s6_looks_at_the_quorum_of_the_height_and_at_liars_who_vote_there(
     ],
 )
 def test_s7_said_before_it_was_durable(simulation: Simulation, message: Message) -> None:
-    say(simulation, message)
-    assert found(simulation) == "S7"
+    send(simulation, message)
+    assert violated(simulation) == "S7"
 
 
 def test_s7_a_record_that_a_crash_can_take_does_not_count(simulation: Simulation) -> None:
     persist(simulation, vote(3, 0, A), durable=False)
-    say(simulation, Prepare(3, 0, A))
-    assert found(simulation) == "S7"
+    send(simulation, Prepare(3, 0, A))
+    assert violated(simulation) == "S7"
 
 
 def test_s7_a_height_whose_ground_is_not_durable(simulation: Simulation) -> None:
-    say(simulation, Status(9, 0, "new", None, (), 1))
-    assert found(simulation) == "S7"
+    send(simulation, Status(9, 0, "new", None, (), 1))
+    assert violated(simulation) == "S7"
 
 
 def test_s8_a_transaction_executed_twice(simulation: Simulation) -> None:
@@ -406,7 +406,7 @@ def test_s8_a_transaction_executed_twice(simulation: Simulation) -> None:
     for observer in simulation.observers:
         if isinstance(observer, invariants.ExecutedOnce):
             observer.committed(simulation.machines["b"], again)
-    assert found(simulation) == "S8"
+    assert violated(simulation) == "S8"
 
 
 def test_s8_a_transaction_twice_in_a_block(simulation: Simulation) -> None:
@@ -417,7 +417,7 @@ def test_s8_a_transaction_twice_in_a_block(simulation: Simulation) -> None:
             observer.committed(
                 simulation.machines["b"], committed._replace(block=block, transaction_ids=[A, A])
             )
-    assert found(simulation) == "S8"
+    assert violated(simulation) == "S8"
 
 
 def test_a_transaction_that_nobody_signed(simulation: Simulation) -> None:
@@ -426,7 +426,7 @@ def test_a_transaction_that_nobody_signed(simulation: Simulation) -> None:
     for observer in simulation.observers:
         if isinstance(observer, invariants.OnlySigned):
             observer.committed(simulation.machines["b"], committed)
-    assert found(simulation) == "valid"
+    assert violated(simulation) == "valid"
 
 
 def test_s9_a_table_that_outgrows_its_limit(
@@ -440,7 +440,7 @@ def test_s9_a_table_that_outgrows_its_limit(
 
 def test_blame_of_the_honest(simulation: Simulation) -> None:
     simulation.machines["b"].process.mesh.penalize("c", 1, "a whim")  # type: ignore[union-attr]
-    assert found(simulation) == "blame"
+    assert violated(simulation) == "blame"
 
 
 def test_a_node_that_ends_by_itself(
@@ -456,15 +456,17 @@ def test_a_node_that_ends_by_itself(
     assert caught.value.invariant == "stopped"
 
 
-@pytest.mark.parametrize("lie", [commit, say], ids=["commit", "say"])
-def test_liars_are_not_held_to_promises(simulation: Simulation, lie: Callable[..., None]) -> None:
+@pytest.mark.parametrize("misbehave", [commit, send], ids=["commit", "send"])
+def test_liars_are_not_held_to_promises(
+    simulation: Simulation, misbehave: Callable[..., None]
+) -> None:
     simulation.machines["a"].honest = False
     committed = last(simulation)
-    if lie is commit:
+    if misbehave is commit:
         commit(simulation, committed._replace(block=changed(committed.block, proposer="d")))
     else:
-        say(simulation, Prepare(3, 0, A))
-        say(simulation, Prepare(3, 0, B))
+        send(simulation, Prepare(3, 0, A))
+        send(simulation, Prepare(3, 0, B))
     simulation.advance(0.001)
 
 

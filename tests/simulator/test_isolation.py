@@ -26,13 +26,13 @@ _BOOKKEEPING = ("prometheus_client", "logging")
 
 
 def forbid(name: str, real: Callable[..., object]) -> Callable[..., object]:
-    def refuse(*args: object, **kwargs: object) -> object:
+    def guard(*args: object, **kwargs: object) -> object:
         caller = sys._getframe(1).f_globals.get("__name__", "")
         if caller.startswith(_BOOKKEEPING):
             return real(*args, **kwargs)
         raise AssertionError(f"{name} was called by {caller}")
 
-    return refuse
+    return guard
 
 
 @pytest.mark.parametrize("seed", [1, 4, 7, 12])
@@ -51,15 +51,15 @@ def test_a_run_reaches_nothing_real(seed: int, monkeypatch: pytest.MonkeyPatch) 
     assert outcome.passed, outcome.violation
 
 
-def refused(engine: Engine) -> NoReturn:
+def reject(engine: Engine) -> NoReturn:
     raise InvalidBlock("block.test", str(engine.replica.height))
 
 
-def refusal(engine: Engine, simulation: Simulation) -> Input:
+def rejection(engine: Engine, simulation: Simulation) -> Input:
     """As it comes from where the engine validates: with the frames that it went through."""
     del simulation
     try:
-        refused(engine)
+        reject(engine)
     except InvalidBlock as outcome:
         return BlockValidated(b"", outcome)
 
@@ -72,7 +72,7 @@ def proof(engine: Engine, simulation: Simulation) -> Input:
     return Certified((), "b", done)
 
 
-@pytest.mark.parametrize("late", [refusal, proof])
+@pytest.mark.parametrize("late", [rejection, proof])
 def test_a_simulation_that_ends_in_the_midst_of_things_is_garbage(
     late: Callable[[Engine, Simulation], Input],
 ) -> None:

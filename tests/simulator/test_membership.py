@@ -8,18 +8,18 @@ import pytest
 from chain.certificate import Commit
 from chain.validators import faults_max
 from consensus.messages import Packet
-from simulator.checks.coverage_goals import GOALS, GoalWatch
+from simulator.checks.coverage_goals import COVERAGE_GOALS, CoverageTracker
 from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.consortium import MEMBERS_MAX
 from simulator.faults.adversaries import ADVERSARIES
 from simulator.faults.chaos import Chaos
-from simulator.faults.swarm import Knobs, draw
+from simulator.faults.swarm import FaultProfile, draw
 from simulator.run import (
     DecisionViews,
-    demand_receipts,
-    demand_what_was_acknowledged,
     heal_core,
+    require_acknowledged_on_chain,
+    require_receipts,
 )
 from simulator.runtime.network import Frame
 from simulator.simulation import NotReached, Simulation
@@ -44,7 +44,7 @@ def validator_removal(simulation: Simulation, name: str) -> Any:
 
 def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> None:
     """Of two validators, b has decided its own removal, and a lacks the vote of b for it."""
-    with Simulation(2, spares=2) as simulation:
+    with Simulation(2, standbys=2) as simulation:
         simulation.start()
         simulation.advance(1)
         assert validator_removal(simulation, "b") is None
@@ -83,11 +83,11 @@ def just_acknowledged(simulation: Simulation) -> Submission:
     return submission
 
 
-def admitted(simulation: Simulation, *spares: str) -> None:
-    """All are up, and `spares` vote."""
+def admitted(simulation: Simulation, *standbys: str) -> None:
+    """All are up, and `standbys` vote."""
     simulation.start()
     simulation.advance(1)
-    for name in spares:
+    for name in standbys:
         simulation.membership.announce(name)
         simulation.until(lambda: settled(simulation))
         simulation.membership.admit(name)
@@ -95,8 +95,8 @@ def admitted(simulation: Simulation, *spares: str) -> None:
 
 
 def test_a_newcomer_is_unknown_then_follows_then_votes() -> None:
-    goals = GoalWatch()
-    with Simulation(spares=1, observers=[goals]) as simulation:
+    goals = CoverageTracker()
+    with Simulation(standbys=1, observers=[goals]) as simulation:
         simulation.start()
         simulation.submit("a")
         simulation.until(lambda: decided(simulation, *"abcd"))
@@ -108,10 +108,10 @@ def test_a_newcomer_is_unknown_then_follows_then_votes() -> None:
         simulation.until(
             lambda: decided(simulation, *"abcde") and simulation.network.is_linked("a", "e")
         )
-        assert "e" not in simulation.validators.present
+        assert "e" not in simulation.validators.current
 
         simulation.membership.admit("e")
-        simulation.until(lambda: "e" in simulation.validators.present)
+        simulation.until(lambda: "e" in simulation.validators.current)
         simulation.crash("d")
         submission = simulation.submit("e")
         simulation.until(lambda: submission.state == "acknowledged")
@@ -120,11 +120,11 @@ def test_a_newcomer_is_unknown_then_follows_then_votes() -> None:
 
 
 def test_a_removed_member_follows_and_its_word_is_not_needed() -> None:
-    goals = GoalWatch()
-    with Simulation(spares=1, observers=[goals]) as simulation:
+    goals = CoverageTracker()
+    with Simulation(standbys=1, observers=[goals]) as simulation:
         admitted(simulation)
         simulation.membership.remove("d")
-        simulation.until(lambda: "d" not in simulation.validators.present)
+        simulation.until(lambda: "d" not in simulation.validators.current)
         simulation.crash("c")
         submission = simulation.submit("d")
         simulation.until(lambda: submission.state == "acknowledged" and decided(simulation, *"abd"))
@@ -132,13 +132,13 @@ def test_a_removed_member_follows_and_its_word_is_not_needed() -> None:
 
 
 def test_a_new_key_votes_from_the_block_after_it_on_also_after_a_restart() -> None:
-    goals = GoalWatch()
+    goals = CoverageTracker()
     with Simulation(observers=[goals]) as simulation:
         admitted(simulation)
-        before = simulation.validators.present.key("b")
+        before = simulation.validators.current.key("b")
         simulation.membership.rotate("b")
         simulation.until(lambda: settled(simulation))
-        assert simulation.validators.present.key("b") not in {None, before}
+        assert simulation.validators.current.key("b") not in {None, before}
         simulation.crash("b")
         simulation.wipe("b", "data")
         simulation.start("b")
@@ -150,7 +150,7 @@ def test_a_new_key_votes_from_the_block_after_it_on_also_after_a_restart() -> No
 
 def test_a_newcomer_that_is_down_is_not_admitted() -> None:
     """Of two, both are needed: with a dead newcomer nothing would be decided any more."""
-    with Simulation(1, spares=2) as simulation:
+    with Simulation(1, standbys=2) as simulation:
         simulation.start()
         simulation.advance(1)
         simulation.membership.announce("b")
@@ -168,7 +168,7 @@ def test_a_newcomer_that_is_down_is_not_admitted() -> None:
 def test_the_core_continues_from_a_change_that_one_machine_alone_has_decided() -> None:
     """Four are left of five; three of them are a quorum of the four, but those who have not heard
     of the removal need a fourth to decide it: the one that was removed."""
-    with Simulation(spares=1) as simulation:
+    with Simulation(standbys=1) as simulation:
         views = DecisionViews()
         views.attach(simulation)
         admitted(simulation, "e")
@@ -179,7 +179,7 @@ def test_the_core_continues_from_a_change_that_one_machine_alone_has_decided() -
             )
         )
         simulation.membership.remove("e", forced=True)
-        simulation.until(lambda: "e" not in simulation.validators.present)
+        simulation.until(lambda: "e" not in simulation.validators.current)
         simulation.advance(0.1)
         assert simulation.height("a") > max(simulation.height(name) for name in "bcde")
 
@@ -191,7 +191,7 @@ def test_the_core_continues_from_a_change_that_one_machine_alone_has_decided() -
 
 
 def test_the_core_is_a_quorum_of_whatever_a_change_under_way_may_make() -> None:
-    with Simulation(spares=1) as simulation:
+    with Simulation(standbys=1) as simulation:
         admitted(simulation)
         simulation.membership.announce("e")
         simulation.until(lambda: settled(simulation))
@@ -203,16 +203,22 @@ def test_the_core_is_a_quorum_of_whatever_a_change_under_way_may_make() -> None:
 
 def test_no_more_fail_than_any_set_on_the_way_allows() -> None:
     """Whatever becomes of what is under way."""
-    knobs = Knobs(4, chaos_s=8, spares=2, membership=400, byzantine={"a": "stale", "e": "stale"})
+    profile = FaultProfile(
+        4,
+        chaos_s=8,
+        standbys=2,
+        membership=400,
+        byzantine={"a": "certificate-hider", "e": "certificate-hider"},
+    )
     sizes = set()
-    with Simulation(knobs.n, 1, spares=knobs.spares) as simulation:
-        chaos = Chaos(simulation, knobs)
+    with Simulation(profile.n, 1, standbys=profile.standbys) as simulation:
+        chaos = Chaos(simulation, profile)
         chaos.prepare()
         simulation.start()
         chaos.run()
         for voters in simulation.validators.past:
             sizes.add(voters.n)
-            assert sum(name in voters for name in knobs.byzantine) <= faults_max(voters.n)
+            assert sum(name in voters for name in profile.byzantine) <= faults_max(voters.n)
         for names in simulation.membership.reachable():
             assert len({"a", "e"} & names) <= faults_max(len(names))
     assert len(sizes) > 1
@@ -220,49 +226,49 @@ def test_no_more_fail_than_any_set_on_the_way_allows() -> None:
 
 def test_a_third_of_the_seeds_changes_its_members_and_no_seed_has_too_many() -> None:
     drawn = [draw(seed) for seed in range(SHARE_SEEDS)]
-    changing = [knobs for knobs in drawn if knobs.membership]
+    changing = [profile for profile in drawn if profile.membership]
     assert SHARE_SEEDS / 4 < len(changing) < SHARE_SEEDS / 2
-    assert all(knobs.membership or not knobs.spares for knobs in drawn)
-    assert all(3 <= knobs.n + knobs.spares <= MEMBERS_MAX for knobs in changing)
-    assert {knobs.n for knobs in changing} == {knobs.n for knobs in drawn}
-    for knobs in drawn:
-        faulty = {*knobs.byzantine, *knobs.disk_losers}
-        assert sum(name in "abcdefghijklm"[: knobs.n] for name in faulty) <= faults_max(knobs.n)
+    assert all(profile.membership or not profile.standbys for profile in drawn)
+    assert all(3 <= profile.n + profile.standbys <= MEMBERS_MAX for profile in changing)
+    assert {profile.n for profile in changing} == {profile.n for profile in drawn}
+    for profile in drawn:
+        faulty = {*profile.byzantine, *profile.disk_failures}
+        assert sum(name in "abcdefghijklm"[: profile.n] for name in faulty) <= faults_max(profile.n)
 
 
 def test_liars_among_those_who_wait_are_admitted_where_one_may_lie() -> None:
-    with Simulation(spares=1, byzantine={"e": ADVERSARIES["double-voter"]()}) as simulation:
+    with Simulation(standbys=1, byzantine={"e": ADVERSARIES["double-voter"]()}) as simulation:
         admitted(simulation, "e")
         submissions = [simulation.submit("a") for _ in range(5)]
         simulation.until(lambda: all(each.state == "acknowledged" for each in submissions))
 
 
 @pytest.mark.parametrize(
-    ("demand", "broken"),
+    ("require", "broken"),
     [
-        (demand_what_was_acknowledged, "is lost"),
-        (demand_receipts, "its receipt does not verify"),
+        (require_acknowledged_on_chain, "is lost"),
+        (require_receipts, "its receipt does not verify"),
     ],
 )
 def test_what_one_decided_this_very_moment_the_others_are_about_to(
-    demand: Callable[[Simulation, list[str]], None], broken: str
+    require: Callable[[Simulation, list[str]], None], broken: str
 ) -> None:
     """Found by seeds 528 and 4807: others were a block behind, and the block not lost."""
     with Simulation() as simulation:
         submission = just_acknowledged(simulation)
-        demand(simulation, list(simulation.names))
+        require(simulation, list(simulation.names))
         assert decided(simulation, *simulation.names)
 
         submission.id = bytes(32)
         with pytest.raises(Violation, match=broken):
-            demand(simulation, list(simulation.names))
+            require(simulation, list(simulation.names))
 
 
-@pytest.mark.parametrize("liar", ["d", "f"])
-def test_a_liar_that_claims_to_be_ahead_cannot_hinder_a_change(liar: str) -> None:
+@pytest.mark.parametrize("byzantine", ["d", "f"])
+def test_a_liar_that_claims_to_be_ahead_cannot_hinder_a_change(byzantine: str) -> None:
     """Whoever believes it is catching up for ever, and says of itself that it is not ready."""
-    boaster = {liar: ADVERSARIES["boaster"]()}
-    with Simulation(spares=2, byzantine=boaster) as simulation:
+    adversaries = {byzantine: ADVERSARIES["height-inflater"]()}
+    with Simulation(standbys=2, byzantine=adversaries) as simulation:
         admitted(simulation, "f", "e")
         simulation.membership.remove("a")
         simulation.until(lambda: settled(simulation), within_s=30)
@@ -271,7 +277,7 @@ def test_a_liar_that_claims_to_be_ahead_cannot_hinder_a_change(liar: str) -> Non
 
 
 def test_changes_in_a_later_view_and_in_a_network_that_is_cut_are_goals() -> None:
-    goals = GoalWatch()
+    goals = CoverageTracker()
     with Simulation(5, observers=[goals]) as simulation:
         admitted(simulation)
         simulation.isolate("e", abrupt=True)
@@ -286,4 +292,4 @@ def test_changes_in_a_later_view_and_in_a_network_that_is_cut_are_goals() -> Non
         simulation.membership.rotate("c")
         simulation.until(lambda: settled(simulation))
         assert "late change" in goals.reached
-    assert goals.reached <= set(GOALS)
+    assert goals.reached <= set(COVERAGE_GOALS)

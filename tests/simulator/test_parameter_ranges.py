@@ -4,13 +4,13 @@ import pytest
 
 from chain.genesis import PARAMETER_RANGES
 from simulator.consortium import PARAMETERS
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from simulator.simulation import Simulation
 from tests.simulator.upgrades import AMENDED_S, amended
 
 LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}
 HIGHEST = {name: each.highest for name, each in PARAMETER_RANGES.items()}
-DISTANT = Weather(delay_ms_min=20, delay_ms_max=80)
+DISTANT = NetworkConditions(delay_ms_min=20, delay_ms_max=80)
 """A height takes longer here than the shortest time-out."""
 
 
@@ -38,13 +38,13 @@ def decides(simulation: Simulation) -> None:
     node = simulation.running[-1]
     submissions = [simulation.submit(node), simulation.submit(node, attachment_bytes=1_000)]
     simulation.until(lambda: all(each.state != "pending" for each in submissions), AMENDED_S)
-    assert [(each.state, each.refusal) for each in submissions] == [("acknowledged", "")] * 2
+    assert [(each.state, each.error) for each in submissions] == [("acknowledged", "")] * 2
 
 
 def survives(values: dict[str, int]) -> None:
     """The network decides with `values`, loses its primary, decides, and votes them back."""
     others = {name: other_than(name, value) for name, value in values.items()}
-    with Simulation(4, weather=DISTANT) as simulation:
+    with Simulation(4, conditions=DISTANT) as simulation:
         simulation.start()
         amended(simulation, **others)
         amended(simulation, **values)

@@ -171,7 +171,7 @@ def test_the_same_seed_is_the_same_run(pytester: pytest.Pytester) -> None:
 
 
 @pytest.mark.parametrize(
-    ("source", "said"),
+    ("source", "expected"),
     [
         ("def test_it(medlock_network): pass", "*medlock_network is for async tests*"),
         (
@@ -193,10 +193,10 @@ def test_the_same_seed_is_the_same_run(pytester: pytest.Pytester) -> None:
     ],
 )
 def test_a_wrong_use_is_an_error_that_says_so(
-    pytester: pytest.Pytester, source: str, said: str
+    pytester: pytest.Pytester, source: str, expected: str
 ) -> None:
     arguments = project(pytester, source)
     result = pytester.runpytest(*arguments)
     assert result.ret != 0
     result.assert_outcomes(passed=0, failed=0, errors=1)
-    result.stdout.fnmatch_lines([said])
+    result.stdout.fnmatch_lines([expected])

@@ -7,7 +7,7 @@ from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, Kind, encode
 from simulator.faults.byzantine import Adversary
-from simulator.runtime.network import Frame, costly
+from simulator.runtime.network import Frame, with_byte_costs
 from simulator.runtime.processor import handle_bytes
 from simulator.simulation import Simulation
 
@@ -34,14 +34,16 @@ def taken_s(simulation: Simulation, size: int) -> float:
 
 
 def test_a_link_takes_time_for_each_byte() -> None:
-    with Simulation(2, weather=costly(link_ms_per_mb=80, work_ms_per_mb=0)) as simulation:
+    with Simulation(
+        2, conditions=with_byte_costs(link_ms_per_mb=80, work_ms_per_mb=0)
+    ) as simulation:
         simulation.start()
         simulation.advance(1)
         assert 0.8 <= taken_s(simulation, 10 * MEGABYTE) <= 0.81
 
 
 def test_work_takes_time_for_each_byte_and_more_on_a_slow_machine() -> None:
-    with Simulation(1, weather=costly(work_ms_per_mb=20)) as simulation:
+    with Simulation(1, conditions=with_byte_costs(work_ms_per_mb=20)) as simulation:
         simulation.start()
         simulation.advance(1)
         process = simulation.machines["a"].process
@@ -59,7 +61,7 @@ def test_work_takes_time_for_each_byte_and_more_on_a_slow_machine() -> None:
 
 
 def test_who_waits_for_much_does_not_delay_who_waits_for_little() -> None:
-    with Simulation(1, weather=costly(work_ms_per_mb=20)) as simulation:
+    with Simulation(1, conditions=with_byte_costs(work_ms_per_mb=20)) as simulation:
         simulation.start()
         process = simulation.machines["a"].process
         assert process is not None
@@ -77,22 +79,22 @@ def test_who_waits_for_much_does_not_delay_who_waits_for_little() -> None:
 
 
 def test_what_work_raises_reaches_who_waits_for_it() -> None:
-    def refuse() -> None:
+    def reject() -> None:
         raise InvalidMessage("test.refused", "test")
 
-    with Simulation(1, weather=costly()) as simulation:
+    with Simulation(1, conditions=with_byte_costs()) as simulation:
         simulation.start()
         simulation.advance(1)
         process = simulation.machines["a"].process
         assert process is not None
         task = simulation.loop.create_task(
-            process.node.parts.workers.run(refuse), context=process.context
+            process.node.parts.workers.run(reject), context=process.context
         )
         simulation.until(task.done)
         assert isinstance(task.exception(), InvalidMessage)
 
 
-class Talker(Adversary):
+class HintFlooder(Adversary):
     """Sends everyone as many valid hints as links take."""
 
     def begin(self) -> None:
@@ -119,21 +121,21 @@ def deciding_s(simulation: Simulation) -> float:
 
 def test_one_member_that_fills_its_links_delays_the_others_little() -> None:
     """Its frames wait behind each other, and those of others take turns with them."""
-    with Simulation(4, weather=costly()) as simulation:
+    with Simulation(4, conditions=with_byte_costs()) as simulation:
         usual_s = deciding_s(simulation)
-    with Simulation(4, weather=costly(), byzantine={"d": Talker()}) as simulation:
+    with Simulation(4, conditions=with_byte_costs(), byzantine={"d": HintFlooder()}) as simulation:
         assert deciding_s(simulation) <= 2 * usual_s
 
 
 def test_a_full_link_takes_nothing_more_and_for_votes_begins_anew() -> None:
-    with Simulation(2, weather=costly(link_ms_per_mb=10_000)) as simulation:
+    with Simulation(2, conditions=with_byte_costs(link_ms_per_mb=10_000)) as simulation:
         simulation.start()
         simulation.advance(1)
         source = simulation.machines["a"].process
         assert source is not None
-        limits, piece = Limits(), bytes(MEGABYTE)
+        limits, chunk = Limits(), bytes(MEGABYTE)
         for channel in (Channel.BULK, Channel.CONSENSUS):
             most = limits.queue_bytes_max(channel) // MEGABYTE
-            took = [source.mesh.send("b", channel, Kind.PACKET, piece) for _ in range(most + 1)]
+            took = [source.mesh.send("b", channel, Kind.PACKET, chunk) for _ in range(most + 1)]
             assert took == [True] * most + [False]
             assert simulation.network.is_linked("a", "b") is (channel is Channel.BULK)

@@ -38,7 +38,7 @@ def lose(simulation: Simulation, *kinds: Kind) -> None:
     simulation.drop(is_lost)
 
 
-def begun(n: int) -> Simulation:
+def started(n: int) -> Simulation:
     simulation = Simulation(n)
     simulation.start()
     first = simulation.submit("a")
@@ -59,7 +59,7 @@ def until_acknowledged(
 def test_what_one_node_alone_holds_is_offered_again(n: int, lost: tuple[Kind, ...]) -> None:
     """The owner has given up the primary, alone, and no timer of its replica runs; nobody else
     knows that there is anything to do."""
-    with begun(n) as simulation:
+    with started(n) as simulation:
         lose(simulation, *lost)
         submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
         simulation.advance(20)
@@ -69,7 +69,7 @@ def test_what_one_node_alone_holds_is_offered_again(n: int, lost: tuple[Kind, ..
 
 @pytest.mark.parametrize("n", [4, 10])
 def test_what_found_a_full_mempool_comes_again(n: int) -> None:
-    with begun(n) as simulation:
+    with started(n) as simulation:
         pools = [
             process.node.parts.mempool
             for name in simulation.running
@@ -87,7 +87,7 @@ def test_what_found_a_full_mempool_comes_again(n: int) -> None:
 
 def test_more_ids_than_are_asked_for_at_once_arrive_all(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gossip, "LIMITS", GossipLimits(asked_ids_max=COUNT // 4))
-    with begun(10) as simulation:
+    with started(10) as simulation:
         submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
         until_acknowledged(simulation, submissions, 40)
 
@@ -99,9 +99,9 @@ class SlowSource(Adversary):
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
-        answer = decode(frame.kind, frame.payload)
-        assert isinstance(answer, BlockRange)
-        _, payload = encode(replace(answer, blocks=answer.blocks[:1]))
+        response = decode(frame.kind, frame.payload)
+        assert isinstance(response, BlockRange)
+        _, payload = encode(replace(response, blocks=response.blocks[:1]))
         process = self.machine.process
         assert process is not None
         late = replace(frame, payload=payload)
@@ -136,7 +136,7 @@ def test_one_slow_source_delays_nobody_who_catches_up(slow: str) -> None:
     assert catching_up_s({slow: SlowSource()}) <= 2 * usual_s
 
 
-class Inquisitive(Adversary):
+class RequestFlooder(Adversary):
     """Asks for a range of blocks 2,000 times a second."""
 
     def begin(self) -> None:
@@ -150,7 +150,7 @@ class Inquisitive(Adversary):
         self.simulation.loop.call_later(0.01, self.begin)
 
 
-def answering_s(byzantine: dict[str, Adversary]) -> list[float]:
+def response_times_s(byzantine: dict[str, Adversary]) -> list[float]:
     """How long `a`, which is slow, takes for each of twelve questions of `b`."""
     with Simulation(4, byzantine=byzantine) as simulation:
         simulation.start()
@@ -162,8 +162,8 @@ def answering_s(byzantine: dict[str, Adversary]) -> list[float]:
         assert process is not None
         requests, took_s = process.node.requests, []
         for _ in range(12):
-            question = requests.ask("a", BlockRequest(requests.number(), 1, 1))
-            task = simulation.loop.create_task(question, context=process.context)
+            request = requests.ask("a", BlockRequest(requests.number(), 1, 1))
+            task = simulation.loop.create_task(request, context=process.context)
             begun_s = simulation.now_s
             simulation.until(task.done, 10)
             assert task.result() is not None, "no answer"
@@ -172,11 +172,11 @@ def answering_s(byzantine: dict[str, Adversary]) -> list[float]:
 
 
 def test_who_asks_much_does_not_crowd_out_who_asks_little() -> None:
-    usual_s = answering_s({})
-    assert sum(answering_s({"d": Inquisitive()})) <= 2 * sum(usual_s)
+    usual_s = response_times_s({})
+    assert sum(response_times_s({"d": RequestFlooder()})) <= 2 * sum(usual_s)
 
 
-class Talkative(Adversary):
+class MessageFlooder(Adversary):
     """Sends everyone 3,000 well-formed messages a second, each of which takes a while to check."""
 
     def begin(self) -> None:
@@ -184,13 +184,13 @@ class Talkative(Adversary):
         if process is None or not process.alive:
             return
         height = process.node.engine.replica.height
-        asked = ViewChange(height, 1, None)
-        nested = SignedViewChange(self.me, asked, self.sign(asked).signature)
+        view_change = ViewChange(height, 1, None)
+        nested = SignedViewChange(self.me, view_change, self.sign(view_change).signature)
         proposal = PrePrepare(height, 1, bytes(32))
         signature = self.sign(proposal).signature
         new_view = NewView(height, 1, (nested,) * 12, bytes(32), signature)
         for _ in range(30):
-            self.say(new_view)
+            self.send(new_view)
         self.simulation.loop.call_later(0.01, self.begin)
 
 
@@ -206,7 +206,7 @@ def deciding_s(byzantine: dict[str, Adversary]) -> float:
 
 
 def test_votes_do_not_wait_behind_all_that_one_member_says() -> None:
-    assert deciding_s({"d": Talkative()}) <= 2 * deciding_s({})
+    assert deciding_s({"d": MessageFlooder()}) <= 2 * deciding_s({})
 
 
 def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_many() -> None:
@@ -228,7 +228,7 @@ def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_
 
 
 def test_of_the_blocks_that_one_member_sends_unasked_one_waits_at_a_time() -> None:
-    with begun(4) as simulation:
+    with started(4) as simulation:
         simulation.isolate("d", abrupt=True)
         submission = simulation.submit("b")
         simulation.until(lambda: submission.state == "acknowledged", 20)

@@ -17,16 +17,16 @@ from click.testing import CliRunner
 
 from cli.dev import simulate as command_line
 from cli.dev.simulate import simulate
-from simulator.checks.coverage_goals import GOALS, SEEDS_FOR_GOALS
-from simulator.command import runs_of, seeds_in
-from simulator.reports.report import Ending, Report, merged, ranges_of
+from simulator.checks.coverage_goals import COVERAGE_GOALS, SEEDS_FOR_GOALS
+from simulator.command import parse_seeds, plan_runs
+from simulator.reports.report import ExitCode, Report, merged, to_ranges
 from simulator.run import Outcome
 from simulator.runtime import workers
 from simulator.runtime.workers import WorkerFailure
 from simulator.scenarios.scenario import InvalidInput
 
 SCENARIOS = Path(__file__).parents[2] / "configs" / "scenarios"
-STORY = SCENARIOS / "primary-crash.toml"
+SCENARIO = SCENARIOS / "primary-crash.toml"
 
 
 def report(*outcomes: Outcome, commit: str = "c0ffee") -> Report:
@@ -37,14 +37,16 @@ def report(*outcomes: Outcome, commit: str = "c0ffee") -> Report:
     return made
 
 
-def held(seed: int, **fields: Any) -> Outcome:
+def passed(seed: int, **fields: Any) -> Outcome:
     rest: dict[str, Any] = {"n": 4, "virtual_s": 36.0, "faults": Counter(crash=2), "views": [0, 1]}
-    return Outcome(seed, **rest | {"goals": list(GOALS), "heights": 5, "wall_s": 0.25} | fields)
+    return Outcome(
+        seed, **rest | {"goals": list(COVERAGE_GOALS), "heights": 5, "wall_s": 0.25} | fields
+    )
 
 
-def broken(seed: int, **fields: Any) -> Outcome:
+def failed(seed: int, **fields: Any) -> Outcome:
     rest = {"invariant": "S1", "violation": "S1 at a: two <blocks> & more", "last": ["1.0 commit"]}
-    return held(seed, **rest | fields)
+    return passed(seed, **rest | fields)
 
 
 # JUnit, against the schema that Jenkins, GitLab and others share.
@@ -88,7 +90,7 @@ def suite(text: str) -> ET.Element:
 
 
 def test_every_seed_is_a_test_case_and_a_failure_says_how_to_reproduce_it() -> None:
-    found = suite(report(held(5), broken(6), held(7)).junit())
+    found = suite(report(passed(5), failed(6), passed(7)).junit())
     cases = {case.attrib["name"]: case for case in found.findall("testcase")}
     assert list(cases) == ["seed 5", "seed 6", "seed 7"]
     assert cases["seed 5"].attrib["time"] == "0.250"
@@ -104,8 +106,8 @@ def test_every_seed_is_a_test_case_and_a_failure_says_how_to_reproduce_it() -> N
 def test_an_error_of_ours_is_an_error_there_and_two_histories_are_a_failure() -> None:
     found = suite(
         report(
-            Outcome(1, harness="the worker process died (signal 9)"),
-            held(2, trace_hash="aa", other_hash="bb"),
+            Outcome(1, harness_error="the worker process died (signal 9)"),
+            passed(2, trace_hash="aa", other_hash="bb"),
         ).junit()
     )
     assert [each.attrib["type"] for each in found.findall("testcase/error")] == ["harness"]
@@ -115,19 +117,19 @@ def test_an_error_of_ours_is_an_error_there_and_two_histories_are_a_failure() ->
 
 
 def test_characters_that_xml_cannot_say_do_no_harm() -> None:
-    found = suite(report(broken(1, violation="\x00 \x1b[31m \ud800 ]]> \U0001f600")).junit())
+    found = suite(report(failed(1, violation="\x00 \x1b[31m \ud800 ]]> \U0001f600")).junit())
     failure = found.find("testcase/failure")
     assert failure is not None
     assert failure.attrib["message"] == "\ufffd \ufffd[31m \ufffd ]]> \U0001f600"
 
 
 def test_goals_are_test_cases_where_seeds_were_enough() -> None:
-    all_but_one = list(GOALS)[1:]
-    made = report(*(held(seed, goals=all_but_one) for seed in range(SEEDS_FOR_GOALS)))
+    all_but_one = list(COVERAGE_GOALS)[1:]
+    made = report(*(passed(seed, goals=all_but_one) for seed in range(SEEDS_FOR_GOALS)))
     found = suite(made.junit())
-    assert len(found.findall("testcase")) == SEEDS_FOR_GOALS + len(GOALS)
+    assert len(found.findall("testcase")) == SEEDS_FOR_GOALS + len(COVERAGE_GOALS)
     assert [each.attrib["type"] for each in found.findall("testcase/failure")] == ["goal"]
-    few = suite(report(*(held(seed, goals=[]) for seed in range(5))).junit())
+    few = suite(report(*(passed(seed, goals=[]) for seed in range(5))).junit())
     assert len(few.findall("testcase")) == 5
 
 
@@ -137,7 +139,7 @@ def test_scenario_files_are_test_cases_each(tmp_path: Path) -> None:
     bad.write_text(
         'title = "x"\nnodes = 2\nseconds = 1\n[expect]\nheight_at_least = 9\n', encoding="utf-8"
     )
-    arguments = [str(STORY), str(bad), "--junit", str(junit), "--seeds", "2..3", "--jobs", "1"]
+    arguments = [str(SCENARIO), str(bad), "--junit", str(junit), "--seeds", "2..3", "--jobs", "1"]
     run = CliRunner().invoke(simulate, arguments, standalone_mode=False)
     assert run.return_value == 1
     found = suite(junit.read_text(encoding="utf-8"))
@@ -145,13 +147,13 @@ def test_scenario_files_are_test_cases_each(tmp_path: Path) -> None:
         case.attrib["name"]: [child.tag for child in case] for case in found.findall("testcase")
     }
     assert verdicts == {
-        f"{STORY}, seed 2": [],
-        f"{STORY}, seed 3": [],
+        f"{SCENARIO}, seed 2": [],
+        f"{SCENARIO}, seed 3": [],
         f"{bad}, seed 2": ["failure"],
         f"{bad}, seed 3": ["failure"],
     }
     assert f"reproduce: medlock simulate {bad} --repro 2" in run.stdout
-    assert f"{STORY}: holds" in run.stdout
+    assert f"{SCENARIO}: holds" in run.stdout
     assert f"{bad}: 2 of 2 failed" in run.stdout
 
 
@@ -159,17 +161,17 @@ def test_scenario_files_are_test_cases_each(tmp_path: Path) -> None:
 
 
 def test_ranges_of_seeds_are_read_and_written() -> None:
-    assert seeds_in("3") == [1, 2, 3]
-    assert seeds_in("5..7,9..9, 11..12") == [5, 6, 7, 9, 11, 12]
-    assert ranges_of([9, 5, 7, 6, 11, 12]) == [[5, 7], [9, 9], [11, 12]]
-    assert runs_of([], None)[-1].seed == 100
-    assert [each.seed for each in runs_of([STORY], None)] == [1]
+    assert parse_seeds("3") == [1, 2, 3]
+    assert parse_seeds("5..7,9..9, 11..12") == [5, 6, 7, 9, 11, 12]
+    assert to_ranges([9, 5, 7, 6, 11, 12]) == [[5, 7], [9, 9], [11, 12]]
+    assert plan_runs([], None)[-1].seed == 100
+    assert [each.seed for each in plan_runs([SCENARIO], None)] == [1]
 
 
 @pytest.mark.parametrize("text", ["", "x", "9..1", "0", "1..5,5..9", "1..", "-3", "1..99999999999"])
 def test_ranges_that_make_no_sense_are_refused(text: str) -> None:
     with pytest.raises(InvalidInput, match="--seeds"):
-        seeds_in(text)
+        parse_seeds(text)
 
 
 def in_json(made: Report) -> Any:
@@ -178,15 +180,15 @@ def in_json(made: Report) -> Any:
 
 def test_reports_of_two_ranges_are_one_campaign() -> None:
     half = SEEDS_FOR_GOALS // 2
-    goals = list(GOALS)
-    one = report(*(held(seed, goals=goals[:3]) for seed in range(half)))
-    other = report(*(held(seed, goals=goals[3:]) for seed in range(half, 2 * half)), broken(999))
+    goals = list(COVERAGE_GOALS)
+    one = report(*(passed(seed, goals=goals[:3]) for seed in range(half)))
+    other = report(*(passed(seed, goals=goals[3:]) for seed in range(half, 2 * half)), failed(999))
     whole = merged([("a.json", in_json(one)), ("b.json", in_json(other))])
     assert (whole.first, whole.last, whole.seeds) == (0, 999, 2 * half + 1)
     assert whole.unreached == [], "the goals of the union"
     assert whole.virtual_s == pytest.approx(one.virtual_s + other.virtual_s)
     assert whole.faults == one.faults + other.faults
-    assert whole.ending is Ending.VIOLATION
+    assert whole.exit_code is ExitCode.VIOLATION
     assert "reproduce: medlock simulate --repro 999" in "\n".join(whole.lines())
     assert len(suite(whole.junit()).findall("testcase/failure")) == 1
     again = merged([("c.json", in_json(whole))])
@@ -195,19 +197,19 @@ def test_reports_of_two_ranges_are_one_campaign() -> None:
 
 def test_an_unreached_goal_of_the_union_is_no_pass() -> None:
     half = SEEDS_FOR_GOALS // 2
-    pieces = [report(*(held(seed, goals=[]) for seed in range(at, at + half))) for at in (0, half)]
-    assert [each.ending for each in pieces] == [Ending.PASS, Ending.PASS]
-    whole = merged([(str(index), in_json(each)) for index, each in enumerate(pieces)])
-    assert whole.ending is Ending.UNREACHED
+    parts = [report(*(passed(seed, goals=[]) for seed in range(at, at + half))) for at in (0, half)]
+    assert [each.exit_code for each in parts] == [ExitCode.PASS, ExitCode.PASS]
+    whole = merged([(str(index), in_json(each)) for index, each in enumerate(parts)])
+    assert whole.exit_code is ExitCode.UNREACHED
 
 
 def test_what_was_interrupted_is_made_good_by_the_rest() -> None:
-    early = report(held(1), held(2))
+    early = report(passed(1), passed(2))
     early.missing, early.interrupted = [3, 5], True
-    rest = report(held(3), held(5))
+    rest = report(passed(3), passed(5))
     assert "the rest: medlock simulate --seeds 3..3,5..5" in "\n".join(early.lines())
-    assert merged([("a", in_json(early))]).ending is Ending.INTERRUPTED
-    assert merged([("a", in_json(early)), ("b", in_json(rest))]).ending is Ending.PASS
+    assert merged([("a", in_json(early))]).exit_code is ExitCode.INTERRUPTED
+    assert merged([("a", in_json(early)), ("b", in_json(rest))]).exit_code is ExitCode.PASS
 
 
 @pytest.mark.parametrize(
@@ -222,7 +224,7 @@ def test_what_was_interrupted_is_made_good_by_the_rest() -> None:
     ],
 )
 def test_reports_that_do_not_add_up_are_refused(change: dict[str, Any], cause: str) -> None:
-    one, other = in_json(report(held(1), held(2))), in_json(report(held(2)))
+    one, other = in_json(report(passed(1), passed(2))), in_json(report(passed(2)))
     with pytest.raises(InvalidInput, match=cause):
         merged([("a", one), ("b", {**other, **change})])
 
@@ -307,14 +309,14 @@ def test_where_every_worker_dies_no_run_is_forgotten(monkeypatch: pytest.MonkeyP
 
 
 def test_a_worker_that_dies_without_a_run_is_no_pass() -> None:
-    made = report(held(1))
-    made.troubles.append("the worker process died (signal 9), before its first run")
-    assert made.ending is Ending.HARNESS
-    assert merged([("a.json", in_json(made))]).ending is Ending.HARNESS
+    made = report(passed(1))
+    made.worker_errors.append("the worker process died (signal 9), before its first run")
+    assert made.exit_code is ExitCode.HARNESS
+    assert merged([("a.json", in_json(made))]).exit_code is ExitCode.HARNESS
     assert [each.attrib["type"] for each in suite(made.junit()).findall("testcase/error")] == [
         "harness"
     ]
-    assert made.troubles[0] in made.lines()
+    assert made.worker_errors[0] in made.lines()
 
 
 def children_of(process: int) -> list[int]:
@@ -361,10 +363,13 @@ def test_a_killed_worker_fails_the_campaign() -> None:
     out, _ = process.communicate(timeout=120)
     document = json.loads(out)
     assert process.returncode == 4
-    assert document["ending"] == "harness"
+    assert document["result"] == "harness"
     assert document["seeds"]["run"] == 6, "the others ran"
-    (told,) = [*document["troubles"], *(each["harness"] for each in document["failures"])]
-    assert told.startswith("the worker process died (signal 9)")
+    (messages,) = [
+        *document["worker_errors"],
+        *(each["harness_error"] for each in document["failures"]),
+    ]
+    assert messages.startswith("the worker process died (signal 9)")
 
 
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
@@ -378,7 +383,7 @@ def test_an_interrupt_prints_what_came_until_then(tmp_path: Path) -> None:
     assert "Traceback" not in error
     assert "interrupted; the rest: medlock simulate --seeds " in out
     document = json.loads(file.read_text(encoding="utf-8"))
-    assert document["ending"] == "interrupted"
+    assert document["result"] == "interrupted"
     left = sum(last - first + 1 for first, last in document["missing"])
     assert document["seeds"]["run"] + left == 5_000
     assert not any(Path(f"/proc/{each}").exists() for each in ours), "no worker is left"
@@ -387,18 +392,18 @@ def test_an_interrupt_prints_what_came_until_then(tmp_path: Path) -> None:
 def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    told: list[tuple[int, str]] = []
+    messages: list[tuple[int, str]] = []
 
     class Watched:
         def to(self, done: int, label: str) -> None:
-            told.append((done, label))
+            messages.append((done, label))
 
-    made = report(held(1), broken(2))
+    made = report(passed(1), failed(2))
     for wall_s in (8.0, 16.0, 17.0):
         made.wall_s = wall_s
         tell = partial(command_line._progress, Watched(), 10)  # type: ignore[arg-type]
         tell()(made)
-    assert told[0] == (2, "2 of 10, 0.2 a second, 1 failed")
+    assert messages[0] == (2, "2 of 10, 0.2 a second, 1 failed")
     assert capsys.readouterr().err.count("2 of 10 seeds") == 2, "not before ten seconds"
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     made.wall_s = 99.0
@@ -411,8 +416,8 @@ def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
     [
         ["--trace", "run.html"],
         ["--seeds", "1..2", "--trace", "run.html"],
-        [str(STORY), "--seeds", "1..2", "--trace", "run.html"],
-        [str(STORY), str(STORY), "--shrink", "1"],
+        [str(SCENARIO), "--seeds", "1..2", "--trace", "run.html"],
+        [str(SCENARIO), str(SCENARIO), "--shrink", "1"],
         ["--repro", "-3"],
         ["--repro", "3", "--trace", "/nowhere/at/all/run.html"],
         ["--seeds", "1..1", "--jobs", "1", "--junit", "/nowhere/at/all/junit.xml"],
@@ -437,16 +442,16 @@ def test_a_failure_of_the_simulator_is_no_broken_promise(monkeypatch: pytest.Mon
     assert json.loads(run.stderr)["error"]["exit_code"] == 4
 
 
-@pytest.mark.parametrize("spelt", [["--report"], ["--json"], ["--json="]])
-def test_the_report_goes_into_a_file(tmp_path: Path, spelt: list[str]) -> None:
+@pytest.mark.parametrize("option", [["--report"], ["--json"], ["--json="]])
+def test_the_report_goes_into_a_file(tmp_path: Path, option: list[str]) -> None:
     path = str(tmp_path / "report.json")
-    given = [f"{spelt[0]}{path}"] if spelt[0].endswith("=") else [*spelt, path]
+    given = [f"{option[0]}{path}"] if option[0].endswith("=") else [*option, path]
     run = CliRunner().invoke(simulate, [*given, "--seeds", "1..1", "--jobs", "1"])
     assert run.exit_code == 0
     assert json.loads(Path(path).read_text(encoding="utf-8"))["seeds"]["run"] == 1
 
 
 def test_json_before_a_scenario_is_no_files_name() -> None:
-    run = CliRunner().invoke(simulate, ["--json", str(STORY), "--jobs", "1"])
+    run = CliRunner().invoke(simulate, ["--json", str(SCENARIO), "--jobs", "1"])
     assert run.exit_code == 0
-    assert json.loads(run.stdout)["ending"] == "pass"
+    assert json.loads(run.stdout)["result"] == "pass"

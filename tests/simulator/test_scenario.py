@@ -30,7 +30,7 @@ height_at_least = 1
 
 
 def scenario(path: Path, text: str) -> Path:
-    file = path / "story.toml"
+    file = path / "scenario.toml"
     file.write_text(text, encoding="utf-8")
     return file
 
@@ -39,12 +39,12 @@ def scenario(path: Path, text: str) -> Path:
 @pytest.mark.long
 def test_shipped_scenarios_hold(path: Path) -> None:
     outcome = play(load_scenario(path), 1)
-    assert outcome.passed, (outcome.violation, outcome.harness)
+    assert outcome.passed, (outcome.violation, outcome.harness_error)
 
 
 def test_a_good_file_plays(tmp_path: Path) -> None:
     outcome = play(load_scenario(scenario(tmp_path, GOOD)), 3)
-    assert outcome.passed, (outcome.violation, outcome.harness)
+    assert outcome.passed, (outcome.violation, outcome.harness_error)
     assert outcome.faults["crash"] >= 1
 
 
@@ -59,7 +59,7 @@ def test_an_event_that_waited_in_vain_is_no_pass(tmp_path: Path) -> None:
     path = scenario(tmp_path, GOOD.replace("height = 1, view = 0", "height = 77, view = 0"))
     outcome = play(load_scenario(path), 1)
     assert not outcome.passed
-    assert re.search(r"story\.toml:10: .*never came", outcome.harness)
+    assert re.search(r"scenario\.toml:10: .*never came", outcome.harness_error)
 
 
 BAD = {
@@ -85,12 +85,12 @@ BAD = {
     "unknown liar": ("[expect]", '[byzantine]\na = "politician"\n\n[expect]', 16, "no adversary"),
     "too many liars": (
         "[expect]",
-        '[byzantine]\na = "stale"\nb = "stale"\n\n[expect]',
+        '[byzantine]\na = "certificate-hider"\nb = "certificate-hider"\n\n[expect]',
         15,
         "2 of 4 lie; at most 1 are allowed",
     ),
-    "bad weather": ("[expect]", "[weather]\nrain = 0.5\n\n[expect]", 16, "weather.rain: unknown"),
-    "too bad weather": ("[expect]", "[weather]\nloss = 7\n\n[expect]", 16, "between 0 and 1"),
+    "bad weather": ("[expect]", "[network]\nrain = 0.5\n\n[expect]", 16, "network.rain: unknown"),
+    "too bad weather": ("[expect]", "[network]\nloss = 7\n\n[expect]", 16, "between 0 and 1"),
     "a role that never proposes": (
         'step = "prepared", node = "primary"',
         'step = "proposed", node = "backup"',
@@ -99,7 +99,7 @@ BAD = {
     ),
     "an argument too few": ('do = "submit"\nnode = "b"', 'do = "submit"', 5, "submit needs node"),
     "an argument of another kind": ('node = "b"', 'node = "b"\ncount = "x"', 9, "whole number"),
-    "too many members": ("nodes = 4", "nodes = 4\nspares = 10", 3, "a whole number from 0 to 9"),
+    "too many members": ("nodes = 4", "nodes = 4\nstandbys = 10", 3, "a whole number from 0 to 9"),
     "a spare that is not there": (
         'do = "submit"\nnode = "b"',
         'do = "admit"\nnode = "e"',
@@ -118,7 +118,7 @@ BAD = {
 CHANGING = """\
 title = "one more, one less, one other key"
 nodes = 4
-spares = 1
+standbys = 1
 seconds = 40
 
 [[event]]
@@ -150,7 +150,7 @@ converged = true
 
 def test_members_change_in_a_story(tmp_path: Path) -> None:
     outcome = play(load_scenario(scenario(tmp_path, CHANGING)), 1)
-    assert outcome.passed, (outcome.violation, outcome.harness)
+    assert outcome.passed, (outcome.violation, outcome.harness_error)
     kinds = ("announce", "admit", "rotate", "remove")
     assert [outcome.faults[kind] for kind in kinds] == [1, 1, 1, 1]
 
@@ -178,7 +178,7 @@ def test_a_change_that_did_not_come_is_a_violation(
         ('do = "remove"\nnode = "a"', 'do = "remove"\nnode = "e"', "e does not vote"),
         (
             "[expect]",
-            '[byzantine]\nb = "stale"\ne = "stale"\n\n[expect]',
+            '[byzantine]\nb = "certificate-hider"\ne = "certificate-hider"\n\n[expect]',
             "more than f of a set who lie",
         ),
     ],
@@ -188,7 +188,7 @@ def test_a_change_that_cannot_be_is_no_pass(tmp_path: Path, old: str, new: str, 
     text = text.replace("at = 5", "at = 15") if "remove" in old else text
     text = text.replace("at = 15", "at = 30") if "remove" in old else text
     outcome = play(load_scenario(scenario(tmp_path, text)), 1)
-    assert cause in outcome.harness
+    assert cause in outcome.harness_error
 
 
 @pytest.mark.parametrize("name", BAD)
@@ -203,7 +203,7 @@ def test_bad_files_are_refused_with_file_line_and_cause(tmp_path: Path, name: st
 
 
 def test_a_file_that_is_no_toml(tmp_path: Path) -> None:
-    with pytest.raises(InvalidInput, match=r"story\.toml:1: "):
+    with pytest.raises(InvalidInput, match=r"scenario\.toml:1: "):
         load_scenario(scenario(tmp_path, "title ="))
 
 

@@ -63,7 +63,7 @@ live = true
 
 
 def scenario(path: Path, text: str) -> Path:
-    file = path / "story.toml"
+    file = path / "scenario.toml"
     file.write_text(text, encoding="utf-8")
     return file
 
@@ -71,7 +71,7 @@ def scenario(path: Path, text: str) -> Path:
 @pytest.mark.parametrize("text", [GOOD, SWARM])
 def test_good_ones_play(tmp_path: Path, text: str) -> None:
     outcome = play(load_scenario(scenario(tmp_path, text)), 1)
-    assert outcome.passed, (outcome.violation, outcome.harness)
+    assert outcome.passed, (outcome.violation, outcome.harness_error)
     assert outcome.faults["crash"] >= 1
 
 
@@ -94,9 +94,9 @@ BAD = {
     "a violation of no promise": ("live = true", 'violation = "S99"', 34, "no invariant 'S99'"),
     "a name that only Python knows": (
         "[expect]",
-        "[weather]\n__class__ = 1\n[expect]",
+        "[network]\n__class__ = 1\n[expect]",
         31,
-        "weather.__class__: unknown key",
+        "network.__class__: unknown key",
     ),
     "a duplicate key": ("nodes = 4", "nodes = 4\nnodes = 4", 3, "verwrite"),
     "a duplicate table": ("[expect]", "[expect]\n[expect]", 31, "twice"),
@@ -104,13 +104,13 @@ BAD = {
     "a number for a string": ('title = "a story"', "title = 3", 1, "title"),
     "truth for a number": ("at = 1\n", "at = true\n", 7, "at: seconds, 0 or more"),
     "no number at all": ("at = 1\n", "at = nan\n", 7, "at: seconds, 0 or more"),
-    "a number for a table": ("nodes = 4", "nodes = 4\nweather = 3", 3, "weather: a table"),
+    "a number for a table": ("nodes = 4", "nodes = 4\nnetwork = 3", 3, "network: a table"),
     "a list for a table": ("nodes = 4", "nodes = 4\nbyzantine = []", 3, "byzantine: a table"),
     "events in a row": (
         "[expect]",
-        "[weather]\nevent = 1\n[expect]",
+        "[network]\nevent = 1\n[expect]",
         31,
-        "weather.event: unknown key",
+        "network.event: unknown key",
     ),
     "a seed below 0": ("nodes = 4", "seed = -1\nnodes = 4", 2, "seed: a whole number"),
     "too late after": ("delay_s = 3", "delay_s = 20.5", 20, "can never fire"),
@@ -171,15 +171,15 @@ BAD_SWARMS = {
     "half a transaction": ("transactions = 5", "transactions = 5.5", 9, "a whole number"),
     "too many that fail": (
         "crashes = 10.5",
-        'disk_losers = { b = "wipe" }',
+        'disk_failures = { b = "wipe" }',
         10,
         "2 of 4 fail; at most 1 are allowed",
     ),
     "an unknown loss": (
         "crashes = 10.5",
-        'disk_losers = { a = "flood" }',
+        'disk_failures = { a = "flood" }',
         10,
-        "disk_losers.a = 'flood'; there are wipe",
+        "disk_failures.a = 'flood'; there are wipe",
     ),
 }
 
@@ -201,7 +201,9 @@ def test_bad_files_are_refused_with_file_line_and_cause(
 
 def test_events_that_wait_for_each_other_in_a_circle(tmp_path: Path) -> None:
     text = GOOD.replace('when = { height = 1, step = "prepared", node = "d" }', 'after = "back"')
-    with pytest.raises(InvalidInput, match=r"story\.toml:11: .*waits for itself: this can never"):
+    with pytest.raises(
+        InvalidInput, match=r"scenario\.toml:11: .*waits for itself: this can never"
+    ):
         load_scenario(scenario(tmp_path, text))
 
 
@@ -252,4 +254,4 @@ def test_nothing_happens_any_more_while_the_network_heals(tmp_path: Path) -> Non
     text = GOOD.replace("height = 1, step", "height = 2, step")
     outcome = play(load_scenario(scenario(tmp_path, text)), 1)
     assert outcome.heights == 2
-    assert "story.toml:11: " in outcome.harness
+    assert "scenario.toml:11: " in outcome.harness_error

@@ -7,26 +7,26 @@ nothing.
 from dataclasses import replace
 
 import pytest
+from tests.simulator.seeded_bugs.hardship import CHECKED_AGAIN
 
-from simulator.checks.invariants import OneBlockAHeight
+from simulator.checks.invariants import OneBlockPerHeight
 from simulator.run import Outcome
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from simulator.simulation import Simulation
 from tests.simulator.seeded_bugs.agreement import small_quorum
 from tests.simulator.seeded_bugs.bug import SEEDS_MAX, SEEDS_NEAR, Bug, Play, search
 from tests.simulator.seeded_bugs.catalog import BUGS, CHECKERS
 from tests.simulator.seeded_bugs.controls import CONTROLS, Control, split
-from tests.simulator.seeded_bugs.hardship import CHECKED_AGAIN
 from tests.simulator.seeded_bugs.scripts import slowed
 
-_sound: dict[tuple[Play, int], Outcome] = {}
+_unpatched: dict[tuple[Play, int], Outcome] = {}
 """What the shipped code makes of a simulation and a seed: several bugs share them."""
 
 
-def shipped(play: Play, seed: int) -> Outcome:
-    if (play, seed) not in _sound:
-        _sound[play, seed] = play(seed)
-    return _sound[play, seed]
+def run_unpatched(play: Play, seed: int) -> Outcome:
+    if (play, seed) not in _unpatched:
+        _unpatched[play, seed] = play(seed)
+    return _unpatched[play, seed]
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
@@ -35,8 +35,8 @@ def test_a_planted_bug_is_caught_and_its_seed_passes_without(bug: Bug) -> None:
     found = search(bug, range(bug.seed, bug.seed + SEEDS_NEAR))
     assert found.caught is not None, f"first noticed: {found.noticed_by or 'nothing'}"
 
-    sound = shipped(bug.play, found.caught)
-    assert sound.passed, sound.violation
+    baseline = run_unpatched(bug.play, found.caught)
+    assert baseline.passed, baseline.violation
 
 
 @pytest.mark.parametrize("checker", CHECKERS)
@@ -60,15 +60,15 @@ def test_more_traitors_than_promised_are_noticed_and_no_fewer(control: Control) 
 
 def test_a_quorum_of_2f_plus_1_really_decides_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     """Celo's and IBFT's bug, seen by its harm: S5 alone would report it sooner."""
-    play = split(6, "a", "bc", "def", invariants=(OneBlockAHeight,))
+    play = split(6, "a", "bc", "def", invariants=(OneBlockPerHeight,))
     assert play(0).passed
 
     small_quorum(monkeypatch)
     assert play(0).invariant == "S1"
 
 
-def commits_a_large_record(weather: Weather) -> bool:
-    with Simulation(4, weather=weather) as simulation:
+def commits_a_large_record(conditions: NetworkConditions) -> bool:
+    with Simulation(4, conditions=conditions) as simulation:
         simulation.start()
         simulation.advance(1)
         submission = simulation.submit("b", attachment_bytes=300_000)
@@ -81,7 +81,7 @@ def commits_a_large_record(weather: Weather) -> bool:
 
 @pytest.mark.parametrize("kilobytes_per_s", [10, 20])
 def test_a_large_record_commits_over_narrow_links(kilobytes_per_s: int) -> None:
-    assert commits_a_large_record(Weather(link_ms_per_mb=1e6 / kilobytes_per_s))
+    assert commits_a_large_record(NetworkConditions(link_ms_per_mb=1e6 / kilobytes_per_s))
 
 
 def test_a_bug_that_shows_only_where_work_takes_time() -> None:
@@ -91,9 +91,9 @@ def test_a_bug_that_shows_only_where_work_takes_time() -> None:
 
 def test_a_bug_that_shows_only_where_bytes_take_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """A peer whose answer came too late is asked for as much again."""
-    narrow = Weather(link_ms_per_mb=25_000)
+    narrow = NetworkConditions(link_ms_per_mb=25_000)
     assert commits_a_large_record(narrow)
 
     monkeypatch.setattr("node.network.source.Source._ask_for_less", lambda *_: None)
     assert not commits_a_large_record(narrow)
-    assert commits_a_large_record(Weather(delay_ms_max=200))
+    assert commits_a_large_record(NetworkConditions(delay_ms_max=200))

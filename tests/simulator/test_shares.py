@@ -1,6 +1,6 @@
 """Whatever one member fills, honest transactions take at most twice the usual time.
 
-Bytes take time here, on links and on processors. `FILLERS` has one faulty member for each table
+Bytes take time here, on links and on processors. `FLOODERS` has one faulty member for each table
 that members can fill; whoever adds such a table adds a filler.
 """
 
@@ -44,9 +44,9 @@ from p2p.wire import (
     encode,
 )
 from simulator import consortium as parameters
-from simulator.consortium import _enrolment
+from simulator.consortium import enroll_action
 from simulator.faults.byzantine import Adversary
-from simulator.runtime.network import Frame, costly
+from simulator.runtime.network import Frame, with_byte_costs
 from simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
@@ -55,22 +55,22 @@ FAULTY = "d"
 TRANSACTIONS = 20
 
 
-class FillingMember(Adversary, ABC):
+class Flooder(Adversary, ABC):
     """Says something again and again."""
 
     every_s = 0.02
 
     def begin(self) -> None:
-        self.go_on()
+        self.repeat()
 
-    def go_on(self) -> None:
+    def repeat(self) -> None:
         process = self.machine.process
         if process is not None and process.alive:
-            self.fill()
-            self.simulation.loop.call_later(self.every_s, self.go_on)
+            self.flood()
+            self.simulation.loop.call_later(self.every_s, self.repeat)
 
     @abstractmethod
-    def fill(self) -> None:
+    def flood(self) -> None:
         """Says it once."""
 
     @property
@@ -79,7 +79,7 @@ class FillingMember(Adversary, ABC):
         assert self.machine.process is not None
         return self.machine.process.node.engine.replica.height
 
-    def tell(self, message: BulkMessage) -> None:
+    def broadcast(self, message: BulkMessage) -> None:
         """Sends it to all."""
         process = self.machine.process
         assert process is not None
@@ -92,51 +92,51 @@ class FillingMember(Adversary, ABC):
         return tuple(self.rng.randbytes(32) for _ in range(count))
 
 
-class Packets(FillingMember):
+class Packets(Flooder):
     """New views that take long to check."""
 
-    def fill(self) -> None:
-        asked = ViewChange(self.height, 1, None)
-        nested = SignedViewChange(self.me, asked, self.sign(asked).signature)
+    def flood(self) -> None:
+        view_change = ViewChange(self.height, 1, None)
+        nested = SignedViewChange(self.me, view_change, self.sign(view_change).signature)
         signature = self.sign(PrePrepare(self.height, 1, bytes(32))).signature
         for _ in range(60):
-            self.say(NewView(self.height, 1, (nested,) * 8, bytes(32), signature))
+            self.send(NewView(self.height, 1, (nested,) * 8, bytes(32), signature))
 
 
-class Contradictions(FillingMember):
-    def fill(self) -> None:
+class Contradictions(Flooder):
+    def flood(self) -> None:
         for view in range(20):
             for _ in range(2):
-                self.say(Prepare(self.height, view, self.rng.randbytes(32)))
+                self.send(Prepare(self.height, view, self.rng.randbytes(32)))
 
 
-class Votes(FillingMember):
+class Votes(Flooder):
     """For ever higher views, of this height and of all that are kept."""
 
     view = 1
 
-    def fill(self) -> None:
+    def flood(self) -> None:
         self.view += 1
         for height in range(self.height, self.height + 12):
-            asked = ViewChange(height, self.view, None)
-            nested = SignedViewChange(self.me, asked, self.sign(asked).signature)
+            view_change = ViewChange(height, self.view, None)
+            nested = SignedViewChange(self.me, view_change, self.sign(view_change).signature)
             proposal = PrePrepare(height, self.view, self.rng.randbytes(32))
             signature, name = self.sign(proposal).signature, proposal.block_hash
             for vote in (
                 proposal,
                 Prepare(height, self.view, name),
                 Commit(height, self.view, name),
-                asked,
+                view_change,
                 NewView(height, self.view, (nested,), name, signature),
             ):
-                self.say(vote)
+                self.send(vote)
 
 
-class EarlyEvidence(FillingMember):
+class EarlyEvidence(Flooder):
     """Against itself, for heights whose validators nobody knows yet."""
 
-    def fill(self) -> None:
-        self.tell(EvidenceShare(tuple(self.item(view) for view in range(EVIDENCE_ITEMS_MAX))))
+    def flood(self) -> None:
+        self.broadcast(EvidenceShare(tuple(self.item(view) for view in range(EVIDENCE_ITEMS_MAX))))
 
     def item(self, view: int) -> bytes:
         height = self.height + 1_000
@@ -146,7 +146,7 @@ class EarlyEvidence(FillingMember):
         return EVIDENCE.encode(Evidence(first, second))
 
 
-class Questions(FillingMember):
+class Requests(Flooder):
     """For more than its links carry."""
 
     def begin(self) -> None:
@@ -156,43 +156,43 @@ class Questions(FillingMember):
         self.digest = sha256(self.content).digest()
         process.node.parts.attachments.put(self.digest, self.content)
         self.simulation.loop.call_later(0.5, self.offer)
-        self.simulation.loop.call_later(1.5, self.go_on)
+        self.simulation.loop.call_later(1.5, self.repeat)
 
     def offer(self) -> None:
-        self.tell(AttachmentOffer(self.digest, len(self.content)))
+        self.broadcast(AttachmentOffer(self.digest, len(self.content)))
 
-    def fill(self) -> None:
+    def flood(self) -> None:
         for number in range(40):
-            self.tell(AttachmentRequest(number, (self.digest,), 0, len(self.content)))
+            self.broadcast(AttachmentRequest(number, (self.digest,), 0, len(self.content)))
 
 
-class Announcements(FillingMember):
-    def fill(self) -> None:
-        self.tell(Announce(self.hashes(ANNOUNCED_IDS_MAX)))
+class Announcements(Flooder):
+    def flood(self) -> None:
+        self.broadcast(Announce(self.hashes(ANNOUNCED_IDS_MAX)))
 
 
-class Holdings(FillingMember):
+class AttachmentAnnouncements(Flooder):
     every_s = 0.2
 
-    def fill(self) -> None:
-        self.tell(AttachmentHave(self.hashes(ANNOUNCED_IDS_MAX)))
+    def flood(self) -> None:
+        self.broadcast(AttachmentHave(self.hashes(ANNOUNCED_IDS_MAX)))
 
 
-class Offers(FillingMember):
+class Offers(Flooder):
     """Of what it never delivers."""
 
     every_s = 0.6
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        is_answer = frame.channel is Channel.BULK and frame.kind == Kind.ATTACHMENT_CHUNK
-        return () if is_answer else super().outgoing(frame)
+        is_response = frame.channel is Channel.BULK and frame.kind == Kind.ATTACHMENT_CHUNK
+        return () if is_response else super().outgoing(frame)
 
-    def fill(self) -> None:
+    def flood(self) -> None:
         for digest in self.hashes(1_200):
-            self.tell(AttachmentOffer(digest, 1_000))
+            self.broadcast(AttachmentOffer(digest, 1_000))
 
 
-class Crowd(FillingMember):
+class ManyPrincipals(Flooder):
     """Enrols principals, and sends transactions of each."""
 
     principals = 40
@@ -201,16 +201,16 @@ class Crowd(FillingMember):
     def begin(self) -> None:
         consortium = self.simulation.consortium
         self.names = [consortium._next_nonce() for _ in range(self.principals)]
-        enrolments = [_enrolment(name) for name in self.names]
-        raw = consortium.transaction(self.me, self.machine.clock.wall_ms(), *enrolments)
-        self.turns = cycle(self.names)
+        enrollments = [enroll_action(name) for name in self.names]
+        raw = consortium.transaction(self.me, self.machine.clock.wall_ms(), *enrollments)
+        self.senders = cycle(self.names)
         self.simulation.loop.call_later(
-            0.5, self.tell, TransactionBatch((TransactionItem(raw, ()),))
+            0.5, self.broadcast, TransactionBatch((TransactionItem(raw, ()),))
         )
-        self.simulation.loop.call_later(1, self.go_on)
+        self.simulation.loop.call_later(1, self.repeat)
 
-    def fill(self) -> None:
-        self.tell(TransactionBatch(tuple(self.item() for _ in range(self.count))))
+    def flood(self) -> None:
+        self.broadcast(TransactionBatch(tuple(self.item() for _ in range(self.count))))
 
     def item(self) -> TransactionItem:
         return self.signed(())
@@ -218,7 +218,7 @@ class Crowd(FillingMember):
     def signed(self, contents: tuple[bytes, ...], invented: int = 0) -> TransactionItem:
         """A transaction of the next principal that names `contents`, which come along, and as many
         attachments that do not exist."""
-        consortium, sender = self.simulation.consortium, next(self.turns)
+        consortium, sender = self.simulation.consortium, next(self.senders)
         nonce, owner = consortium._next_nonce(), organization_owner(self.me)
         named = [(sha256(each).digest(), len(each)) for each in contents]
         named += [(digest, 1_000) for digest in self.hashes(invented)]
@@ -227,7 +227,7 @@ class Crowd(FillingMember):
             sender,
             nonce,
             self.machine.clock.wall_ms() + self.valid_ms,
-            tuple(ACTION.encode(each) for each in actions or [_enrolment(nonce)]),
+            tuple(ACTION.encode(each) for each in actions or [enroll_action(nonce)]),
             tuple(AttachmentRef(*each) for each in named),
             (),
         )
@@ -239,7 +239,7 @@ class Crowd(FillingMember):
     valid_ms = 600_000
 
 
-class Hoarders(Crowd):
+class MissingAttachments(ManyPrincipals):
     """Their transactions cannot be proposed, for they name attachments that do not exist, and wait
     with others that came along."""
 
@@ -264,22 +264,22 @@ UPLOADS_BYTES_MAX, MEMPOOL_BYTES_MAX = 8 << 20, 200_000
 PARAMETERS = replace(parameters.PARAMETERS, block_transactions_max=16)
 FULL = 0.9
 """Of a share: the next thing may be too large for the rest."""
-FILLERS: dict[str, Callable[[], FillingMember]] = {
+FLOODERS: dict[str, Callable[[], Flooder]] = {
     "packets": Packets,
     "evidence": Contradictions,
     "kept evidence": Contradictions,
     "early evidence": EarlyEvidence,
     "votes": Votes,
     "future votes": Votes,
-    "requests": Questions,
+    "requests": Requests,
     "announced transactions": Announcements,
-    "announced attachments": Holdings,
+    "announced attachments": AttachmentAnnouncements,
     "offered attachments": Offers,
-    "wanted attachments": Hoarders,
-    "arriving transactions": Crowd,
-    "mempool": Crowd,
-    "watched transactions": Crowd,
-    "uploads": Hoarders,
+    "wanted attachments": MissingAttachments,
+    "arriving transactions": ManyPrincipals,
+    "mempool": ManyPrincipals,
+    "watched transactions": ManyPrincipals,
+    "uploads": MissingAttachments,
 }
 
 
@@ -294,9 +294,11 @@ def fullness(simulation: Simulation, table: str) -> float:
     return max(shares)
 
 
-def begun(faulty: Adversary | None = None) -> Simulation:
+def started(faulty: Adversary | None = None) -> Simulation:
     byzantine = {} if faulty is None else {FAULTY: faulty}
-    simulation = Simulation(4, weather=costly(), parameters=PARAMETERS, byzantine=byzantine)
+    simulation = Simulation(
+        4, conditions=with_byte_costs(), parameters=PARAMETERS, byzantine=byzantine
+    )
     simulation.start()
     for machine in simulation.machines.values():
         assert machine.process is not None
@@ -317,36 +319,36 @@ def deciding_s(simulation: Simulation) -> float:
 
 @lru_cache
 def usual_s() -> float:
-    with begun() as simulation:
+    with started() as simulation:
         simulation.advance(3)
         return deciding_s(simulation)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("table", FILLERS)
+@pytest.mark.parametrize("table", FLOODERS)
 def test_one_member_that_fills_a_table_delays_the_others_little(
     table: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in LOWER.get(table, {}).items():
         monkeypatch.setattr(name, value)
-    with begun(FILLERS[table]()) as simulation:
+    with started(FLOODERS[table]()) as simulation:
         simulation.until(lambda: fullness(simulation, table) >= FULL, 60)
         assert deciding_s(simulation) <= 2 * usual_s()
 
 
 def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
-    with begun() as simulation:
+    with started() as simulation:
         process = simulation.machines["a"].process
         assert process is not None
         tables = {each.name for each in process.node.usage() if Producer.MEMBERS in each.filled_by}
-    assert tables == set(FILLERS)
+    assert tables == set(FLOODERS)
 
 
 KEPT = {"evidence", "kept evidence"}
 """Tables whose entries do not end with time; docs/ARCHITECTURE.md says why."""
 
 
-@pytest.mark.parametrize("table", sorted(FILLERS.keys() - KEPT))
+@pytest.mark.parametrize("table", sorted(FLOODERS.keys() - KEPT))
 def test_what_a_member_has_left_in_a_table_expires(
     table: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -355,12 +357,12 @@ def test_what_a_member_has_left_in_a_table_expires(
     monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
     monkeypatch.setattr("node.network.source.HOLDING_S", 20)
     monkeypatch.setattr("node.evidence_pool.EARLY_S_MAX", 20)
-    monkeypatch.setattr(Crowd, "valid_ms", 10_000)
+    monkeypatch.setattr(ManyPrincipals, "valid_ms", 10_000)
     monkeypatch.setattr("node.network.replication.OFFERS_MEMBER_MAX", 64)
-    faulty = FILLERS[table]()
-    with begun(faulty) as simulation:
+    faulty = FLOODERS[table]()
+    with started(faulty) as simulation:
         simulation.until(lambda: fullness(simulation, table) > FULL / 2, 60)
-        monkeypatch.setattr(faulty, "go_on", lambda: None)
+        monkeypatch.setattr(faulty, "repeat", lambda: None)
         simulation.advance(15)
         deciding_s(simulation)  # Votes and transactions expire by the height and time of the chain.
         simulation.until(lambda: fullness(simulation, table) == 0, 1_200)

@@ -18,14 +18,14 @@ from cli.dev.simulate import simulate
 from consensus.height_state import HeightState
 from consensus.messages import Prepare
 from consensus.votes import VoteRecord
-from simulator.faults.swarm import Knobs, draw
+from simulator.faults.swarm import FaultProfile, draw
 from simulator.run import run_seed
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.recorder import ScenarioRecorder
 from simulator.scenarios.runner import ScenarioActions, play
 from simulator.scenarios.scenario import Scenario, ScenarioEvent, When, load_scenario
-from simulator.scenarios.shrink import NothingToShrink, Shrunk, of_seed, shrink
-from simulator.scenarios.text import text_of
+from simulator.scenarios.shrink import NothingToShrink, ShrinkResult, scenario_for_seed, shrink
+from simulator.scenarios.text import to_toml
 
 pytestmark = pytest.mark.long
 
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.long
 def written(path: Path, scenario: Scenario) -> Scenario:
     """What comes back from a file."""
     file = path / "smaller.toml"
-    file.write_text(text_of(scenario, "how it came\nto be"), encoding="utf-8")
+    file.write_text(to_toml(scenario, "how it came\nto be"), encoding="utf-8")
     return load_scenario(file)
 
 
@@ -57,10 +57,10 @@ def view_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(HeightState, "resume", lower)
 
 
-def smaller(seed: int, within_s: float = 300) -> Shrunk:
-    told: list[str] = []
-    found = shrink(of_seed(seed), within_s=within_s, say=told.append)
-    assert len(told) >= 2, "progress"
+def smaller(seed: int, within_s: float = 300) -> ShrinkResult:
+    recorded: list[str] = []
+    found = shrink(scenario_for_seed(seed), within_s=within_s, progress=recorded.append)
+    assert len(recorded) >= 2, "progress"
     return found
 
 
@@ -82,23 +82,21 @@ def smaller(seed: int, within_s: float = 300) -> Shrunk:
 def test_a_seed_told_as_events_has_the_same_history(seed: int, action: str, tmp_path: Path) -> None:
     """Whatever a seed does; `action` is why this one is here."""
     once = run_seed(seed)
-    swarm, scenario_recorder = of_seed(seed), ScenarioRecorder()
+    swarm, recorder = scenario_for_seed(seed), ScenarioRecorder()
     again = play(written(tmp_path, swarm), seed)
     assert again.trace_hash == once.trace_hash
-    play(swarm, seed, actions=ScenarioActions(swarm), observers=(scenario_recorder,))
-    assert scenario_recorder.end_s is not None
-    assert action in {each.action for each in scenario_recorder.scenario_events}, (
-        "another seed has it"
-    )
-    drift = {name: ppm for name, ppm in scenario_recorder.drift_ppm.items() if ppm}
-    told = replace(
+    play(swarm, seed, actions=ScenarioActions(swarm), observers=(recorder,))
+    assert recorder.end_s is not None
+    assert action in {each.action for each in recorder.events}, "another seed has it"
+    drift = {name: ppm for name, ppm in recorder.drift_ppm.items() if ppm}
+    recorded = replace(
         swarm,
-        scenario_events=tuple(scenario_recorder.scenario_events),
-        seconds=scenario_recorder.end_s,
+        events=tuple(recorder.events),
+        seconds=recorder.end_s,
         drift_ppm=drift,
         swarm=None,
     )
-    assert play(written(tmp_path, told), seed).trace_hash == once.trace_hash
+    assert play(written(tmp_path, recorded), seed).trace_hash == once.trace_hash
 
 
 def test_of_a_network_of_six_with_too_small_quorums_two_members_are_left(
@@ -108,8 +106,8 @@ def test_of_a_network_of_six_with_too_small_quorums_two_members_are_left(
     found = smaller(16)
     assert found.is_finished
     assert (found.outcome.invariant, found.scenario.nodes) == ("S5", 2)
-    assert found.scenario.scenario_events == ()
-    assert found.scenario.weather == Weather()
+    assert found.scenario.events == ()
+    assert found.scenario.conditions == NetworkConditions()
     again = written(tmp_path, found.scenario)
     assert play(again, again.seed).invariant == "S5"
 
@@ -118,13 +116,20 @@ def test_of_a_forgotten_view_a_crash_and_a_transaction_are_left(
     view_forgotten: None, tmp_path: Path
 ) -> None:
     """It takes a crash between two effects at the right moment: that is what must be left."""
-    knobs = Knobs(4, transactions=30, crashes=60, armed_crashes=60)
-    calm = replace(of_seed(7), nodes=4, weather=Weather(), byzantine={}, seconds=8, swarm=knobs)
-    found = shrink(calm, within_s=300, say=lambda _: None)
+    profile = FaultProfile(4, transactions=30, crashes=60, armed_crashes=60)
+    calm = replace(
+        scenario_for_seed(7),
+        nodes=4,
+        conditions=NetworkConditions(),
+        byzantine={},
+        seconds=8,
+        swarm=profile,
+    )
+    found = shrink(calm, within_s=300, progress=lambda _: None)
     scenario = found.scenario
     assert found.is_finished
     assert (found.outcome.invariant, scenario.nodes) == ("S4", 2)
-    assert sorted(each.action for each in scenario.scenario_events) == ["crash", "submit"]
+    assert sorted(each.action for each in scenario.events) == ["crash", "submit"]
     again = written(tmp_path, scenario)
     assert play(again, again.seed).invariant == "S4"
 
@@ -153,13 +158,13 @@ def test_the_command_writes_a_file_that_reproduces(two_f_plus_one: None, tmp_pat
 
 
 def test_a_scenario_file_is_made_smaller_too(two_f_plus_one: None, tmp_path: Path) -> None:
-    story = Path(__file__).parents[2] / "configs" / "scenarios" / "power-cut.toml"
+    shipped = Path(__file__).parents[2] / "configs" / "scenarios" / "power-cut.toml"
     large = tmp_path / "large.toml"
-    text = story.read_text(encoding="utf-8").replace("nodes = 4", "nodes = 6")
+    text = shipped.read_text(encoding="utf-8").replace("nodes = 4", "nodes = 6")
     large.write_text(text, encoding="utf-8")
-    found = shrink(load_scenario(large), within_s=300, say=lambda _: None)
+    found = shrink(load_scenario(large), within_s=300, progress=lambda _: None)
     assert (found.outcome.invariant, found.scenario.nodes) == ("S5", 2)
-    assert len(found.scenario.scenario_events) <= 1
+    assert len(found.scenario.events) <= 1
     assert found.scenario.expectations == load_scenario(large).expectations
 
 
@@ -177,7 +182,7 @@ def test_time_up_hands_out_what_was_found(
 
 def test_a_seed_that_holds_is_nothing_to_shrink() -> None:
     with pytest.raises(NothingToShrink, match="seed 7 holds"):
-        shrink(of_seed(7), within_s=60, say=lambda _: None)
+        shrink(scenario_for_seed(7), within_s=60, progress=lambda _: None)
     run = CliRunner().invoke(simulate, ["--shrink", "7"], standalone_mode=False)
     assert run.return_value == 4
     assert "nothing to shrink" in run.stderr
@@ -201,11 +206,11 @@ def test_every_kind_of_event_comes_back_from_a_file(tmp_path: Path) -> None:
         ("admit", {"node": "e"}),
         ("remove", {"node": "b", "forced": True}),
     ]
-    scenario_events = [
+    events = [
         ScenarioEvent(0, action, arguments, at_s=1 + index / 7)
         for index, (action, arguments) in enumerate(actions)
     ]
-    scenario_events += [
+    events += [
         ScenarioEvent(
             0, "crash", {"node": "primary"}, when=When("prepared", "primary", 2, 1), id="x"
         ),
@@ -215,11 +220,11 @@ def test_every_kind_of_event_comes_back_from_a_file(tmp_path: Path) -> None:
     ]
     title = 'a "quoted" \\ title\nof two lines with \x07'
     scenario = replace(
-        of_seed(4), title=title, nodes=4, byzantine={"d": "twins"}, drift_ppm={"a": -7},
-        weather=Weather(loss=1e-07), seconds=12.5, swarm=None,
-        scenario_events=tuple(scenario_events),
-        timeout_base_ms=500, expectations={"live": True, "validators": ["a", "e"]}, spares=1,
+        scenario_for_seed(4), title=title, nodes=4, byzantine={"d": "twins"}, drift_ppm={"a": -7},
+        conditions=NetworkConditions(loss=1e-07), seconds=12.5, swarm=None,
+        events=tuple(events),
+        timeout_base_ms=500, expectations={"live": True, "validators": ["a", "e"]}, standbys=1,
     )  # fmt: skip
     back = written(tmp_path, scenario)
-    lines = tuple(replace(each, line=0) for each in back.scenario_events)
-    assert replace(back, path=scenario.path, scenario_events=lines) == scenario
+    lines = tuple(replace(each, line=0) for each in back.events)
+    assert replace(back, path=scenario.path, events=lines) == scenario

@@ -11,13 +11,13 @@ from node.network.sync import Sync
 from simulator.checks.violation import Violation
 from simulator.clients import Submission
 from simulator.faults.byzantine import Adversary
-from simulator.faults.chaos import mend
+from simulator.faults.chaos import repair
 from simulator.runtime.loop import VirtualLoop
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from simulator.simulation import NotReached, Simulation
 
 
-def answered(*submissions: Submission) -> bool:
+def all_acknowledged(*submissions: Submission) -> bool:
     return all(each.state == "acknowledged" for each in submissions)
 
 
@@ -28,9 +28,9 @@ def test_networks_of_every_size_commit(n: int) -> None:
         simulation.advance(1)
         one = simulation.submit("a", attachment_bytes=1_000)
         other = simulation.submit(simulation.names[-1])
-        simulation.until(lambda: answered(one, other))
+        simulation.until(lambda: all_acknowledged(one, other))
         simulation.until(lambda: len(set(simulation.heights().values())) == 1)
-        assert len({simulation.exported(name) for name in simulation.names}) == 1
+        assert len({simulation.state_digest(name) for name in simulation.names}) == 1
 
 
 def test_a_dead_primary_is_replaced_and_comes_back() -> None:
@@ -39,7 +39,7 @@ def test_a_dead_primary_is_replaced_and_comes_back() -> None:
         simulation.advance(1)
         simulation.crash("a", "torn")
         submission = simulation.submit("b")
-        simulation.until(lambda: answered(submission), within_s=3)
+        simulation.until(lambda: all_acknowledged(submission), within_s=3)
         assert simulation.primary("b") != "a"
         simulation.start("a")
         simulation.until(lambda: simulation.height("a") == simulation.height("b"))
@@ -52,9 +52,9 @@ def test_half_a_network_decides_nothing_until_it_heals() -> None:
         simulation.partition({"a", "b"}, {"c", "d"})
         submission = simulation.submit("c")
         with pytest.raises(NotReached):
-            simulation.until(lambda: answered(submission), within_s=60)
+            simulation.until(lambda: all_acknowledged(submission), within_s=60)
         simulation.heal()
-        simulation.until(lambda: answered(submission), within_s=20)
+        simulation.until(lambda: all_acknowledged(submission), within_s=20)
 
 
 def test_days_pass_for_clocks_and_cost_nothing() -> None:
@@ -70,7 +70,7 @@ def test_days_pass_for_clocks_and_cost_nothing() -> None:
         assert simulation.now_s == 1
         simulation.heal()
         submission = simulation.submit("c")
-        simulation.until(lambda: answered(submission), within_s=20)
+        simulation.until(lambda: all_acknowledged(submission), within_s=20)
 
 
 def test_what_is_too_large_to_travel_is_uploaded_before() -> None:
@@ -78,7 +78,7 @@ def test_what_is_too_large_to_travel_is_uploaded_before() -> None:
         simulation.start()
         simulation.advance(1)
         submission = simulation.submit("b", attachment_bytes=300_000)
-        simulation.until(lambda: answered(submission))
+        simulation.until(lambda: all_acknowledged(submission))
         digest = sha256(submission.attachments[0]).digest()
         stores = [each.process.node.parts.attachments for each in simulation.machines.values()]  # type: ignore[union-attr]
         assert sum(store.has(digest) for store in stores) >= 3
@@ -92,7 +92,7 @@ def test_a_stopped_process_is_given_up_and_goes_on() -> None:
         simulation.advance(12)
         assert not simulation.network.is_linked("a", "c")
         submission = simulation.submit("a")
-        simulation.until(lambda: answered(submission))
+        simulation.until(lambda: all_acknowledged(submission))
         assert simulation.height("c") == 0
         simulation.resume("c")
         simulation.until(lambda: simulation.height("c") == 1)
@@ -106,10 +106,10 @@ def test_a_crash_falls_between_two_effects() -> None:
             simulation.advance(1)
             simulation.crash_after("a", effects)
             submission = simulation.submit("b")
-            simulation.until(lambda s=submission: answered(s))
+            simulation.until(lambda s=submission: all_acknowledged(s))
             simulation.advance(1)
             if "a" not in simulation.running:
-                mend(simulation, "a")
+                repair(simulation, "a")
             simulation.until(lambda: len(set(simulation.heights().values())) == 1)
 
 
@@ -118,7 +118,7 @@ def test_a_wiped_node_synchronises_and_abstains_until_it_may_vote() -> None:
         simulation.start()
         for _ in range(3):
             submission = simulation.submit("a")
-            simulation.until(lambda s=submission: answered(s))
+            simulation.until(lambda s=submission: all_acknowledged(s))
         simulation.crash("d")
         simulation.wipe("d")
         simulation.start("d")
@@ -127,7 +127,7 @@ def test_a_wiped_node_synchronises_and_abstains_until_it_may_vote() -> None:
         for _ in range(3):
             simulation.advance(4)
             submission = simulation.submit("a")
-            simulation.until(lambda s=submission: answered(s))
+            simulation.until(lambda s=submission: all_acknowledged(s))
         simulation.until(lambda: not simulation.is_abstaining("d"))
 
 
@@ -137,9 +137,9 @@ def test_a_disk_that_refuses_stops_the_node_and_not_the_network() -> None:
         simulation.advance(1)
         simulation.fail_syncs("d")
         submission = simulation.submit("a")
-        simulation.until(lambda: answered(submission))
+        simulation.until(lambda: all_acknowledged(submission))
         simulation.until(lambda: "d" not in simulation.running)
-        mend(simulation, "d")
+        repair(simulation, "d")
         simulation.until(lambda: simulation.height("d") == 1)
 
 
@@ -147,13 +147,13 @@ def test_a_node_whose_data_rotted_refuses_to_start() -> None:
     with Simulation() as simulation:
         simulation.start()
         submission = simulation.submit("a")
-        simulation.until(lambda: answered(submission) and simulation.height("d") == 1)
+        simulation.until(lambda: all_acknowledged(submission) and simulation.height("d") == 1)
         simulation.crash("d")
-        simulation.machines["d"].ledger.rotten.add(b"m/genesis")
+        simulation.machines["d"].ledger.corrupted.add(b"m/genesis")
         simulation.start("d")
         assert "d" not in simulation.running
-        assert simulation.machines["d"].refused
-        mend(simulation, "d")
+        assert simulation.machines["d"].failed_to_start
+        repair(simulation, "d")
         simulation.until(lambda: simulation.height("d") == 1)
 
 
@@ -164,7 +164,7 @@ def test_twins_with_one_key_do_not_part_the_rest() -> None:
         simulation.start()
         simulation.advance(1)
         one, other = simulation.submit("b"), simulation.submit("c")
-        simulation.until(lambda: answered(one, other))
+        simulation.until(lambda: all_acknowledged(one, other))
         assert simulation.network.is_linked("b", "a")
         assert simulation.network.is_linked("c", twin)
         assert not simulation.network.is_linked("b", twin)
@@ -182,16 +182,18 @@ def test_a_mute_member_costs_time_only() -> None:
         simulation.start()
         simulation.advance(1)
         submission = simulation.submit("b")
-        simulation.until(lambda: answered(submission), within_s=10)
+        simulation.until(lambda: all_acknowledged(submission), within_s=10)
 
 
 def test_terrible_weather_only_delays() -> None:
-    weather = Weather(loss=0.3, duplicates=0.5, reordering=0.5, resets=0.01, delay_ms_max=200)
-    with Simulation(seed=3, weather=weather) as simulation:
+    conditions = NetworkConditions(
+        loss=0.3, duplicates=0.5, reordering=0.5, resets=0.01, delay_ms_max=200
+    )
+    with Simulation(seed=3, conditions=conditions) as simulation:
         simulation.start()
         submissions = [simulation.submit(name) for name in simulation.names]
         simulation.until(lambda: all(each.state != "pending" for each in submissions), 300)
-        simulation.network.weather = Weather()
+        simulation.network.conditions = NetworkConditions()
         simulation.until(lambda: len(set(simulation.heights().values())) == 1)
 
 
@@ -201,7 +203,7 @@ def test_a_wrong_wall_clock_stops_nobody_for_long() -> None:
         simulation.start()
         simulation.advance(1)
         submission = simulation.submit("b")
-        simulation.until(lambda: answered(submission), within_s=30)
+        simulation.until(lambda: all_acknowledged(submission), within_s=30)
 
 
 def test_a_broken_link_is_relayed_around() -> None:
@@ -211,7 +213,7 @@ def test_a_broken_link_is_relayed_around() -> None:
         simulation.ring()
         simulation.advance(30)
         submission = simulation.submit("c")
-        simulation.until(lambda: answered(submission), within_s=30)
+        simulation.until(lambda: all_acknowledged(submission), within_s=30)
 
 
 def test_a_simulation_that_cannot_be_leaves_nothing_open() -> None:
@@ -230,7 +232,7 @@ def test_the_end_leaves_no_task() -> None:
     simulation.submit("a")
     simulation.advance(2)
     simulation.close()
-    assert simulation.leftovers() == []
+    assert simulation.leaked_tasks() == []
 
 
 def test_a_violation_is_raised_from_the_passing_of_time() -> None:
@@ -255,13 +257,13 @@ def test_a_node_that_never_lets_time_pass_is_stuck(monkeypatch: pytest.MonkeyPat
 
 
 def test_what_a_slow_machine_sent_does_not_hold_up_a_network_that_healed() -> None:
-    with Simulation(2, weather=Weather(delay_ms_max=200.0)) as simulation:
+    with Simulation(2, conditions=NetworkConditions(delay_ms_max=200.0)) as simulation:
         simulation.start()
         simulation.advance(1)
         simulation.slow("b", 100)
         submission = simulation.submit("b")
         simulation.advance(0.5)
         simulation.slow("b", 1)
-        simulation.network.weather = Weather()
+        simulation.network.conditions = NetworkConditions()
         simulation.network.end_late_connections()
-        simulation.until(lambda: answered(submission), within_s=4)
+        simulation.until(lambda: all_acknowledged(submission), within_s=4)

@@ -16,7 +16,7 @@ from simulator.reports.trace_writer import TraceWriter
 from simulator.run import Outcome
 from simulator.simulation import Simulation
 
-CAST = PageInfo("a run", {"a": True, "b": True, "c": False})
+PAGE_INFO = PageInfo("a run", {"a": True, "b": True, "c": False})
 
 
 class Reader(HTMLParser):
@@ -47,9 +47,9 @@ class Reader(HTMLParser):
         return document
 
 
-def read(events: list[Event], cast: PageInfo = CAST) -> Reader:
+def read(events: list[Event], info: PageInfo = PAGE_INFO) -> Reader:
     file = io.StringIO()
-    write_page(events, cast, file)
+    write_page(events, info, file)
     return Reader(file.getvalue())
 
 
@@ -153,8 +153,10 @@ EVIL = "</script><script>alert(1)</script><img src=x onerror=alert(2)>&amp;\u202
 
 
 def test_no_text_breaks_out_of_the_page() -> None:
-    cast = PageInfo(EVIL, {EVIL: True}, found=EVIL, reproduce=EVIL, commit=EVIL, last=[EVIL, EVIL])
-    seen = read([event(1, "note", EVIL, EVIL, what=EVIL, note=EVIL)], cast)
+    info = PageInfo(
+        EVIL, {EVIL: True}, violation=EVIL, reproduce=EVIL, commit=EVIL, last=[EVIL, EVIL]
+    )
+    seen = read([event(1, "note", EVIL, EVIL, what=EVIL, note=EVIL)], info)
     assert [tag for tag, _ in seen.elements].count("script") == 2
     assert "img" not in [tag for tag, _ in seen.elements]
     assert seen.texts["h1"] == seen.texts["verdict"] == EVIL
@@ -183,7 +185,7 @@ def test_the_largest_page_is_still_one_that_opens() -> None:
     note = "x" * 10_000
     messages = [prepare(at, "send", "a", "b") for at in range(page.EVENTS_MAX + 1)]
     seen = io.StringIO()
-    write_page([*messages, event(99_999, "note", "a", note=note)], CAST, seen)
+    write_page([*messages, event(99_999, "note", "a", note=note)], PAGE_INFO, seen)
     assert len(seen.getvalue()) < 3_000_000
     assert note not in seen.getvalue()
 
@@ -193,7 +195,7 @@ def test_an_empty_run_is_a_page_too() -> None:
 
 
 def test_a_run_is_told_from_its_start_to_its_violation(tmp_path: Path) -> None:
-    telling = TraceWriter()
+    writer = TraceWriter()
     with Simulation(4, seed=3, keep_trace=True) as simulation:
         simulation.start()
         simulation.advance(1)
@@ -202,10 +204,10 @@ def test_a_run_is_told_from_its_start_to_its_violation(tmp_path: Path) -> None:
         simulation.partition({"a", "b"}, {"c", "d"})
         simulation.advance(1)
         simulation.crash("d", "torn")
-        telling(simulation)
+        writer(simulation)
     file = tmp_path / "run.html"
     outcome = Outcome(3, 4, "S1", "S1 at a, height 1: two blocks", last=["1.0 commit a"])
-    telling.write(file, outcome, "abc")
+    writer.write(file, outcome, "abc")
     seen = Reader(file.read_text(encoding="utf-8"))
     assert seen.texts["verdict"] == "S1 at a, height 1: two blocks"
     assert seen.run["found"] == "S1 at a, height 1: two blocks"

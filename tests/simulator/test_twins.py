@@ -42,8 +42,8 @@ def test_a_certificate_that_is_forgotten_is_found(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The search sees: without the carried certificate, this order of partitions shows it."""
-    switches.forgets_what_it_prepared(monkeypatch)
+    switches.forgets_prepared_certificate(monkeypatch)
     assert main(["35..35"]) == 1
-    said = capsys.readouterr().out
-    assert "S6" in said
-    assert "a leads abc|a2d" in said
+    output = capsys.readouterr().out
+    assert "S6" in output
+    assert "a leads abc|a2d" in output

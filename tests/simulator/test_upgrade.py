@@ -9,12 +9,12 @@ from p2p.versions import WIRE_VERSIONS, SoftwareVersion, Translation
 from p2p.wire import Kind
 from simulator.checks.invariants import INVARIANTS
 from simulator.faults.filters import Filter
-from simulator.faults.swarm import Knobs
+from simulator.faults.swarm import FaultProfile
 from simulator.simulation import Simulation
-from simulator.upgrade.goals import UPGRADE_GOALS, UpgradeGoalWatch
+from simulator.upgrade.goals import UPGRADE_COVERAGE_GOALS, UpgradeCoverageTracker
 from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Samples
-from tests.simulator.seeded_bugs.members import joins
+from tests.simulator.seeded_bugs.members import add_validator
 from tests.simulator.upgrades import RELEASES, amended, main, upgrade
 from tests.support.next_release import NEW, OLD, STRICTER, installed
 
@@ -22,23 +22,23 @@ RARE = {"new seats", "limits refuse", "old node refuses"}
 """Goals that a few dozen seeds may miss: each has a story below."""
 
 
-class Stage:
+class UpgradeHarness:
     """Four validators and a spare, under all checkers; "d" alone has the old release."""
 
     def __init__(self) -> None:
         self.samples = Samples(RELEASES)
-        self.goals = UpgradeGoalWatch(self.samples)
+        self.goals = UpgradeCoverageTracker(self.samples)
         invariants = (*INVARIANTS, *upgrade_invariants(self.samples))
-        self.simulation = Simulation(spares=1, invariants=invariants, observers=[self.goals])
+        self.simulation = Simulation(standbys=1, invariants=invariants, observers=[self.goals])
         self.simulation.install("d", OLD)
         self.simulation.start()
         self.simulation.advance(1)
 
-    def answer(self, node: str, release: SoftwareVersion) -> str:
+    def result_of(self, node: str, release: SoftwareVersion) -> str:
         """What becomes of a transaction that only the rules of `release` take."""
         submission = self.samples.submit(self.simulation, node, release)
         self.simulation.until(lambda: submission.state != "pending")
-        return submission.refusal or submission.state
+        return submission.error or submission.state
 
     def force_activation(self, after_blocks: int) -> int:
         """Returns the height of the first block of the new rules."""
@@ -50,15 +50,15 @@ class Stage:
 
 
 @pytest.fixture
-def stage() -> Iterator[Stage]:
+def harness() -> Iterator[UpgradeHarness]:
     with installed():
-        made = Stage()
+        made = UpgradeHarness()
         with made.simulation:
             yield made
 
 
 def test_a_seed_passes_and_gives_the_same_history_again() -> None:
-    one, other = (upgrade(3, Knobs(chaos_s=6, transactions=8, crashes=10)) for _ in range(2))
+    one, other = (upgrade(3, FaultProfile(chaos_s=6, transactions=8, crashes=10)) for _ in range(2))
     assert one.passed, one.violation
     assert one.trace_hash == other.trace_hash
 
@@ -70,7 +70,7 @@ def test_upgrades_under_all_faults_break_no_promise_and_reach_the_goals() -> Non
         outcome = upgrade(seed)
         assert outcome.passed, f"seed {seed}: {outcome.violation}"
         goals.update(outcome.goals)
-    assert {goal for goal in UPGRADE_GOALS if not goals[goal]} <= RARE
+    assert {goal for goal in UPGRADE_COVERAGE_GOALS if not goals[goal]} <= RARE
 
 
 def test_the_campaign_names_a_seed_that_fails(
@@ -82,7 +82,7 @@ def test_the_campaign_names_a_seed_that_fails(
 
 
 def test_only_connections_of_two_new_nodes_translate(
-    stage: Stage, monkeypatch: pytest.MonkeyPatch
+    harness: UpgradeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     outgoing, incoming = WIRE_VERSIONS[2][Kind.TRANSACTIONS]
     translated: list[bytes] = []
@@ -92,41 +92,45 @@ def test_only_connections_of_two_new_nodes_translate(
         return incoming(payload)
 
     monkeypatch.setitem(WIRE_VERSIONS, 2, {Kind.TRANSACTIONS: Translation(outgoing, counted)})
-    assert stage.answer("d", OLD) == "acknowledged"
+    assert harness.result_of("d", OLD) == "acknowledged"
     assert not translated
-    assert stage.answer("b", OLD) == "acknowledged"
+    assert harness.result_of("b", OLD) == "acknowledged"
     assert len(translated) == 2, "at a and at c"
 
 
-def test_releases_without_a_common_version_of_the_wire_do_not_connect(stage: Stage) -> None:
-    simulation = stage.simulation
+def test_releases_without_a_common_version_of_the_wire_do_not_connect(
+    harness: UpgradeHarness,
+) -> None:
+    simulation = harness.simulation
     simulation.install("a", SoftwareVersion("0.3.0", 2, 2, 2))
     simulation.advance(1)
     assert simulation.network.is_linked("a", "b")
     assert not simulation.network.is_linked("a", "d")
 
 
-def test_a_plain_activation_waits_for_the_last_validator(stage: Stage) -> None:
-    simulation = stage.simulation
+def test_a_plain_activation_waits_for_the_last_validator(harness: UpgradeHarness) -> None:
+    simulation = harness.simulation
     simulation.amendments.activate(RELEASES.activation(1, forced=False))
     simulation.advance(5)
     assert simulation.amendments.pending
-    assert "too early" in stage.goals.reached()
-    assert stage.answer("a", NEW) == stage.answer("d", NEW) != "acknowledged"
+    assert "too early" in harness.goals.reached()
+    assert harness.result_of("a", NEW) == harness.result_of("d", NEW) != "acknowledged"
 
     simulation.install("d", NEW)
     simulation.until(lambda: not simulation.amendments.pending)
     simulation.advance(1)
-    assert stage.answer("d", NEW) == "acknowledged"
-    assert stage.answer("d", OLD) == STRICTER
+    assert harness.result_of("d", NEW) == "acknowledged"
+    assert harness.result_of("d", OLD) == STRICTER
 
 
-def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(stage: Stage) -> None:
-    simulation = stage.simulation
-    first = stage.force_activation(1)
+def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(
+    harness: UpgradeHarness,
+) -> None:
+    simulation = harness.simulation
+    first = harness.force_activation(1)
     simulation.until(lambda: simulation.machines["d"].outdated)
     simulation.advance(1)
-    assert stage.answer("a", NEW) == "acknowledged"
+    assert harness.result_of("a", NEW) == "acknowledged"
     simulation.start("d")
     assert "d" not in simulation.running
     assert simulation.height("d") == first - 1
@@ -134,24 +138,26 @@ def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(stage: Sta
     simulation.install("d", NEW)
     simulation.start("d")
     simulation.until(lambda: simulation.height("d") >= first)
-    assert {"old node stops", "old node refuses", "continues"} <= stage.goals.reached()
+    assert {"old node stops", "old node refuses", "continues"} <= harness.goals.reached()
 
 
-def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(stage: Stage) -> None:
-    simulation = stage.simulation
-    first = stage.force_activation(12)
-    joins(simulation, "e")
+def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(
+    harness: UpgradeHarness,
+) -> None:
+    simulation = harness.simulation
+    first = harness.force_activation(12)
+    add_validator(simulation, "e")
     while simulation.height("a") < first - 1:
-        assert stage.answer("a", OLD) == "acknowledged"
-    assert stage.answer("e", NEW) == "acknowledged"
-    assert "new seats" in stage.goals.reached()
+        assert harness.result_of("a", OLD) == "acknowledged"
+    assert harness.result_of("e", NEW) == "acknowledged"
+    assert "new seats" in harness.goals.reached()
 
 
-def test_what_waits_is_refused_when_a_limit_is_lowered(stage: Stage) -> None:
-    simulation = stage.simulation
+def test_what_waits_is_refused_when_a_limit_is_lowered(harness: UpgradeHarness) -> None:
+    simulation = harness.simulation
     simulation.drop(Filter({"message": "transactions", "source": ["d"]}))
     waiting = simulation.submit("d", raw=simulation.consortium.bundle("d", simulation.now_ms, 65))
     amended(simulation, actions_max=64)
     simulation.until(lambda: waiting.state != "pending")
-    assert waiting.refusal == "transaction.too_many_actions"
-    assert "limits refuse" in stage.goals.reached()
+    assert waiting.error == "transaction.too_many_actions"
+    assert "limits refuse" in harness.goals.reached()

@@ -19,12 +19,14 @@ def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.Monke
             return call_later(delay, callback, *args, context=context)
 
         monkeypatch.setattr(simulation.loop, "call_later", count)
-        words = simulation.network.describe
+        describe = simulation.network.describe
         simulation.start()
         simulation.advance(2)
         # In a mesh of ten, transactions are announced. Who is asked for one does not answer here,
         # and no block brings it.
-        simulation.drop(lambda frame, packet: packet is not None or "transactions" in words(frame))
+        simulation.drop(
+            lambda frame, packet: packet is not None or "transactions" in describe(frame)
+        )
         for _ in range(5):
             simulation.submit("a")
             simulation.advance(0.01)
@@ -45,12 +47,12 @@ def test_a_deadline_that_comes_nearer_is_kept() -> None:
         (left,) = simulation.running
         machine = simulation.machines[left]
         assert machine.process is not None
-        replica, patience_s = machine.process.node.engine.replica, Timing().base_s
+        replica, timeout_s = machine.process.node.engine.replica, Timing().base_s
 
         def sleeps_for_long() -> bool:
-            return (replica.deadline or 0.0) > machine.clock.monotonic_s() + 2 * patience_s
+            return (replica.deadline or 0.0) > machine.clock.monotonic_s() + 2 * timeout_s
 
-        simulation.advance(1.5 * patience_s)  # an alarm from before the crash has rung
+        simulation.advance(1.5 * timeout_s)  # an alarm from before the crash has rung
         simulation.until(sleeps_for_long)
         simulation.submit(left)
-        simulation.until(lambda: replica.view == 1, within_s=1.1 * patience_s)
+        simulation.until(lambda: replica.view == 1, within_s=1.1 * timeout_s)

@@ -17,10 +17,10 @@ from ledger.actions import Action
 from ledger.schema.identity import PrincipalEnrol
 from simulator.campaign import Run, guarded, prepare_worker
 from simulator.checks.coverage_goals import SEEDS_FOR_GOALS
-from simulator.faults.swarm import Knobs
-from simulator.run import Outcome, known_and_honest
+from simulator.faults.swarm import FaultProfile
+from simulator.run import Outcome, honest_known_nodes
 from simulator.simulation import Simulation
-from simulator.upgrade.goals import UPGRADE_GOALS
+from simulator.upgrade.goals import UPGRADE_COVERAGE_GOALS
 from simulator.upgrade.releases import Releases
 from simulator.upgrade.run import run_upgrade
 from tests.support.next_release import NEW, OLD, NoticePost, installed
@@ -40,10 +40,10 @@ AMENDED_S: Final = 900.0
 """More than the longest time-out."""
 
 
-def upgrade(seed: int, knobs: Knobs | None = None) -> Outcome:
+def upgrade(seed: int, profile: FaultProfile | None = None) -> Outcome:
     """One seed of the family."""
     with installed():
-        return run_upgrade(seed, RELEASES, knobs=knobs)
+        return run_upgrade(seed, RELEASES, profile=profile)
 
 
 def amended(simulation: Simulation, **values: int) -> None:
@@ -52,7 +52,7 @@ def amended(simulation: Simulation, **values: int) -> None:
     simulation.until(lambda: not simulation.amendments.pending, AMENDED_S)
     decided = simulation.validators.decided
     simulation.until(
-        lambda: all(simulation.height(name) >= decided for name in known_and_honest(simulation))
+        lambda: all(simulation.height(name) >= decided for name in honest_known_nodes(simulation))
     )
 
 
@@ -66,17 +66,19 @@ def main(arguments: Sequence[str]) -> int:
         goals.update(outcome.goals)
         if not outcome.passed:
             failures += 1
-            _say(f"seed {seed}: {outcome.violation or outcome.harness}")
+            _print(f"seed {seed}: {outcome.violation or outcome.harness_error}")
             if len(seeds) == 1:
-                _say("\n".join(outcome.last))
-    _say(f"{len(seeds)} seeds, {failures} failed")
-    _say(", ".join(f"{goal}: {goals[goal]}" for goal in UPGRADE_GOALS))
+                _print("\n".join(outcome.last))
+    _print(f"{len(seeds)} seeds, {failures} failed")
+    _print(", ".join(f"{goal}: {goals[goal]}" for goal in UPGRADE_COVERAGE_GOALS))
     if failures:
         return 1
-    return 2 * (len(seeds) >= SEEDS_FOR_GOALS and not all(goals[each] for each in UPGRADE_GOALS))
+    return 2 * (
+        len(seeds) >= SEEDS_FOR_GOALS and not all(goals[each] for each in UPGRADE_COVERAGE_GOALS)
+    )
 
 
-def _say(line: str) -> None:
+def _print(line: str) -> None:
     sys.stdout.write(f"{line}\n")
     sys.stdout.flush()
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chain.state_proof import PAIR_BYTES
-from simulator.runtime.disk import Loss, MachineDisk, Platter
+from simulator.runtime.disk import Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import MachineKeyValues, Tables
 from simulator.runtime.power_loss import Power, PowerCut
 from storage import keyspace
@@ -39,8 +39,8 @@ class Twin:
 
     def __init__(self, cycle_changes: int) -> None:
         self.cycle_changes = cycle_changes
-        self.platter = Platter()
-        self.tables = Tables(self.platter.faults)
+        self.device = SimulatedDisk()
+        self.tables = Tables(self.device.faults)
         self.model = HeldBuckets()
         self.other = StateTree(TREE)
         self.roots = [self.other.root]
@@ -49,7 +49,7 @@ class Twin:
     def start(self) -> None:
         """What a process finds that has only what is on the disk."""
         self.power = Power(lambda: None)
-        self.disk = MachineDisk(self.platter, self.power)
+        self.disk = MachineDisk(self.device, self.power)
         self.pairs = MachineKeyValues(self.tables, self.power)
         folder = BucketFolder(self.disk, DATA, cycle_changes=self.cycle_changes)
         self.buckets = Buckets(self.pairs, TREE, folder)
@@ -143,7 +143,7 @@ def test_a_crash_at_any_effect_leaves_the_block_before_or_the_new_one(loss: Loss
             break
         rng = Random(effects)
         twin.tables.lose_power(loss, rng)
-        twin.platter.lose_power(loss, rng)
+        twin.device.lose_power(loss, rng)
         twin.start()
         assert twin.height in (before, before + 1)
         named += twin.file_number() > 0
@@ -203,11 +203,11 @@ def test_a_full_disk_refuses_a_block_and_takes_it_later() -> None:
     refused = 0
     for writes in chain:
         twin.expect(writes)
-        twin.platter.faults.full = True
+        twin.device.faults.full = True
         with pytest.raises(OSError, match="no space"):
             twin.commit(writes)
         refused += 1
-        twin.platter.faults.full = False
+        twin.device.faults.full = False
         twin.commit(writes)
     assert twin.file_number() > 10
     assert refused == len(chain)
@@ -221,12 +221,12 @@ def test_a_device_that_refuses_to_sync_costs_no_block_that_was_told() -> None:
         for writes in chain[:broken_at]:
             twin.write(writes)
         twin.expect(chain[broken_at])
-        twin.platter.faults.sync_fails = True
+        twin.device.faults.sync_fails = True
         with pytest.raises(OSError, match="input/output"):
             twin.commit(chain[broken_at])
-        twin.platter.faults.sync_fails = False
+        twin.device.faults.sync_fails = False
         twin.tables.lose_power("lost", Random(1))
-        twin.platter.lose_power("lost", Random(1))
+        twin.device.lose_power("lost", Random(1))
         twin.start()
         assert twin.height == broken_at
         for writes in chain[broken_at:]:
@@ -239,8 +239,8 @@ def test_what_a_crash_left_of_a_file_is_no_part_of_the_next() -> None:
     for number, writes in enumerate(blocks(30)):
         stray = DATA / f"buckets-{twin.file_number() + 1:06}"
         if twin.buckets._next is None:
-            twin.platter.make_directory(DATA)
-            twin.platter.create(stray).write(0, bytes(10_000))
+            twin.device.make_directory(DATA)
+            twin.device.create(stray).write(0, bytes(10_000))
         twin.write(writes)
         if number % 10 == 9:
             twin.start()
@@ -253,7 +253,7 @@ def test_a_file_that_is_not_the_one_named_is_refused() -> None:
     for writes in blocks(20):
         twin.write(writes)
     path = DATA / f"buckets-{twin.file_number():06}"
-    file = twin.platter.file(path)
+    file = twin.device.file(path)
     assert file is not None
     whole = bytes(file.content)
     for content in (b"", whole[:-1], whole + b"\0", b"x" + whole[1:], whole[:-5] + whole[-4:]):
@@ -265,7 +265,7 @@ def test_a_file_that_is_not_the_one_named_is_refused() -> None:
         file.content[place] ^= 4
         with pytest.raises(StoreDamaged, match="bucket_file_damaged"):
             twin.start()
-    twin.platter.remove(path)
+    twin.device.remove(path)
     with pytest.raises(StoreDamaged, match="bucket_file_lost"):
         twin.start()
 
@@ -276,7 +276,7 @@ def test_rot_under_a_running_node_is_noticed_by_whoever_reads_it() -> None:
         twin.write(writes)
     twin.start()
     name = f"buckets-{twin.file_number():06}"
-    file = twin.platter.file(DATA / name)
+    file = twin.device.file(DATA / name)
     assert file is not None
     found = next(index for index in range(TREE) if twin.buckets._pending.get(index) is None)
     place = bytes(file.content).index(twin.buckets.get(found))
@@ -287,7 +287,7 @@ def test_rot_under_a_running_node_is_noticed_by_whoever_reads_it() -> None:
 
 def test_what_is_written_can_be_read_while_more_is_appended() -> None:
     """As threads do that execute one block while another is committed."""
-    file = BucketFolder(MachineDisk(Platter(), Power(lambda: None)), DATA).create(0)
+    file = BucketFolder(MachineDisk(SimulatedDisk(), Power(lambda: None)), DATA).create(0)
     file.append([b"first"])
     read: list[bytes] = []
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from simulator.runtime.disk import MachineDisk, Platter
+from simulator.runtime.disk import MachineDisk, SimulatedDisk
 from simulator.runtime.power_loss import Power, PowerCut
 from storage.disk import RealDisk
 from storage.errors import StoreExists
@@ -241,21 +241,21 @@ def test_a_record_that_was_read_once_is_acknowledged(directory: Path) -> None:
 def test_a_record_that_was_read_survives_the_power() -> None:
     """The process died before it had synced its record; the next one found it in memory, and its
     replica goes on from there."""
-    votes, platter = Path("/node/votes"), Platter()
-    store = VoteStore(votes, MachineDisk(platter, Power(lambda: None)))
+    votes, device = Path("/node/votes"), SimulatedDisk()
+    store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
     store.create()
     store.load()
     store.save(b"one", {})
     power = Power(lambda: None)
-    store = VoteStore(votes, MachineDisk(platter, power))
+    store = VoteStore(votes, MachineDisk(device, power))
     store.load()
     power.crash_after(0, "sync")
     with pytest.raises(PowerCut):
         store.save(b"two", {})
 
     for loss in ("kept", "lost"):
-        platter.lose_power(loss, Random(0))
-        store = VoteStore(votes, MachineDisk(platter, Power(lambda: None)))
+        device.lose_power(loss, Random(0))
+        store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
         assert store.load() == (b"two", {}, "ok")
 
 
@@ -359,29 +359,29 @@ def test_power_lost_while_a_store_is_made_anew_brings_no_old_record_back() -> No
     votes = Path("/node/votes")
     conditions = set()
     for seed in range(400):
-        rng, platter = Random(seed), Platter()
-        store = VoteStore(votes, MachineDisk(platter, Power(lambda: None)))
+        rng, device = Random(seed), SimulatedDisk()
+        store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
         store.create()
         store.load()
         store.save(b"old", {})
-        backup = platter.copy(votes)[str(votes)]
+        backup = device.copy(votes)[str(votes)]
         store.save(b"newer", {})
         store.save(b"newest", {})
         for slot in ("slot-0", "slot-1"):
-            file = platter.file(votes / slot)
+            file = device.file(votes / slot)
             assert file is not None
             file.truncate(0)
             file.write(0, backup[slot].synced)
             file.sync()
 
         power = Power(lambda: None)
-        store = VoteStore(votes, MachineDisk(platter, power))
+        store = VoteStore(votes, MachineDisk(device, power))
         assert store.load().condition == "behind"
         power.crash_after(seed % 20)
         with pytest.raises(PowerCut):
             store.renew()
-        platter.lose_power("torn", rng)
-        found = VoteStore(votes, MachineDisk(platter, Power(lambda: None))).load()
+        device.lose_power("torn", rng)
+        found = VoteStore(votes, MachineDisk(device, Power(lambda: None))).load()
         assert found.record is None
         conditions.add(found.condition)
     assert conditions == {"behind", "corrupt", "ok"}
@@ -407,8 +407,8 @@ def test_a_record_that_lacks_a_vote_is_lost_until_it_is_made_anew(directory: Pat
 def test_a_crash_while_a_contradicted_record_is_made_anew_brings_no_old_one_back() -> None:
     votes, conditions = Path("/node/votes"), set()
     for seed in range(200):
-        platter, power = Platter(), Power(lambda: None)
-        store = VoteStore(votes, MachineDisk(platter, power))
+        device, power = SimulatedDisk(), Power(lambda: None)
+        store = VoteStore(votes, MachineDisk(device, power))
         store.create()
         store.load()
         store.save(b"old", {})
@@ -417,8 +417,8 @@ def test_a_crash_while_a_contradicted_record_is_made_anew_brings_no_old_one_back
         try:
             store.renew()
         except PowerCut:
-            platter.lose_power("torn", Random(seed))
-        found = VoteStore(votes, MachineDisk(platter, Power(lambda: None))).load()
+            device.lose_power("torn", Random(seed))
+        found = VoteStore(votes, MachineDisk(device, Power(lambda: None))).load()
         assert found.record is None
         conditions.add(found.condition)
     assert {"contradicted", "ok"} <= conditions

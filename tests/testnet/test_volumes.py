@@ -14,7 +14,7 @@ PRODUCT = names.gtin(1)
 SMALL = Volumes(lots=2, pallets=3, cases=4, packs=5, dispensed=2)
 
 
-def told(volumes: Volumes, seed: int) -> list[tuple[str, int, int]]:
+def summarize(volumes: Volumes, seed: int) -> list[tuple[str, int, int]]:
     """Of each round: its step, its events, the packs that it handles."""
     clock = count(1_700_000_000_000)
     return [
@@ -28,7 +28,7 @@ def told(volumes: Volumes, seed: int) -> list[tuple[str, int, int]]:
 
 
 def test_every_pack_goes_all_the_way_and_some_reach_a_patient() -> None:
-    assert told(SMALL, 7) == 2 * [
+    assert summarize(SMALL, 7) == 2 * [
         ("commissioning", 1, 60),
         ("packing cases", 12, 60),
         ("packing pallets", 3, 60),
@@ -44,11 +44,11 @@ def test_every_pack_goes_all_the_way_and_some_reach_a_patient() -> None:
 
 
 def test_the_same_seed_makes_the_same_goods_and_another_one_others() -> None:
-    def of(seed: int) -> list[object]:
+    def captures_for(seed: int) -> list[object]:
         return [each.captures for each in rounds(SMALL, PRODUCT, seed, lambda: 1_700_000_000_000)]
 
-    assert of(7) == of(7)
-    assert of(7) != of(8)
+    assert captures_for(7) == captures_for(7)
+    assert captures_for(7) != captures_for(8)
 
 
 @pytest.mark.parametrize("volumes", [SMALL, Volumes(pallets=1, cases=3, packs=400, dispensed=0)])

@@ -11,7 +11,7 @@ from gateway.records import local_log as module
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
 from ledger.access.local_log import EMPTY, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
-from simulator.runtime.disk import Loss, MachineDisk, Platter
+from simulator.runtime.disk import Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.power_loss import Power, PowerCut
 from storage.protocols import Disk
 
@@ -236,8 +236,8 @@ def test_a_torn_tail_is_cut(tmp_path: Path) -> None:
 def test_a_crash_at_any_step_keeps_what_was_relied_on() -> None:
     for effects in range(30):
         for loss in LOSSES:
-            platter, power = Platter(), Power(lambda: None)
-            disk = MachineDisk(platter, power)
+            device, power = SimulatedDisk(), Power(lambda: None)
+            disk = MachineDisk(device, power)
             disk.make_directory(FOLDER)
             power.crash_after(effects)
             done: list[str] = []
@@ -250,18 +250,18 @@ def test_a_crash_at_any_step_keeps_what_was_relied_on() -> None:
                 log.append([access("3")], 1_000)
                 done.append("3")
             except PowerCut:
-                lose_power(platter, loss, Random(effects))
-            again = LocalLog(FOLDER, KEY, MachineDisk(platter, Power(lambda: None)))
+                lose_power(device, loss, Random(effects))
+            again = LocalLog(FOLDER, KEY, MachineDisk(device, Power(lambda: None)))
             assert again.problem is None
             there = again._base.entries + len(again._lines)
             assert len(done) <= there <= len(done) + 1
 
 
-def lose_power(platter: Platter, loss: Loss, rng: Random) -> None:
+def lose_power(device: SimulatedDisk, loss: Loss, rng: Random) -> None:
     """As in the vault's tests: renaming is atomic."""
-    platter.lose_power(loss if loss != "torn" else rng.choice(("kept", "lost")), rng)
+    device.lose_power(loss if loss != "torn" else rng.choice(("kept", "lost")), rng)
     if loss == "torn":
-        for file in platter.files_below(FOLDER):
+        for file in device.files_below(FOLDER):
             file.lose_power("torn", rng)
 
 
@@ -280,20 +280,20 @@ def test_the_log_is_bounded_and_has_room_for_every_reader(
 
 
 def test_a_full_disk_refuses_and_everything_goes_on_after() -> None:
-    platter = Platter()
-    disk = MachineDisk(platter, Power(lambda: None))
+    device = SimulatedDisk()
+    disk = MachineDisk(device, Power(lambda: None))
     disk.make_directory(FOLDER)
     log = opened(FOLDER, disk)
     log.append([access("1")], 1_000)
-    platter.faults.full = True
+    device.faults.full = True
     with pytest.raises(OSError, match="no space"):
         log.append([access("2")], 1_000)
-    platter.faults.full = False
+    device.faults.full = False
     log.append([access("3")], 1_000)
     assert names(log.pending(EMPTY)) == ["1", "3"]
-    platter.faults.sync_fails = True
+    device.faults.sync_fails = True
     with pytest.raises(OSError, match="error"):
         log.append([access("4")], 1_000)
-    platter.faults.sync_fails = False
+    device.faults.sync_fails = False
     with pytest.raises(LocalLogBroken):
         log.append([access("5")], 1_000)

@@ -10,7 +10,7 @@ import pytest
 
 from gateway.fhir.model.bundles import ENTRIES_MAX
 from node.operator.founding import NEW_NETWORK
-from testnet.bench.machine import processor_s
+from testnet.bench.machine import cpu_time_s
 from testnet.creation import PATIENT_SYSTEMS
 from tests.gateway.epcis.epcis_client import document, event, event_id, receiving
 from tests.gateway.http.harness import observation, patient, synthea, transaction
@@ -87,11 +87,11 @@ async def test_there_is_no_step_where_attachments_stop_travelling_inline(
     limit = NEW_NETWORK.inline_attachment_bytes_max // count
 
     async def cost_s(characters: int) -> float:
-        before_s = sum(map(processor_s, pids))
+        before_s = sum(map(cpu_time_s, pids))
         noted = observation(subject, note=[{"text": "x" * characters}])
         await gateways.loaded(A, transaction(*[noted] * count))
         await gateways.network.agreement()
-        return sum(map(processor_s, pids)) - before_s
+        return sum(map(cpu_time_s, pids)) - before_s
 
     rounds = [(await cost_s(limit // 3), await cost_s(limit)) for _ in range(3)]
     below_s, above_s = map(min, zip(*rounds, strict=True))

@@ -14,7 +14,7 @@ from client.errors import ApiError
 from client.supply_api import SupplyApi
 from ledger.schema.quality import RecallOpen
 from testnet.bench.measures import load
-from testnet.bench.supply import MAKER, Goods
+from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.goods import events, names
 from testnet.network import await_agreement, operating
 from testnet.state import load_testnet
@@ -53,22 +53,24 @@ class Shipments:
     async def make(self) -> None:
         """Everything is commissioned and packed; four of the five pallets leave."""
         commissioned = [
-            self.told(events.commissioning(MAKER, packs, LOT, EXPIRY, now_ms()))
+            self.told(events.commissioning(MANUFACTURER, packs, LOT, EXPIRY, now_ms()))
             for packs in self.packs
         ]
         await load(self.goods.testnet, commissioned, PACKS_CASE)
         packed = [
-            self.told(events.packing(MAKER, case, packs, now_ms()))
+            self.told(events.packing(MANUFACTURER, case, packs, now_ms()))
             for case, packs in zip(self.cases, self.packs, strict=True)
         ]
         await load(self.goods.testnet, packed, PACKS_CASE)
         for index, pallet in enumerate(self.pallets):
             inside = self.cases[index * self.cases_pallet : (index + 1) * self.cases_pallet]
-            await self.tell(MAKER, events.packing(MAKER, pallet, inside, now_ms()))
+            await self.tell(MANUFACTURER, events.packing(MANUFACTURER, pallet, inside, now_ms()))
         for pallet, receiver in zip(
             self.pallets[1:], ("wholesaler", "wholesaler", "hospital-a", "hospital-b"), strict=True
         ):
-            await self.tell(MAKER, events.shipping(MAKER, [pallet], receiver, now_ms()))
+            await self.tell(
+                MANUFACTURER, events.shipping(MANUFACTURER, [pallet], receiver, now_ms())
+            )
         for pallet, receiver in ((2, "wholesaler"), (3, "hospital-a"), (4, "hospital-b")):
             event = events.receiving(receiver, [self.pallets[pallet]], now_ms())
             await self.tell(receiver, event)
@@ -76,7 +78,7 @@ class Shipments:
             await self.tell("hospital-b", events.unpacking("hospital-b", container, now_ms()))
 
     def told(self, event: events.Event) -> BuiltTransaction:
-        return self.goods.capture(MAKER, event).sign(now_ms() + 600_000)
+        return self.goods.capture(MANUFACTURER, event).sign(now_ms() + 600_000)
 
     async def tell(self, member: str, event: events.Event) -> None:
         builder = self.goods.capture(member, event)
@@ -110,19 +112,19 @@ async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
     assert await shipments.dispense(loose[0], "hospital-b") == "ok"
 
     recall, lot = os.urandom(16), names.lot(goods.product, LOT)
-    officer = network.wallet(f"{MAKER}-administrator")
-    builder = TransactionBuilder(goods.authors[MAKER].network, officer, os.urandom)
+    officer = network.wallet(f"{MANUFACTURER}-administrator")
+    builder = TransactionBuilder(goods.authors[MANUFACTURER].network, officer, os.urandom)
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
-    await goods.commit(MAKER, builder.sign(now_ms() + 600_000))
-    async with operating(goods.testnet, MAKER) as transport:
+    await goods.commit(MANUFACTURER, builder.sign(now_ms() + 600_000))
+    async with operating(goods.testnet, MANUFACTURER) as transport:
         supply = SupplyApi(Client(transport))
         recalled, found = await supply.recall(recall), await supply.lot(lot)
 
     pallet = shipments.cases_pallet * PACKS_CASE
     places = ("organization", "receiver", "fate")
     assert {tuple(each[p] for p in places): each["pieces"] for each in found["holders"]} == {
-        (MAKER, None, "in hand"): pallet,
-        (MAKER, "wholesaler", "in transit"): pallet,
+        (MANUFACTURER, None, "in hand"): pallet,
+        (MANUFACTURER, "wholesaler", "in transit"): pallet,
         ("wholesaler", None, "in hand"): pallet,
         ("hospital-a", None, "in hand"): pallet,
         ("hospital-b", None, "in hand"): pallet - 1,
@@ -130,7 +132,7 @@ async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
     }
     told = {each["organization"]: each["held"][0]["mantissa"] for each in recalled["progress"]}
     assert told == {
-        MAKER: pallet,
+        MANUFACTURER: pallet,
         "wholesaler": 2 * pallet,
         "hospital-a": pallet,
         "hospital-b": pallet - 1,

@@ -19,7 +19,7 @@ from simulator.consortium import NAMES, PARAMETERS
 from simulator.faults.byzantine import Adversary
 from simulator.runtime.disk import MachineDisk
 from simulator.runtime.machine import VOTES, Committed, Machine
-from simulator.runtime.network import Frame, Weather
+from simulator.runtime.network import Frame, NetworkConditions
 from simulator.runtime.power_loss import Power
 from simulator.simulation import Simulation
 from storage.blocks import BlockReader
@@ -35,7 +35,7 @@ class Perturbation:
     seed: int
 
     def __str__(self) -> str:
-        return f"telling-{self.seed}"
+        return f"variant-{self.seed}"
 
     def rng(self) -> Random:
         return Random(f"perturbation/{self.seed}")
@@ -44,11 +44,11 @@ class Perturbation:
         """Who is the primary when the story begins."""
         return NAMES[self.seed % n]
 
-    def weather(self) -> Weather:
+    def conditions(self) -> NetworkConditions:
         if self.seed == 0:
-            return Weather()
+            return NetworkConditions()
         rng = self.rng()
-        return Weather(
+        return NetworkConditions(
             delay_ms_min=rng.choice((0.1, 0.5, 5.0)),
             delay_ms_max=rng.choice((5.0, 15.0, 40.0)),
             reordering=rng.choice((0.0, 0.1, 0.5)),
@@ -62,17 +62,17 @@ class History(Observer):
     def __init__(self) -> None:
         self.commits: dict[tuple[str, int], list[Committed]] = {}
         self.records: dict[str, VoteRecord] = {}
-        self.said: dict[str, list[Message]] = {}
-        self.punished_: list[tuple[str, str, str]] = []
+        self.sent_messages: dict[str, list[Message]] = {}
+        self.penalties: list[tuple[str, str, str]] = []
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
         self.records[machine.name] = record
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        self.said.setdefault(machine.name, []).append(signed.message)
+        self.sent_messages.setdefault(machine.name, []).append(signed.message)
 
-    def punished(self, machine: Machine, member: str, reason: str) -> None:
-        self.punished_.append((machine.name, member, reason))
+    def penalized(self, machine: Machine, member: str, reason: str) -> None:
+        self.penalties.append((machine.name, member, reason))
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         key = (machine.name, committed.block.header.height)
@@ -80,7 +80,7 @@ class History(Observer):
 
 
 class ScriptedSimulation(Simulation):
-    """A simulation whose machines are told by their role: `roles` begins with the first primary."""
+    """A simulation whose machines are reported by their role: `roles` begins with the first primary."""
 
     def __init__(
         self,
@@ -94,9 +94,9 @@ class ScriptedSimulation(Simulation):
         first = perturbation.first(n)
         super().__init__(
             n,
-            f"story/{perturbation.seed}",
+            f"regression/{perturbation.seed}",
             parameters=parameters,
-            weather=perturbation.weather(),
+            conditions=perturbation.conditions(),
             observers=(self.history, *observers),
             first=first,
         )
@@ -116,17 +116,18 @@ class ScriptedSimulation(Simulation):
     def is_connected(self, name: str) -> bool:
         process = self.machines[name].process
         return (
-            process is not None and len(process.node.connected()) == self.validators.present.n - 1
+            process is not None and len(process.node.connected()) == self.validators.current.n - 1
         )
 
     def relays_to_nobody(self, name: str) -> bool:
-        """All its peers have told it that they hear everyone themselves."""
+        """All its peers have reported it that they hear everyone themselves."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"
         heard = process.node.engine._relay._heard
         everyone = {self.machines[each].member for each in self.roles}
         return len(heard) == len(everyone) - 1 and all(
-            told is not None and everyone <= {*told, peer} for peer, told in heard.items()
+            reported is not None and everyone <= {*reported, peer}
+            for peer, reported in heard.items()
         )
 
     def honest_running(self) -> list[str]:
@@ -148,13 +149,13 @@ class ScriptedSimulation(Simulation):
         begun_s = self.now_s
         wanted = list(among) or self.honest_running()
 
-        def is_there() -> bool:
-            assert submission.state != "refused", submission.refusal
+        def is_committed() -> bool:
+            assert submission.state != "rejected", submission.error
             return submission.id != b"" and all(
                 self.has_transaction(name, submission.id) for name in wanted
             )
 
-        self.until(is_there, within_s)
+        self.until(is_committed, within_s)
         return self.now_s - begun_s
 
     # What is lost on the way.
@@ -202,14 +203,14 @@ class ScriptedSimulation(Simulation):
             return None
         return record.prepared.block_hash
 
-    def asked(self, name: str) -> int:
+    def requested_view(self, name: str) -> int:
         """The highest view that `name` ever asked for."""
-        said = self.history.said.get(name, [])
-        return max((each.view for each in said if isinstance(each, ViewChange)), default=0)
+        messages = self.history.sent_messages.get(name, [])
+        return max((each.view for each in messages if isinstance(each, ViewChange)), default=0)
 
     def write_record(self, name: str, record: VoteRecord) -> None:
         """What `name`, which is down, said last."""
-        votes = VoteStore(VOTES, MachineDisk(self.machines[name].platter, Power(lambda: None)))
+        votes = VoteStore(VOTES, MachineDisk(self.machines[name].device, Power(lambda: None)))
         assert votes.load().condition == "ok"
         votes.save(VOTE_RECORD.encode(record), {})
 
@@ -225,4 +226,4 @@ def rival_block(adversary: Adversary) -> Block:
     return executed.block
 
 
-Story = Callable[[Perturbation], None]
+RegressionTest = Callable[[Perturbation], None]

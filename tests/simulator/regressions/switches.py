@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from chain import validators as chain_validators
 from consensus import censorship, view_change
-from consensus import height_state as standing_module
+from consensus import height_state as height_state_module
 from consensus import replica as replica_module
 from consensus.ballots import Ballots
 from consensus.future import FutureVotes
@@ -34,11 +34,11 @@ def replaced(owner: object, name: str, value: Any) -> Switch:
 
 
 def both(*switches: Switch) -> Switch:
-    def lay(patch: pytest.MonkeyPatch) -> None:
+    def apply(patch: pytest.MonkeyPatch) -> None:
         for switch in switches:
             switch(patch)
 
-    return lay
+    return apply
 
 
 def constantly(value: object) -> Callable[..., object]:
@@ -64,19 +64,19 @@ def locks(patch: pytest.MonkeyPatch) -> None:
         return accept(replica, now)
 
     patch.setattr(Replica, "_accept", accept_the_lock_only)
-    for module in (view_change, replica_module, standing_module):
+    for module in (view_change, replica_module, height_state_module):
         patch.setattr(module, "highest_prepared", constantly(None))
 
 
-def forgets_what_it_prepared(patch: pytest.MonkeyPatch) -> None:
-    ask = Replica._request_view
+def forgets_prepared_certificate(patch: pytest.MonkeyPatch) -> None:
+    request_view = Replica._request_view
 
-    def forget_and_ask(replica: Replica, view: int) -> None:
+    def forget_and_request(replica: Replica, view: int) -> None:
         here = replica._state
         here.record = replace(here.record, prepared=None, committed=False)
-        ask(replica, view)
+        request_view(replica, view)
 
-    patch.setattr(Replica, "_request_view", forget_and_ask)
+    patch.setattr(Replica, "_request_view", forget_and_request)
 
 
 def accepts_bare_proposals(patch: pytest.MonkeyPatch) -> None:
@@ -87,7 +87,7 @@ def accepts_bare_proposals(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "_on_pre_prepare", take)
 
 
-def says_it_once(patch: pytest.MonkeyPatch) -> None:
+def never_retransmits(patch: pytest.MonkeyPatch) -> None:
     """Nothing is repeated, and no Status tells the view."""
     status = Replica._status
     patch.setattr(Replica, "_retransmissions", constantly(()))
@@ -102,7 +102,7 @@ def says_it_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def any_view_change_is_sound(patch: pytest.MonkeyPatch) -> None:
-    for module in (view_change, standing_module):
+    for module in (view_change, height_state_module):
         patch.setattr(module, "is_valid_view_change", constantly(True))
 
 
@@ -111,8 +111,8 @@ def every_proposal_is_fresh(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         HeightState,
         "consider",
-        lambda standing, proposal, block: consider(
-            standing, Proposal(proposal.view, proposal.block_hash, fresh=True), block
+        lambda state, proposal, block: consider(
+            state, Proposal(proposal.view, proposal.block_hash, fresh=True), block
         ),
     )
 
@@ -181,7 +181,7 @@ never_behind = both(
 )
 
 
-def makes_a_lost_record_anew(patch: pytest.MonkeyPatch) -> None:
+def recreates_a_lost_record(patch: pytest.MonkeyPatch) -> None:
     """A vote record that cannot be read is taken for that of a new node."""
     load = VoteStore._load
 
@@ -203,7 +203,7 @@ async def _nothing(*_: object) -> None:
 never_persists = replaced(Engine, "_persist", _nothing)
 
 
-def executes_out_of_turn(patch: pytest.MonkeyPatch) -> None:
+def executes_out_of_order(patch: pytest.MonkeyPatch) -> None:
     """A proposal of the next height is taken for one of this."""
     add = FutureVotes.add
 
@@ -223,7 +223,7 @@ def executes_out_of_turn(patch: pytest.MonkeyPatch) -> None:
 races_alone = replaced(HeightState, "has_quorum_in_view", property(constantly(True)))
 
 
-def delivers_what_comes(patch: pytest.MonkeyPatch) -> None:
+def commits_twice(patch: pytest.MonkeyPatch) -> None:
     """A learnt block is committed whatever was decided meanwhile."""
 
     async def deliver(engine: Engine, item: Any, tasks: Any) -> None:
@@ -234,7 +234,7 @@ def delivers_what_comes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Engine, "_on_certified", deliver)
 
 
-def decides_nothing_after_asking(patch: pytest.MonkeyPatch) -> None:
+def ignores_commits_after_view_change(patch: pytest.MonkeyPatch) -> None:
     decide = Replica._decide
     patch.setattr(
         Replica,
@@ -247,10 +247,10 @@ async def _true(*_: object, **__: object) -> bool:
     return True
 
 
-believes_certificates = replaced(Engine, "_holds", _true)
+trusts_certificates = replaced(Engine, "_holds", _true)
 
 
-def believes_far_heights(patch: pytest.MonkeyPatch) -> None:
+def trusts_far_heights(patch: pytest.MonkeyPatch) -> None:
     def take(replica: Replica, source: str, certificate: Any) -> None:
         replica._state.certificate = certificate
         replica._state.source = source
@@ -258,11 +258,11 @@ def believes_far_heights(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "_on_certificate", take)
 
 
-carries_anything = replaced(Executor, "_is_admissible", constantly(True))
-says_nothing = replaced(Health, "_refused", constantly(None))
+proposes_inadmissible_transactions = replaced(Executor, "_is_admissible", constantly(True))
+logs_no_warning = replaced(Health, "_refused", constantly(None))
 
 
-def times_what_it_saw_in_this_life(patch: pytest.MonkeyPatch) -> None:
+def starts_timer_only_on_new_view(patch: pytest.MonkeyPatch) -> None:
     """The timer of a view starts with its NewView, and not for a quorum that asked for it."""
 
     def has_work(replica: Replica) -> bool:
@@ -291,7 +291,7 @@ def abstains_below_its_tip(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "__init__", make_abstaining)
 
 
-ignores_room = replaced(censorship, "_fits", constantly(True))
+ignores_block_capacity = replaced(censorship, "_fits", constantly(True))
 
 
 def expires_by_the_clock_alone(patch: pytest.MonkeyPatch) -> None:

@@ -73,14 +73,14 @@ def test_r01_votes_for_two_blocks_never_decide_both(perturbation: Perturbation) 
         assert 2 * tip.validators.quorum - n > tip.validators.f
         if n < 4:
             continue
-        traitors = names[: tip.validators.f]
+        byzantine = names[: tip.validators.f]
         honest = names[tip.validators.f :]
         rng.shuffle(honest)
         enough = tip.validators.quorum - tip.validators.f
         for share in {len(honest) // 2, min(enough, len(honest))}:
             sides = honest[:share], honest[share:]
             decided = [
-                bool(side) and decides(tip, side[0], [*traitors, *side[1:]], transaction)
+                bool(side) and decides(tip, side[0], [*byzantine, *side[1:]], transaction)
                 for side, transaction in zip(sides, (b"one", b"other"), strict=True)
             ]
             assert sum(decided) <= 1, f"two blocks at n = {n}, {share} honest on one side"

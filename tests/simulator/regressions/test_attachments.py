@@ -25,60 +25,62 @@ from p2p.wire import (
     encode,
 )
 from simulator.consortium import VALID_MS
-from simulator.faults.byzantine import Adversary
+from simulator.faults.adversary import Adversary
 from simulator.runtime.network import Frame
 from storage.attachments import AttachmentStore
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 LARGE = 300_000
-Answer = Callable[[AttachmentChunk], AttachmentChunk | None]
+Responder = Callable[[AttachmentChunk], AttachmentChunk | None]
 
 
-def silence(answer: AttachmentChunk) -> None:
+def silence(response: AttachmentChunk) -> None:
     """Never answers."""
-    del answer
+    del response
 
 
-def denial(answer: AttachmentChunk) -> AttachmentChunk:
+def denial(response: AttachmentChunk) -> AttachmentChunk:
     """Has nothing, whatever it announced."""
     return replace(
-        answer, parts=tuple(replace(each, size=None, content=b"") for each in answer.parts)
+        response, parts=tuple(replace(each, size=None, content=b"") for each in response.parts)
     )
 
 
-def garbage(answer: AttachmentChunk) -> AttachmentChunk:
+def garbage(response: AttachmentChunk) -> AttachmentChunk:
     """Other bytes, as many."""
     return replace(
-        answer,
-        parts=tuple(replace(each, content=bytes(len(each.content))) for each in answer.parts),
+        response,
+        parts=tuple(replace(each, content=bytes(len(each.content))) for each in response.parts),
     )
 
 
-def crumbs(answer: AttachmentChunk) -> AttachmentChunk:
+def single_byte(response: AttachmentChunk) -> AttachmentChunk:
     """A single byte, as if no more had fitted."""
-    return replace(answer, parts=(replace(answer.parts[0], content=answer.parts[0].content[:1]),))
+    return replace(
+        response, parts=(replace(response.parts[0], content=response.parts[0].content[:1]),)
+    )
 
 
-class Miser(Adversary):
+class AttachmentWithholder(Adversary):
     """Gives no attachment as it is, and votes until it is told to stop."""
 
-    def __init__(self, answer: Answer) -> None:
+    def __init__(self, response: Responder) -> None:
         super().__init__()
-        self._answer = answer
+        self._respond = response
         self.votes = True
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         if frame.channel is Channel.BULK and frame.kind == Kind.ATTACHMENT_CHUNK:
             message = decode(frame.kind, frame.payload)
             assert isinstance(message, AttachmentChunk)
-            answer = self._answer(message)
-            return () if answer is None else (replace(frame, payload=encode(answer)[1]),)
+            response = self._respond(message)
+            return () if response is None else (replace(frame, payload=encode(response)[1]),)
         return super().outgoing(frame)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         return (frame,) if self.votes else ()
 
-    def tell_all(self, message: BulkMessage) -> None:
+    def broadcast(self, message: BulkMessage) -> None:
         process = self.machine.process
         assert process is not None
         for target in self.others():
@@ -86,42 +88,42 @@ class Miser(Adversary):
             self.simulation.network.inject(process.endpoint, frame)
 
 
-def invented(liar: Miser, count: int) -> list[bytes]:
-    return [liar.rng.randbytes(32) for _ in range(count)]
+def invented(adversary: AttachmentWithholder, count: int) -> list[bytes]:
+    return [adversary.rng.randbytes(32) for _ in range(count)]
 
 
-def nothing(simulation: ScriptedSimulation, liar: Miser) -> None:
+def nothing(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
     """Says nothing of its own accord."""
 
 
-def transactions(simulation: ScriptedSimulation, liar: Miser) -> None:
+def transactions(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
     """100 signed ones that name 60 attachments each which do not exist."""
     for _ in range(100):
-        digests = invented(liar, 60)
-        nonce = liar.rng.randbytes(16)
-        owner = organization_owner(liar.me)
+        digests = invented(adversary, 60)
+        nonce = adversary.rng.randbytes(16)
+        owner = organization_owner(adversary.me)
         raw = simulation.consortium._signed(
-            liar.me,
+            adversary.me,
             nonce,
             simulation.now_ms,
             tuple(CategoryOpen(owner, each[:16], each) for each in digests),
             tuple(AttachmentRef(each, LARGE) for each in digests),
         )
-        liar.tell_all(TransactionBatch((TransactionItem(raw, ()),)))
+        adversary.broadcast(TransactionBatch((TransactionItem(raw, ()),)))
 
 
-def announcements(simulation: ScriptedSimulation, liar: Miser) -> None:
+def announcements(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
     """As many hashes as a peer listens to."""
     del simulation
     for _ in range(HINTS_PER_S // 4_096):
-        liar.tell_all(AttachmentHave(tuple(invented(liar, 4_096))))
+        adversary.broadcast(AttachmentHave(tuple(invented(adversary, 4_096))))
 
 
-def offers(simulation: ScriptedSimulation, liar: Miser) -> None:
+def offers(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
     """Of attachments that do not exist."""
     del simulation
-    for each in invented(liar, HINTS_PER_S // replication.OFFER_HINTS):
-        liar.tell_all(AttachmentOffer(each, LARGE))
+    for each in invented(adversary, HINTS_PER_S // replication.OFFER_HINTS):
+        adversary.broadcast(AttachmentOffer(each, LARGE))
 
 
 def store(simulation: ScriptedSimulation, name: str) -> AttachmentStore:
@@ -131,14 +133,16 @@ def store(simulation: ScriptedSimulation, name: str) -> AttachmentStore:
 
 
 def upload_s(
-    perturbation: Perturbation, answer: Answer, speech: Callable[[ScriptedSimulation, Miser], None]
+    perturbation: Perturbation,
+    response: Responder,
+    attack: Callable[[ScriptedSimulation, AttachmentWithholder], None],
 ) -> float:
     """How long a record of 300 KB takes that was uploaded while a member was away, whose vote is
     needed because the liar has stopped voting."""
     with ScriptedSimulation(perturbation) as simulation:
-        first, second, liar, late = simulation.roles
-        miser = Miser(answer)
-        simulation.corrupt(liar, miser)
+        first, second, byzantine, late = simulation.roles
+        adversary = AttachmentWithholder(response)
+        simulation.corrupt(byzantine, adversary)
         simulation.begin()
         simulation.crash(late)
         raw, content = simulation.consortium.with_attachment(first, simulation.now_ms, LARGE)
@@ -148,28 +152,30 @@ def upload_s(
         simulation.until(lambda: store(simulation, second).has(digest), 20)
         simulation.start(late)
         simulation.until(lambda: simulation.is_connected(late), 5)
-        speech(simulation, miser)
-        miser.votes = False
+        attack(simulation, adversary)
+        adversary.votes = False
         return simulation.until_committed(
             simulation.submit(first, raw=raw), (first, second, late), 100
         )
 
 
 @pytest.mark.parametrize(
-    ("answer", "speech"),
+    ("response", "attack"),
     [
         (silence, transactions),
         (denial, transactions),
         (garbage, announcements),
-        (crumbs, offers),
+        (single_byte, offers),
     ],
     ids=lambda each: each.__name__,
 )
 def test_an_honest_upload_takes_at_most_twice_as_long(
-    answer: Answer, speech: Callable[[ScriptedSimulation, Miser], None], perturbation: Perturbation
+    response: Responder,
+    attack: Callable[[ScriptedSimulation, AttachmentWithholder], None],
+    perturbation: Perturbation,
 ) -> None:
     usual_s = upload_s(perturbation, denial, nothing)
-    assert upload_s(perturbation, answer, speech) <= 2 * usual_s
+    assert upload_s(perturbation, response, attack) <= 2 * usual_s
 
 
 def test_what_does_not_exist_is_wanted_no_longer_than_its_transaction_is_valid(
@@ -177,8 +183,8 @@ def test_what_does_not_exist_is_wanted_no_longer_than_its_transaction_is_valid(
 ) -> None:
     with ScriptedSimulation(perturbation) as simulation:
         honest = [simulation.roles[0], simulation.roles[1], simulation.roles[3]]
-        miser = Miser(silence)
-        simulation.corrupt(simulation.roles[2], miser)
+        adversary = AttachmentWithholder(silence)
+        simulation.corrupt(simulation.roles[2], adversary)
         simulation.begin()
 
         def wanted() -> list[int]:
@@ -186,7 +192,7 @@ def test_what_does_not_exist_is_wanted_no_longer_than_its_transaction_is_valid(
                 len(simulation.machines[name].process.node.replication._wanted) for name in honest
             ]
 
-        transactions(simulation, miser)
+        transactions(simulation, adversary)
         simulation.until(lambda: min(wanted()) > 1_000, 5)
         for name in simulation.roles:
             simulation.shift_clock(name, VALID_MS)

@@ -52,8 +52,8 @@ def test_r20_the_primary_sends_the_next_height_to_one_backup_only(
     """
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
-        liar = OneHeightAhead(fourth)
-        simulation.corrupt(first, liar)
+        adversary = OneHeightAhead(fourth)
+        simulation.corrupt(first, adversary)
         simulation.begin()
         for cut in ((), (second,), (second, third)):
             for name in cut:
@@ -62,16 +62,19 @@ def test_r20_the_primary_sends_the_next_height_to_one_backup_only(
             simulation.advance(4)
             simulation.heal()
         simulation.commit(by=second)
-        assert liar.ahead
+        assert adversary.ahead
         decided = {
             committed.block.header.hash
             for (name, _), times in simulation.history.commits.items()
             for committed in times
             if name != first
         }
-        assert not decided & liar.ahead
-        voted = {getattr(said, "block_hash", b"") for said in simulation.history.said[fourth]}
-        assert not voted & liar.ahead
+        assert not decided & adversary.ahead
+        voted = {
+            getattr(messages, "block_hash", b"")
+            for messages in simulation.history.sent_messages[fourth]
+        }
+        assert not voted & adversary.ahead
 
 
 @pytest.mark.parametrize("role", [0, 2])
@@ -94,7 +97,7 @@ def test_r21_one_that_sends_and_cannot_receive(role: int, perturbation: Perturba
             if simulation.certificate(others[0], height).view > 0
         ]
         assert len(above) <= (2 if role == 0 else 0)
-        assert all(simulation.asked(name) <= 1 for name in simulation.roles)
+        assert all(simulation.requested_view(name) <= 1 for name in simulation.roles)
 
 
 def test_r22_catching_up_and_deciding_race(perturbation: Perturbation) -> None:
@@ -152,7 +155,7 @@ def test_r22_a_view_change_and_a_commit_race(perturbation: Perturbation) -> None
 
         simulation.drop(hold)
         simulation.submit(first)
-        simulation.until(lambda: simulation.asked(late) == 1, 10)
+        simulation.until(lambda: simulation.requested_view(late) == 1, 10)
         assert simulation.height(late) == height - 1
         is_over.append(True)
         for frame in held.copy():
@@ -165,7 +168,7 @@ def test_r22_a_view_change_and_a_commit_race(perturbation: Perturbation) -> None
         assert len(simulation.history.commits[late, height]) == 1
 
 
-class LyingStatus(Adversary):
+class FalseStatus(Adversary):
     """Its Status claims what cannot be: a lowered height, seals of strangers, far too many."""
 
     def __init__(self, lie: str) -> None:
@@ -211,8 +214,8 @@ def test_r23_a_peer_lies_about_its_height_and_its_seals(
     """An index out of range halts the node, an oversize set its memory, a lowered height its
     peers. Here the liar is dropped, or not listened to, and the others go on without a pause."""
     with ScriptedSimulation(perturbation) as simulation:
-        first, _, _, liar = simulation.roles
-        simulation.corrupt(liar, LyingStatus(lie))
+        first, _, _, byzantine = simulation.roles
+        simulation.corrupt(byzantine, FalseStatus(lie))
         begun = simulation.begin()
         for _ in range(4):
             simulation.commit(by=first, within_s=5)
@@ -221,8 +224,8 @@ def test_r23_a_peer_lies_about_its_height_and_its_seals(
         assert {
             simulation.certificate(first, height).view for height in range(begun, begun + 4)
         } == {0}
-        punished = {member for by, member, _ in simulation.history.punished_ if by in honest}
-        assert punished == (set() if lie == "lowered" else {liar})
+        penalized = {member for by, member, _ in simulation.history.penalties if by in honest}
+        assert penalized == (set() if lie == "lowered" else {byzantine})
 
 
 def test_r23_who_relays_a_lie_that_it_cannot_check_is_not_blamed(
@@ -231,18 +234,18 @@ def test_r23_who_relays_a_lie_that_it_cannot_check_is_not_blamed(
     """The lie is about the height of a node that lags, and reaches it by relay only. Those that
     relay it are further on and cannot check it; the blame is its author's."""
     with ScriptedSimulation(perturbation) as simulation:
-        first, second, late, liar = simulation.roles
-        simulation.corrupt(liar, LyingStatus("old"))
+        first, second, late, byzantine = simulation.roles
+        simulation.corrupt(byzantine, FalseStatus("old"))
         simulation.begin()
-        simulation.network.block([(liar, late), (late, liar)], abrupt=True)
+        simulation.network.block([(byzantine, late), (late, byzantine)], abrupt=True)
         simulation.drop(
             lambda frame, packet: (
-                frame.target == late and (packet is None or packet.signed.sender != liar)
+                frame.target == late and (packet is None or packet.signed.sender != byzantine)
             )
         )
         simulation.commit(by=first, among=(first, second))
-        simulation.until(lambda: any(by == late for by, _, _ in simulation.history.punished_), 15)
-        assert {member for _, member, _ in simulation.history.punished_} == {liar}
+        simulation.until(lambda: any(by == late for by, _, _ in simulation.history.penalties), 15)
+        assert {member for _, member, _ in simulation.history.penalties} == {byzantine}
         simulation.heal()
         simulation.commit(by=first)
 
@@ -251,8 +254,8 @@ def test_r32_a_peer_feeds_certificates_of_far_heights(perturbation: Perturbation
     """Their validators are unknown here, so they prove nothing: nobody stops voting to catch up
     with heights that do not exist."""
     with ScriptedSimulation(perturbation) as simulation:
-        first, _, _, liar = simulation.roles
-        simulation.corrupt(liar, LyingStatus("far"))
+        first, _, _, byzantine = simulation.roles
+        simulation.corrupt(byzantine, FalseStatus("far"))
         begun = simulation.begin()
         for _ in range(4):
             simulation.commit(by=first, within_s=5)
@@ -292,11 +295,11 @@ def test_r34_isolated_for_minutes_while_idle_then_two_others_stop(
     again, with two others stopped, the next transaction commits after one time-out for each stopped
     primary on the way, and one more."""
     with ScriptedSimulation(perturbation, 7) as simulation:
-        first, second, *_, lonely = simulation.roles
+        first, second, *_, isolated = simulation.roles
         simulation.begin()
-        simulation.isolate(lonely)
+        simulation.isolate(isolated)
         simulation.advance(600 if perturbation.seed == 0 else 60)
-        assert simulation.asked(lonely) <= 1
+        assert simulation.requested_view(isolated) <= 1
         simulation.crash(first)
         simulation.crash(second)
         simulation.heal()

@@ -16,7 +16,7 @@ from simulator.clients import Submission
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 HOUR_MS = 3_600_000
-LOOKED_AT_S = 130
+PERIODIC_TASKS_S = 130
 """Longer than any periodic task waits."""
 SMALL, LARGE = 2_000, 300_000
 """What travels with its transaction, and what is uploaded before."""
@@ -56,11 +56,13 @@ def uploaded(simulation: ScriptedSimulation, name: str, size: int) -> tuple[Subm
     assert process is not None
     process.node.parts.attachments.put(digest, content)
     process.backend.uploaded(digest, size)
-    simulation.until(lambda: all(holds(simulation, each, digest) for each in simulation.roles), 10)
+    simulation.until(
+        lambda: all(has_attachment(simulation, each, digest) for each in simulation.roles), 10
+    )
     return simulation.submit(name, raw=raw), digest
 
 
-def holds(simulation: ScriptedSimulation, name: str, digest: bytes) -> bool:
+def has_attachment(simulation: ScriptedSimulation, name: str, digest: bytes) -> bool:
     process = simulation.machines[name].process
     return process is not None and process.node.parts.attachments.has(digest)
 
@@ -68,7 +70,7 @@ def holds(simulation: ScriptedSimulation, name: str, digest: bytes) -> bool:
 def pass_hours(simulation: ScriptedSimulation, hours: int) -> None:
     for name in simulation.roles:
         simulation.shift_clock(name, hours * HOUR_MS)
-    simulation.advance(LOOKED_AT_S)
+    simulation.advance(PERIODIC_TASKS_S)
 
 
 @pytest.mark.parametrize("outage", OUTAGES, ids=lambda outage: outage.__name__)
@@ -86,12 +88,13 @@ def test_a_prepared_block_is_decided_with_its_attachments_after_any_outage(
         simulation.heal()
         simulation.until(
             lambda: all(
-                simulation.place(name, submission.id) is not None for name in simulation.roles
+                simulation.position(name, submission.id) is not None for name in simulation.roles
             ),
             60,
         )
         simulation.until(
-            lambda: sum(holds(simulation, name, digest) for name in simulation.roles) >= 3, 10
+            lambda: sum(has_attachment(simulation, name, digest) for name in simulation.roles) >= 3,
+            10,
         )
 
 
@@ -102,17 +105,17 @@ def test_who_voted_for_a_block_that_a_restart_took_keeps_what_it_may_name(
     they cannot know which attachments it names."""
     with ScriptedSimulation(perturbation) as simulation:
         height = simulation.begin()
-        witness = simulation.roles[1]
-        simulation.show_only(Prepare, to=[witness], height=height)
+        preparer = simulation.roles[1]
+        simulation.show_only(Prepare, to=[preparer], height=height)
         submission, digest = uploaded(simulation, simulation.roles[0], SMALL)
-        simulation.until(lambda: simulation.prepared(witness) is not None, 0.9)
+        simulation.until(lambda: simulation.prepared(preparer) is not None, 0.9)
         restarts(simulation)
         pass_hours(simulation, 3)
-        assert all(holds(simulation, name, digest) for name in simulation.roles)
+        assert all(has_attachment(simulation, name, digest) for name in simulation.roles)
         simulation.heal()
         simulation.until(
             lambda: all(
-                simulation.place(name, submission.id) is not None for name in simulation.roles
+                simulation.position(name, submission.id) is not None for name in simulation.roles
             ),
             60,
         )
@@ -135,7 +138,9 @@ def test_what_a_waiting_transaction_names_stays_as_long_as_the_transaction(
         simulation.until(lambda: submission.id != b"", 10)
         pass_hours(simulation, 3)
         assert set(simulation.heights().values()) == {1}
-        assert [name for name in simulation.roles if holds(simulation, name, digest)] == [author]
+        assert [name for name in simulation.roles if has_attachment(simulation, name, digest)] == [
+            author
+        ]
 
 
 def test_abandoned_uploads_expire_while_nothing_is_being_decided(
@@ -147,7 +152,7 @@ def test_abandoned_uploads_expire_while_nothing_is_being_decided(
         digest = sha256(content).digest()
         for name in simulation.roles:
             simulation.machines[name].process.node.parts.attachments.put(digest, content)
-        simulation.advance(LOOKED_AT_S)
-        assert all(holds(simulation, name, digest) for name in simulation.roles)
+        simulation.advance(PERIODIC_TASKS_S)
+        assert all(has_attachment(simulation, name, digest) for name in simulation.roles)
         pass_hours(simulation, 3)
-        assert not any(holds(simulation, name, digest) for name in simulation.roles)
+        assert not any(has_attachment(simulation, name, digest) for name in simulation.roles)

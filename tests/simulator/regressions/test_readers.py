@@ -13,7 +13,7 @@ from simulator.checks.observers import Observer
 from simulator.consortium import PARAMETERS, VALID_MS
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.machine import Machine
-from simulator.runtime.network import Weather
+from simulator.runtime.network import NetworkConditions
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
@@ -44,7 +44,7 @@ class Reader(Observer):
         height = tip.header.height
         assert height >= self.heights.get(name, 0), f"{name} went back: a stale read"
         self.heights[name] = height
-        state = self.simulation.exported(name)
+        state = self.simulation.state_digest(name)
         assert self.states.setdefault(height, state) == state, f"{name} shows another state"
         for done in self.simulation.acknowledged:
             assert done.node != name or self.simulation.has_transaction(name, done.id), "forgotten"
@@ -66,17 +66,17 @@ def test_r24_reads_through_view_changes_and_restarts(perturbation: Perturbation)
         for _ in range(6):
             for _ in range(3):
                 simulation.submit(simulation.rng.choice(simulation.running))
-            trouble = simulation.primary()
+            victim = simulation.primary()
             if simulation.rng.random() < 0.5:
-                simulation.isolate(trouble, abrupt=True)
+                simulation.isolate(victim, abrupt=True)
             else:
-                simulation.crash(trouble, simulation.rng.choice(("kept", "lost", "torn")))
+                simulation.crash(victim, simulation.rng.choice(("kept", "lost", "torn")))
             for _ in range(12):
                 simulation.advance(simulation.rng.uniform(0.01, 0.5))
                 reader.read()
             simulation.heal()
-            if trouble not in simulation.running:
-                simulation.start(trouble)
+            if victim not in simulation.running:
+                simulation.start(victim)
             reader.read()
         simulation.commit()
         assert reader.reads > 200
@@ -120,17 +120,17 @@ def test_r26_the_wall_clock_of_one_node_jumps_by_an_hour(
     says what is wrong."""
     caplog.set_level(logging.WARNING)
     with ScriptedSimulation(perturbation) as simulation:
-        askew = simulation.roles[role]
-        others = [name for name in simulation.roles if name != askew]
+        skewed = simulation.roles[role]
+        others = [name for name in simulation.roles if name != skewed]
         simulation.begin()
-        simulation.shift_clock(askew, hours * 3_600_000)
+        simulation.shift_clock(skewed, hours * 3_600_000)
         simulation.advance(12)  # the time of a block may be that of the one before, 10 s long
         for _ in range(3):
             simulation.commit(by=others[0], among=others, within_s=10)
-        told = {record.getMessage() for record in caplog.records if "refused" in record.message}
-        assert any("from this node's clock" in each for each in told)
-        assert simulation.primary(others[0]) != askew
-        simulation.shift_clock(askew, 0)
+        warnings = {record.getMessage() for record in caplog.records if "refused" in record.message}
+        assert any("from this node's clock" in each for each in warnings)
+        assert simulation.primary(others[0]) != skewed
+        simulation.shift_clock(skewed, 0)
         for _ in range(2):
             simulation.commit(by=others[0], within_s=10)
 
@@ -142,16 +142,16 @@ def test_r33_a_long_backlog_under_an_honest_primary(perturbation: Perturbation) 
     with ScriptedSimulation(perturbation, 7, parameters=parameters) as simulation:
         first = simulation.roles[0]
         begun = simulation.begin()
-        simulation.network.weather = Weather(delay_ms_min=20, delay_ms_max=200)
+        simulation.network.conditions = NetworkConditions(delay_ms_min=20, delay_ms_max=200)
         submissions = [
             simulation.submit(simulation.rng.choice(simulation.roles)) for _ in range(60)
         ]
         begun_s = simulation.now_s
         while any(submission.state == "pending" for submission in submissions):
             simulation.advance(1)
-        patience_s = parameters.censorship_ms / 1_000
-        assert simulation.now_s - begun_s > 2 * patience_s
+        timeout_s = parameters.censorship_ms / 1_000
+        assert simulation.now_s - begun_s > 2 * timeout_s
         assert {submission.state for submission in submissions} == {"acknowledged"}
         heights = range(begun, simulation.height(first) + 1)
         assert {simulation.certificate(first, height).view for height in heights} == {0}
-        assert not any(map(simulation.asked, simulation.roles))
+        assert not any(map(simulation.requested_view, simulation.roles))

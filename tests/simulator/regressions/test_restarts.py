@@ -18,11 +18,11 @@ def test_r09_a_proposal_that_was_executed_and_never_decided(perturbation: Pertur
         height = simulation.begin()
         simulation.drop(lambda frame, packet: frame.source == first and frame.target != third)
         simulation.show_only(PrePrepare, third, height=height, view=0)
-        lonely = simulation.submit(first)
+        isolated = simulation.submit(first)
         simulation.until(
             lambda: any(
-                isinstance(said, Prepare) and said.height == height
-                for said in simulation.history.said[third]
+                isinstance(each, Prepare) and each.height == height
+                for each in simulation.history.sent_messages[third]
             ),
             0.9,
         )
@@ -31,11 +31,11 @@ def test_r09_a_proposal_that_was_executed_and_never_decided(perturbation: Pertur
         simulation.commit(by=second, among=others)
         block = simulation.block(third, height)
         assert block.header.proposer == second
-        assert len({simulation.exported(name) for name in others}) == 1
+        assert len({simulation.state_digest(name) for name in others}) == 1
         simulation.heal()
-        simulation.until_committed(lonely)
+        simulation.until_committed(isolated)
         simulation.until(lambda: len(set(simulation.heights().values())) == 1, 10)
-        assert len({simulation.exported(name) for name in simulation.roles}) == 1
+        assert len({simulation.state_digest(name) for name in simulation.roles}) == 1
 
 
 def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records(
@@ -99,7 +99,7 @@ def test_r14_the_vote_record_is_cut_or_a_bit_of_it_flips(
             if victim in simulation.running:
                 simulation.submit(victim)
             simulation.commit(among=others)
-            if simulation.machines[victim].refused:
+            if simulation.machines[victim].failed_to_start:
                 simulation.wipe(victim, "all")
                 simulation.start(victim)
             _commit_until_it_votes(simulation, victim)
@@ -108,7 +108,7 @@ def test_r14_the_vote_record_is_cut_or_a_bit_of_it_flips(
 def _damage(simulation: ScriptedSimulation, victim: str, name: str, damage: str) -> None:
     """A file of the vote record: its tail is cut by any length, or any bit of it flips."""
     machine = simulation.machines[victim]
-    file = machine.platter.file(VOTES / name)
+    file = machine.device.file(VOTES / name)
     assert file is not None
     machine.votes_lost = True
     if damage == "cut":
@@ -166,12 +166,12 @@ def test_r17_a_vote_record_is_wiped_or_an_old_one_restored(
             simulation.wipe(victim, "votes")
         else:
             simulation.restore_backup(victim, "slots")
-        said = len(_votes_of(simulation, victim))
+        vote_count = len(_votes_of(simulation, victim))
         simulation.start(victim)
         others = [name for name in simulation.roles if name != victim]
         while simulation.height(other) < tip + 2:
             assert _phase(simulation, victim) == "abstaining"
-            assert len(_votes_of(simulation, victim)) == said
+            assert len(_votes_of(simulation, victim)) == vote_count
             simulation.advance(4)
             simulation.commit(by=other, among=others)
         simulation.until(lambda: _phase(simulation, victim) != "abstaining", 10)
@@ -186,7 +186,7 @@ def _phase(simulation: ScriptedSimulation, name: str) -> str:
 
 
 def _votes_of(simulation: ScriptedSimulation, name: str) -> list[object]:
-    return [each for each in simulation.history.said[name] if not isinstance(each, Status)]
+    return [each for each in simulation.history.sent_messages[name] if not isinstance(each, Status)]
 
 
 def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes(

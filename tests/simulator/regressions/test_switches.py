@@ -14,7 +14,7 @@ from tests.simulator.regressions import test_outages as outages
 from tests.simulator.regressions import test_readers as readers
 from tests.simulator.regressions import test_restarts as restarts
 from tests.simulator.regressions import test_views as views
-from tests.simulator.regressions.scripted_simulation import Perturbation, Story
+from tests.simulator.regressions.scripted_simulation import Perturbation, RegressionTest
 
 CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
     ("r01 votes", agreement.test_r01_votes_for_two_blocks_never_decide_both, off.two_f_plus_1, 0),
@@ -46,13 +46,13 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
     (
         "r05 cut",
         partial(views.test_r05_view_changes_sent_once_into_a_cut_network, "cut"),
-        off.says_it_once,
+        off.never_retransmits,
         0,
     ),
     (
         "r05 filtered",
         partial(views.test_r05_view_changes_sent_once_into_a_cut_network, "filtered"),
-        off.says_it_once,
+        off.never_retransmits,
         0,
     ),
     (
@@ -112,7 +112,7 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
         (
             f"r14 {damage}",
             partial(restarts.test_r14_the_vote_record_is_cut_or_a_bit_of_it_flips, damage),
-            off.makes_a_lost_record_anew,
+            off.recreates_a_lost_record,
             0,
         )
         for damage in ("cut", "flip")
@@ -123,7 +123,7 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
         (
             f"r17 {loss}",
             partial(restarts.test_r17_a_vote_record_is_wiped_or_an_old_one_restored, loss),
-            off.makes_a_lost_record_anew,
+            off.recreates_a_lost_record,
             0,
         )
         for loss in ("wiped", "slots")
@@ -132,13 +132,13 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
     (
         "r19",
         agreement.test_r19_what_one_node_alone_saw_decided_is_decided,
-        off.forgets_what_it_prepared,
+        off.forgets_prepared_certificate,
         0,
     ),
     (
         "r20",
         links.test_r20_the_primary_sends_the_next_height_to_one_backup_only,
-        off.executes_out_of_turn,
+        off.executes_out_of_order,
         0,
     ),
     (
@@ -153,18 +153,18 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
         off.jumps_for_anyone,
         0,
     ),
-    ("r22 sync", links.test_r22_catching_up_and_deciding_race, off.delivers_what_comes, 0),
+    ("r22 sync", links.test_r22_catching_up_and_deciding_race, off.commits_twice, 0),
     (
         "r22 view change",
         links.test_r22_a_view_change_and_a_commit_race,
-        off.decides_nothing_after_asking,
+        off.ignores_commits_after_view_change,
         0,
     ),
     *(
         (
             f"r23 {lie}",
             partial(links.test_r23_a_peer_lies_about_its_height_and_its_seals, lie),
-            off.believes_certificates,
+            off.trusts_certificates,
             0,
         )
         for lie in ("strangers", "repeated")
@@ -178,7 +178,7 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
     (
         "r25",
         readers.test_r25_a_batch_holds_a_transaction_that_may_no_longer_be_in_a_block,
-        off.carries_anything,
+        off.proposes_inadmissible_transactions,
         0,
     ),
     (
@@ -190,7 +190,7 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
     (
         "r28",
         views.test_r28_a_new_view_reached_one_backup_which_voted_and_restarted,
-        off.times_what_it_saw_in_this_life,
+        off.starts_timer_only_on_new_view,
         0,
     ),
     (
@@ -211,8 +211,8 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
         off.abstains_below_its_tip,
         0,
     ),
-    ("r32", links.test_r32_a_peer_feeds_certificates_of_far_heights, off.believes_far_heights, 0),
-    ("r33", readers.test_r33_a_long_backlog_under_an_honest_primary, off.ignores_room, 0),
+    ("r32", links.test_r32_a_peer_feeds_certificates_of_far_heights, off.trusts_far_heights, 0),
+    ("r33", readers.test_r33_a_long_backlog_under_an_honest_primary, off.ignores_block_capacity, 0),
     (
         "r34",
         links.test_r34_isolated_for_minutes_while_idle_then_two_others_stop,
@@ -258,20 +258,20 @@ CASES: tuple[tuple[str, Callable[..., None], off.Switch, int], ...] = (
 
 
 @pytest.mark.parametrize(
-    ("story", "switch", "telling"),
+    ("regression", "switch", "variant"),
     [pytest.param(*case, id=name) for name, *case in CASES],
 )
 def test_the_story_fails_without_its_rule(
-    story: Story, switch: off.Switch, telling: int, monkeypatch: pytest.MonkeyPatch
+    regression: RegressionTest, switch: off.Switch, variant: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     switch(monkeypatch)
     with pytest.raises((AssertionError, Violation, NotReached)):
-        story(Perturbation(telling))
+        regression(Perturbation(variant))
 
 
 def test_r26_the_story_fails_where_a_node_keeps_silent(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    off.says_nothing(monkeypatch)
+    off.logs_no_warning(monkeypatch)
     with pytest.raises(AssertionError):
         readers.test_r26_the_wall_clock_of_one_node_jumps_by_an_hour(0, 1, Perturbation(0), caplog)

@@ -54,7 +54,7 @@ def test_r05_view_changes_sent_once_into_a_cut_network(
         simulation.until_committed(submission, within_s=4)
 
 
-class FalseWitness(Adversary):
+class ShortCertificate(Adversary):
     """Its view changes carry a prepared certificate of too few Prepares, all of them genuine, for
     a valid block that nobody else prepared."""
 
@@ -77,7 +77,7 @@ def test_r06_one_invalid_prepared_certificate_among_the_view_changes(
     is dropped singly, and what another prepared is proposed again."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
-        simulation.corrupt(fourth, FalseWitness())
+        simulation.corrupt(fourth, ShortCertificate())
         height = simulation.begin()
         simulation.show_only(Prepare, third, height=height, view=0)
         simulation.show_only(Commit, height=height, view=0)
@@ -89,7 +89,7 @@ def test_r06_one_invalid_prepared_certificate_among_the_view_changes(
         assert simulation.certificate(second, height).view == 1
 
 
-class LoneCandidate(Adversary):
+class UnjustifiedNewView(Adversary):
     """Sends a NewView for view 1 as soon as a proposal comes, on the strength of its own
     ViewChange, once or five times over."""
 
@@ -101,9 +101,9 @@ class LoneCandidate(Adversary):
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, Prepare) or message.view:
             return (frame,)
-        asked = ViewChange(message.height, 1, None)
+        view_change = ViewChange(message.height, 1, None)
         proposal = PrePrepare(message.height, 1, message.block_hash)
-        own = SignedViewChange(self.me, asked, self.sign(asked).signature)
+        own = SignedViewChange(self.me, view_change, self.sign(view_change).signature)
         new_view = NewView(
             message.height,
             1,
@@ -111,8 +111,8 @@ class LoneCandidate(Adversary):
             message.block_hash,
             self.sign(proposal).signature,
         )
-        said = [self.frame(frame.target, self.sign(asked))] * self.copies
-        return (self.frame(frame.target, self.sign(new_view)), *said, frame)
+        copies = [self.frame(frame.target, self.sign(view_change))] * self.copies
+        return (self.frame(frame.target, self.sign(new_view)), *copies, frame)
 
 
 @pytest.mark.parametrize("copies", [0, 1, 5])
@@ -123,12 +123,12 @@ def test_r07_a_lone_new_view_and_one_view_change_five_times(
     The block is decided in view 0."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, *others = simulation.roles
-        simulation.corrupt(second, LoneCandidate(copies))
+        simulation.corrupt(second, UnjustifiedNewView(copies))
         simulation.begin()
         for height in (2, 3):
             simulation.commit(by=first)
             assert simulation.certificate(first, height).view == 0
-        assert [simulation.asked(name) for name in (first, *others)] == [0, 0, 0]
+        assert [simulation.requested_view(name) for name in (first, *others)] == [0, 0, 0]
 
 
 def test_r08_a_block_proposed_again_keeps_its_hash_and_its_proposer(
@@ -159,9 +159,9 @@ def test_r11_nodes_come_back_in_different_views(perturbation: Perturbation) -> N
         views = [6, 9, 10, 10]
         simulation.rng.shuffle(views)
         for name, view in zip(simulation.roles, views, strict=True):
-            asked = ViewChange(1, view, None)
-            said = SignedBy(simulation, name)(asked)
-            simulation.write_record(name, VoteRecord(1, view, view_change=said))
+            view_change = ViewChange(1, view, None)
+            message = SignedBy(simulation, name)(view_change)
+            simulation.write_record(name, VoteRecord(1, view, view_change=message))
         simulation.start()
         # Connections take 0.3 s; a capped time-out would take 8.
         simulation.commit(within_s=2)
@@ -178,7 +178,7 @@ class SignedBy:
         return self._tool.sign(message)
 
 
-class Impatient(Adversary):
+class FarViewRequester(Adversary):
     """Asks for one and the same far view, again and again."""
 
     def __init__(self, view: int) -> None:
@@ -188,26 +188,26 @@ class Impatient(Adversary):
     def begin(self) -> None:
         process = self.machine.process
 
-        def ask() -> None:
+        def request() -> None:
             if process is not None and process.alive:
                 height = process.node.engine.replica.height
-                self.say(ViewChange(height, self.view, None))
-                self.simulation.loop.call_later(0.2, ask)
+                self.send(ViewChange(height, self.view, None))
+                self.simulation.loop.call_later(0.2, request)
 
-        ask()
+        request()
 
 
 def test_r12_f_byzantine_members_ask_for_different_views(perturbation: Perturbation) -> None:
     """f liars want view 50 and view 1,000,000 at n = 7: nobody moves."""
     with ScriptedSimulation(perturbation, 7) as simulation:
-        liars = simulation.roles[5:]
-        for liar, view in zip(liars, (50, 10**6), strict=True):
-            simulation.corrupt(liar, Impatient(view))
+        byzantine = simulation.roles[5:]
+        for name, view in zip(byzantine, (50, 10**6), strict=True):
+            simulation.corrupt(name, FarViewRequester(view))
         simulation.begin()
         for height in (2, 3, 4):
             simulation.commit(by=simulation.roles[0], within_s=1)
             assert simulation.certificate(simulation.roles[0], height).view == 0
-        assert {simulation.asked(name) for name in simulation.roles[:5]} == {0}
+        assert {simulation.requested_view(name) for name in simulation.roles[:5]} == {0}
 
 
 def test_r12_one_honest_member_more_takes_nobody_to_the_view_that_the_liar_wants(
@@ -217,18 +217,18 @@ def test_r12_one_honest_member_more_takes_nobody_to_the_view_that_the_liar_wants
     is joined."""
     with ScriptedSimulation(perturbation) as simulation:
         first, _, third, fourth = simulation.roles
-        simulation.corrupt(fourth, Impatient(50))
+        simulation.corrupt(fourth, FarViewRequester(50))
         simulation.begin()
         simulation.drop(
             lambda frame, packet: (
                 frame.target == third and packet is not None and packet.signed.sender == first
             )
         )
-        simulation.until(lambda: simulation.asked(third) == 1, 10)
+        simulation.until(lambda: simulation.requested_view(third) == 1, 10)
         for _ in range(3):
             simulation.submit(first)
             simulation.advance(2)
-        assert max(simulation.asked(name) for name in simulation.roles[:3]) == 1
+        assert max(simulation.requested_view(name) for name in simulation.roles[:3]) == 1
         simulation.heal()
         simulation.commit()
 
@@ -243,10 +243,10 @@ def test_r13_votes_for_endless_distinct_views_and_heights(perturbation: Perturba
         sender = rng.choice("bcdefg"[: n - 1])
         height, view = 1 + rng.choice((0, 0, 1, 5, 11, 10**6)), rng.randrange(1, 2**32)
         kind = rng.choice((Prepare, Commit, ViewChange))
-        said = ViewChange(height, view, None)
+        message = ViewChange(height, view, None)
         if kind is not ViewChange:
-            said = kind(height, view, rng.randbytes(32))
-        seat.take(signed(sender, said))
+            message = kind(height, view, rng.randbytes(32))
+        seat.take(signed(sender, message))
         for table in seat.replica.usage():
             assert table.used <= table.limit, table
 
@@ -260,7 +260,8 @@ def test_r16_a_quorum_timed_out_and_all_restart(perturbation: Perturbation) -> N
         submission = simulation.submit(simulation.roles[1])
         simulation.until(
             lambda: all(
-                3 <= simulation.view(name) == simulation.asked(name) for name in simulation.roles
+                3 <= simulation.view(name) == simulation.requested_view(name)
+                for name in simulation.roles
             )
         )
         views = {name: simulation.view(name) for name in simulation.roles}
@@ -300,37 +301,37 @@ def test_r28_a_new_view_reached_one_backup_which_voted_and_restarted(
         height = simulation.begin()
         simulation.show_only(PrePrepare, height=height, view=0)
         submission = simulation.submit(first)
-        simulation.until(lambda: said_prepare(simulation, third, height, 1), 10)
+        simulation.until(lambda: has_sent_prepare(simulation, third, height, 1), 10)
         simulation.crash(third, "torn")
         simulation.start(third)
         simulation.until_committed(submission, within_s=20)
 
 
-def said_prepare(simulation: ScriptedSimulation, name: str, height: int, view: int) -> bool:
+def has_sent_prepare(simulation: ScriptedSimulation, name: str, height: int, view: int) -> bool:
     return any(
         isinstance(each, Prepare) and (each.height, each.view) == (height, view)
-        for each in simulation.history.said.get(name, ())
+        for each in simulation.history.sent_messages.get(name, ())
     )
 
 
-class Miser(Adversary):
+class BlockWithholder(Adversary):
     """As primary it shows its block to `shown` only, and never tells that it commits, or did."""
 
     def __init__(self, shown: Collection[str]) -> None:
         super().__init__()
         self.shown = shown
-        self.greedy = False
+        self.is_active = False
 
     def consensus(self, frame: Frame, packet: Packet) -> tuple[Frame, ...]:
         message = packet.signed.message
-        if packet.signed.sender != self.me or not self.greedy:
+        if packet.signed.sender != self.me or not self.is_active:
             return (frame,)
         hidden = isinstance(message, PrePrepare) and frame.target not in self.shown
         return () if hidden or isinstance(message, Commit | Status) else (frame,)
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        is_told = frame.channel is Channel.BULK and self.greedy
-        return () if is_told else super().outgoing(frame)
+        is_withheld = frame.channel is Channel.BULK and self.is_active
+        return () if is_withheld else super().outgoing(frame)
 
 
 def test_r30_the_sticky_primary_withholds_its_commit_at_every_height(
@@ -340,14 +341,14 @@ def test_r30_the_sticky_primary_withholds_its_commit_at_every_height(
     would lead again, and cost a time-out each. Here it is deposed after the first."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
-        miser = Miser((second, third))
-        simulation.corrupt(first, miser)
+        adversary = BlockWithholder((second, third))
+        simulation.corrupt(first, adversary)
         begun = simulation.begin()
         simulation.advance(
             3
         )  # no Status of the time when links were missing is on its way any more
         simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
-        miser.greedy = True
+        adversary.is_active = True
         honest = (second, third, fourth)
         for _ in range(5):
             simulation.commit(by=second, among=honest)
@@ -361,11 +362,11 @@ def test_r30_the_sticky_primary_withholds_its_commit_at_every_height(
         assert sum(view > 0 for view in views) <= 2
 
 
-class SelectiveWitness(Miser):
+class SelectiveProver(BlockWithholder):
     """Shows its block to some and proves to the others that it is decided; gives nobody a block."""
 
     def consensus(self, frame: Frame, packet: Packet) -> tuple[Frame, ...]:
-        is_own = packet.signed.sender == self.me and self.greedy
+        is_own = packet.signed.sender == self.me and self.is_active
         if is_own and isinstance(packet.signed.message, Status):
             return () if frame.target in self.shown else (frame,)
         return super().consensus(frame, packet)
@@ -378,12 +379,12 @@ def test_r35_a_certificate_without_its_block(then: str, perturbation: Perturbati
     its hash from those who hold it undecided."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
-        witness = SelectiveWitness((second, third))
-        simulation.corrupt(first, witness)
+        adversary = SelectiveProver((second, third))
+        simulation.corrupt(first, adversary)
         simulation.begin()
         simulation.advance(3)
         simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
-        witness.greedy = True
+        adversary.is_active = True
         # The view changes that bring the block are lost; they are repeated without it.
         simulation.drop(
             lambda frame, packet: (

@@ -38,7 +38,7 @@ def main(words: Sequence[str]) -> int:
         if wanted in control.name:
             invariant = control.too_many(control.seed).invariant
             missed += invariant != control.caught_by
-            _row(control.name, control.story, invariant, str(control.seed))
+            _row(control.name, control.description, invariant, str(control.seed))
     return int(missed > 0)
 
 

@@ -26,7 +26,7 @@ from p2p.wire import (
     encode,
 )
 from simulator.faults.byzantine import Adversary
-from simulator.faults.counterfeits import another
+from simulator.faults.counterfeits import altered_block
 from simulator.runtime.network import Frame
 
 
@@ -38,7 +38,7 @@ class Mute(Adversary):
         return () if packet.signed.sender == self.me else (frame,)
 
 
-class Overreacher(Adversary):
+class SinglePrepareClaimer(Adversary):
     """As primary it shows a block for which it keeps its vote back; its view changes then claim
     that the block was prepared, with a single Prepare to prove it."""
 
@@ -85,7 +85,7 @@ class Usurper(Adversary):
             return (frame,)
         if packet.block is None:
             return ()
-        block = another(packet.block, self.me)
+        block = altered_block(packet.block, self.me)
         bare = PrePrepare(new_view.height, new_view.view, block.header.hash)
         signed = self.sign(bare)
         if not self._bare:
@@ -111,7 +111,7 @@ class Impersonator(Adversary):
         return (frame, *forged)
 
 
-class Misdater(Adversary):
+class TimestampShifter(Adversary):
     """As primary it proposes blocks of another time, further away at every height above the
     first."""
 
@@ -132,7 +132,7 @@ class Misdater(Adversary):
         return (self.frame(frame.target, self.sign(proposal), moved),)
 
 
-class Stargazer(Adversary):
+class FutureVoter(Adversary):
     """Votes for a hundred heights that nobody has reached, whenever it says where it is."""
 
     HEIGHTS = 100
@@ -149,7 +149,7 @@ class Stargazer(Adversary):
         return (frame, *(self.frame(frame.target, self.sign(vote)) for vote in votes))
 
 
-class Perjurer(Adversary):
+class SerialEquivocator(Adversary):
     """Contradicts itself three hundred times over."""
 
     VIEWS = 300
@@ -173,7 +173,7 @@ class Perjurer(Adversary):
         return (frame, *(self.frame(frame.target, self.sign(vote)) for vote in votes))
 
 
-class Puller(Adversary):
+class FarViewRequester(Adversary):
     """Asks for a view far above whenever it votes."""
 
     VIEWS = 10

@@ -20,19 +20,19 @@ from consensus.messages import (
 )
 from consensus.replica import Replica
 from node.blocks.engine import Engine
-from simulator.faults.swarm import Knobs
-from tests.simulator.seeded_bugs.bug import Bug, under
+from simulator.faults.swarm import FaultProfile
+from tests.simulator.seeded_bugs.bug import Bug, with_profile
 from tests.simulator.seeded_bugs.scripts import (
     all_locked,
     bare_usurper,
+    duplicate_commits,
     false_source,
+    hidden_certificate,
     impersonated,
     mixed_views,
     prepares_too_late,
-    told_twice,
     two_certificates,
     unproven_usurper,
-    withdrawn,
 )
 
 
@@ -138,7 +138,7 @@ def _late_prepares_count(patch: pytest.MonkeyPatch) -> None:
 
 
 def _commit_before_prepared(patch: pytest.MonkeyPatch) -> None:
-    def hasty(self: Replica, now: float) -> bool:
+    def patched(self: Replica, now: float) -> bool:
         here, accepted = self._state, self._state.accepted
         if not self._can_vote or accepted is None or here.is_prepared:
             return False
@@ -148,19 +148,19 @@ def _commit_before_prepared(patch: pytest.MonkeyPatch) -> None:
         self._broadcast_vote(Commit(here.height, here.view, accepted.block_hash))
         return True
 
-    patch.setattr(Replica, "_prepare", hasty)
+    patch.setattr(Replica, "_prepare", patched)
 
 
 def _second_proposal(patch: pytest.MonkeyPatch) -> None:
     consider = HeightState.consider
 
-    def fickle(self: HeightState, proposal: Proposal, block: Block | None) -> None:
+    def patched(self: HeightState, proposal: Proposal, block: Block | None) -> None:
         if self.proposal is not None and self.proposal.block_hash != proposal.block_hash:
             self.proposal = None
             self.record = replace(self.record, accepted=None)
         consider(self, proposal, block)
 
-    patch.setattr(HeightState, "consider", fickle)
+    patch.setattr(HeightState, "consider", patched)
 
 
 def _commits_of_several_views(patch: pytest.MonkeyPatch) -> None:
@@ -195,7 +195,11 @@ BUGS: Final = (
         small_quorum,
         "S5",
         0,
-        under(Knobs(6, chaos_s=5, transactions=5, partitions=20, byzantine={"a": "equivocator"})),
+        with_profile(
+            FaultProfile(
+                6, chaos_s=5, transactions=5, partitions=20, byzantine={"a": "equivocator"}
+            )
+        ),
         "n=6, an equivocator, partitions",
     ),
     Bug(
@@ -204,7 +208,7 @@ BUGS: Final = (
         _copies_count,
         "S5",
         0,
-        told_twice,
+        duplicate_commits,
         "two of four Commits get through, each several times",
     ),
     Bug(
@@ -231,7 +235,7 @@ BUGS: Final = (
         _forgotten_at_a_jump,
         "S6",
         0,
-        withdrawn,
+        hidden_certificate,
         "a liar and a late member are the first to leave a view in which two prepared",
     ),
     Bug(
@@ -294,7 +298,7 @@ BUGS: Final = (
         _second_proposal,
         "S4",
         4,
-        under(Knobs(4, chaos_s=10, transactions=10, byzantine={"a": "equivocator"})),
+        with_profile(FaultProfile(4, chaos_s=10, transactions=10, byzantine={"a": "equivocator"})),
         "an equivocator",
     ),
     Bug(

@@ -11,7 +11,7 @@ from typing import Final
 
 import pytest
 
-from simulator.faults.swarm import Knobs
+from simulator.faults.swarm import FaultProfile
 from simulator.run import Outcome, run_seed
 
 Patch = Callable[[pytest.MonkeyPatch], None]
@@ -28,11 +28,11 @@ def swarm(seed: int) -> Outcome:
     return run_seed(seed)
 
 
-def under(knobs: Knobs) -> Play:
+def with_profile(profile: FaultProfile) -> Play:
     """The seed under these knobs: a short run with the trouble that matters."""
 
     def play(seed: int) -> Outcome:
-        return run_seed(seed, knobs=replace(knobs))
+        return run_seed(seed, profile=replace(profile))
 
     return play
 
@@ -58,10 +58,6 @@ class Bug:
         with pytest.MonkeyPatch.context() as patch:
             self.patch(patch)
             return self.play(seed)
-
-
-def unharmed(_: pytest.MonkeyPatch) -> None:
-    """The code as it is shipped: for negative controls, where the members are the trouble."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,10 +5,10 @@ from typing import Final
 from tests.simulator.seeded_bugs import (
     agreement,
     execution,
-    hardship,
     liveness,
     members,
     memory,
+    stress,
     upgrades,
 )
 from tests.simulator.seeded_bugs.bug import Bug
@@ -19,7 +19,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *execution.BUGS,
     *liveness.BUGS,
     *members.BUGS,
-    *hardship.BUGS,
+    *stress.BUGS,
     *upgrades.BUGS,
 )
 CHECKERS: Final = tuple(f"S{number}" for number in range(1, 10))

@@ -14,8 +14,13 @@ from simulator.run import DecisionViews
 from simulator.simulation import Simulation
 from tests.simulator.seeded_bugs.adversaries import Mute
 from tests.simulator.seeded_bugs.bug import Play
-from tests.simulator.seeded_bugs.members import settled
-from tests.simulator.seeded_bugs.scripts import Invariants, begun, goes_on, scripted
+from tests.simulator.seeded_bugs.members import await_changes
+from tests.simulator.seeded_bugs.scripts import (
+    Invariants,
+    require_progress,
+    scripted,
+    start_connected,
+)
 
 SPLIT_S: Final = 5.0
 
@@ -25,7 +30,7 @@ class Control:
     """`too_many` is caught by `caught_by` at `seed`; `allowed` passes at the same seed."""
 
     name: str
-    story: str
+    description: str
     caught_by: str
     seed: int
     too_many: Play
@@ -41,7 +46,7 @@ def split(n: int, twins: str, left: str, right: str, invariants: Invariants = IN
         simulation.network.set_apart(())
         halves = {*left, *twins}, {*right, *(f"{name}2" for name in twins)}
         simulation.partition(*halves, abrupt=True)
-        begun(simulation)
+        start_connected(simulation)
         for half in (left, right):
             simulation.submit(half[0])
         simulation.advance(SPLIT_S)
@@ -56,7 +61,7 @@ def _equivocation(*, helped: bool) -> Play:
         if helped:
             simulation.twin("b")
             simulation.network.set_apart([frozenset(pair) for pair in (("b", "d"), ("b2", "c"))])
-        begun(simulation)
+        start_connected(simulation)
         simulation.network.block([("c", "d"), ("d", "c")], abrupt=True)
         simulation.submit("c")
         simulation.advance(SPLIT_S)
@@ -69,7 +74,7 @@ def _rolled_back(images: str) -> Play:
     they were before, and the first is gone when the last comes back."""
 
     def script(simulation: Simulation, _: DecisionViews) -> None:
-        begun(simulation)
+        start_connected(simulation)
         for name in images:
             simulation.back_up(name)
         simulation.isolate("d", abrupt=True)
@@ -93,8 +98,8 @@ def _rolled_back(images: str) -> Play:
 
 def _silence(mute: Collection[str]) -> Play:
     def script(simulation: Simulation, views: DecisionViews) -> None:
-        begun(simulation)
-        goes_on(simulation, views)
+        start_connected(simulation)
+        require_progress(simulation, views)
 
     return scripted(script, adversaries=lambda: {name: Mute() for name in mute})
 
@@ -105,10 +110,10 @@ def _shrunk(*, removed: bool) -> Play:
 
     def script(simulation: Simulation, _: DecisionViews) -> None:
         simulation.twin("a")
-        begun(simulation)
+        start_connected(simulation)
         if removed:
             simulation.membership.remove("d", forced=True)
-            settled(simulation)
+            await_changes(simulation)
         simulation.show("a", ("b",))
         simulation.until(lambda: len(set(simulation.heights().values())) == 1)
         simulation.partition({"a", "b"}, {"a2", "c", "d"}, abrupt=True)

@@ -16,20 +16,20 @@ from node.blocks.engine import Engine
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.blocks.proposals import Proposals
 from node.member import MemberNode
-from simulator.faults.swarm import Knobs
+from simulator.faults.swarm import FaultProfile
 from storage import keyspace
 from storage.attachments import AttachmentStore
 from storage.state import StagedTree
 from storage.store import LedgerStore
-from tests.simulator.seeded_bugs.bug import Bug, swarm, under
+from tests.simulator.seeded_bugs.bug import Bug, swarm, with_profile
 from tests.simulator.seeded_bugs.scripts import (
     ahead,
-    ahead_with_a_liar,
+    ahead_with_byzantine_primary,
     all_locked,
     backdated,
     fabricated,
     honest_blocks,
-    lonely_primary,
+    isolated_primary,
     postdated,
 )
 
@@ -171,8 +171,8 @@ def _never_marked(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(AttachmentStore, "mark_committed", only_looked_for)
 
 
-_ATTACHMENTS = under(
-    Knobs(4, chaos_s=8, transactions=10, attachments=0.8, partitions=10, crashes=10)
+_ATTACHMENTS = with_profile(
+    FaultProfile(4, chaos_s=8, transactions=10, attachments=0.8, partitions=10, crashes=10)
 )
 BUGS: Final = (
     Bug(
@@ -181,7 +181,7 @@ BUGS: Final = (
         _roots_unchecked,
         "S5",
         0,
-        under(Knobs(4, chaos_s=3, transactions=5, byzantine={"a": "wrong-roots"})),
+        with_profile(FaultProfile(4, chaos_s=3, transactions=5, byzantine={"a": "wrong-roots"})),
         "a primary that lies about roots",
     ),
     Bug(
@@ -217,7 +217,7 @@ BUGS: Final = (
         _chain_ahead_runs_on,
         "S2",
         0,
-        ahead_with_a_liar,
+        ahead_with_byzantine_primary,
         "all clocks were an hour ahead, and a primary drives on",
     ),
     Bug(
@@ -244,7 +244,7 @@ BUGS: Final = (
         _attendance_in_the_state,
         "S3",
         0,
-        under(Knobs(4, chaos_s=5, transactions=10)),
+        with_profile(FaultProfile(4, chaos_s=5, transactions=10)),
         "any transaction",
     ),
     Bug(
@@ -270,7 +270,7 @@ BUGS: Final = (
         _acknowledged_when_proposed,
         "live",
         0,
-        lonely_primary,
+        isolated_primary,
         "a primary that is cut off proposes to itself",
     ),
     Bug(

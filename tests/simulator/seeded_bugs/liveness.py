@@ -17,16 +17,16 @@ from node.evidence_pool import EvidencePool
 from node.network.replication import Replication
 from node.network.sync import Sync
 from p2p.wire import BlockRange
-from simulator.faults.swarm import Knobs
-from tests.simulator.seeded_bugs.bug import Bug, under
+from simulator.faults.swarm import FaultProfile
+from tests.simulator.seeded_bugs.bug import Bug, with_profile
 from tests.simulator.seeded_bugs.scripts import (
     clock_off,
     dead_primaries,
+    far_view_requests,
+    future_votes,
+    many_equivocations,
     one_broken_link,
-    overreached,
-    perjured,
-    pulled,
-    stargazing,
+    single_prepare_claim,
     steady_loss,
 )
 
@@ -41,7 +41,7 @@ def _timer_never_starts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "_set_timers", untimed)
 
 
-def _said_once(patch: pytest.MonkeyPatch) -> None:
+def _no_retransmission(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "_retransmissions", lambda _: ())
 
 
@@ -50,7 +50,7 @@ def _no_relay(patch: pytest.MonkeyPatch) -> None:
 
 
 def _jump_on_f(patch: pytest.MonkeyPatch) -> None:
-    def gullible(self: Replica) -> bool:
+    def patched(self: Replica) -> bool:
         above = self._state.ballots.views_above(self.view, self.me)
         if not self._can_vote or len(above) < max(1, self.tip.validators.f):
             return False
@@ -58,28 +58,28 @@ def _jump_on_f(patch: pytest.MonkeyPatch) -> None:
         self._request_view(above[0])
         return self.view > before
 
-    patch.setattr(Replica, "_jump", gullible)
+    patch.setattr(Replica, "_jump", patched)
 
 
 def _unsound_view_changes_count(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("consensus.height_state.is_valid_view_change", lambda *_: True)
 
 
-def _abstains_for_ever(patch: pytest.MonkeyPatch) -> None:
+def _abstains_forever(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Abstention, "is_over", lambda *_: False)
 
 
-def _refused_for_good(patch: pytest.MonkeyPatch) -> None:
+def _rejection_cached(patch: pytest.MonkeyPatch) -> None:
     check = Candidates.check
 
-    def rigid(self: Candidates, block_hash: bytes, now: float, *, fresh: bool) -> bool | None:
+    def patched(self: Candidates, block_hash: bytes, now: float, *, fresh: bool) -> bool | None:
         verdict = self._verdicts.get(block_hash)
         return verdict.ok if verdict is not None else check(self, block_hash, now, fresh=fresh)
 
-    patch.setattr(Candidates, "check", rigid)
+    patch.setattr(Candidates, "check", patched)
 
 
-def _late_answer_blamed(patch: pytest.MonkeyPatch) -> None:
+def _late_response_penalized(patch: pytest.MonkeyPatch) -> None:
     told = Sync.on_decided
 
     def strict(self: Sync, member: str, answer: BlockRange) -> None:
@@ -125,7 +125,7 @@ BUGS: Final = (
     Bug(
         "nothing is said twice",
         "rule 11: retransmission",
-        _said_once,
+        _no_retransmission,
         "live",
         0,
         steady_loss,
@@ -146,7 +146,7 @@ BUGS: Final = (
         _jump_on_f,
         "live",
         0,
-        pulled,
+        far_view_requests,
         "a liar asks for far views whenever it votes",
     ),
     Bug(
@@ -155,13 +155,13 @@ BUGS: Final = (
         _unsound_view_changes_count,
         "live",
         0,
-        overreached,
+        single_prepare_claim,
         "a liar claims as prepared what one member prepared",
     ),
     Bug(
         "refused for its time, refused for good",
         "rule 9: a re-proposed block skips the freshness check",
-        _refused_for_good,
+        _rejection_cached,
         "live",
         0,
         clock_off,
@@ -170,16 +170,16 @@ BUGS: Final = (
     Bug(
         "abstains for ever",
         "rule 18: abstaining has an end",
-        _abstains_for_ever,
+        _abstains_forever,
         "live",
         4,
-        under(Knobs(4, chaos_s=5, transactions=5, disk_losers={"a": "wipe"})),
+        with_profile(FaultProfile(4, chaos_s=5, transactions=5, disk_failures={"a": "wipe"})),
         "a disk that is wiped",
     ),
     Bug(
         "a late answer is punished",
         "honest members give no cause",
-        _late_answer_blamed,
+        _late_response_penalized,
         "blame",
         0,
     ),
@@ -189,7 +189,7 @@ BUGS: Final = (
         _fetchers_unsupervised,
         "leak",
         0,
-        under(Knobs(4, chaos_s=2, transactions=2)),
+        with_profile(FaultProfile(4, chaos_s=2, transactions=2)),
         "any",
     ),
     Bug(
@@ -198,7 +198,7 @@ BUGS: Final = (
         _far_heights_kept,
         "S9",
         0,
-        stargazing,
+        future_votes,
         "a liar votes for hundreds of heights to come",
     ),
     Bug(
@@ -207,7 +207,7 @@ BUGS: Final = (
         _all_evidence_kept,
         "S9",
         0,
-        perjured,
+        many_equivocations,
         "a liar contradicts itself hundreds of times",
     ),
 )

@@ -21,12 +21,18 @@ from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 from node.blocks.engine import Engine
 from node.member import MemberNode
 from simulator.checks.violation import Violation
-from simulator.faults.adversaries import Lingerer
-from simulator.faults.swarm import Knobs
+from simulator.faults.adversaries import FormerValidator
+from simulator.faults.swarm import FaultProfile
 from simulator.run import DecisionViews
 from simulator.simulation import NotReached, Simulation
-from tests.simulator.seeded_bugs.bug import Bug, under
-from tests.simulator.seeded_bugs.scripts import begun, goes_on, goes_on_without, lose, scripted
+from tests.simulator.seeded_bugs.bug import Bug, with_profile
+from tests.simulator.seeded_bugs.scripts import (
+    lose,
+    require_progress,
+    require_progress_without,
+    scripted,
+    start_connected,
+)
 
 TRIED_S: Final = 10.0
 """How long administrators try what has to fail."""
@@ -34,20 +40,20 @@ FOLLOWED_S: Final = 60.0
 """How long a node that nothing hinders may take to follow."""
 
 
-def settled(simulation: Simulation) -> None:
+def await_changes(simulation: Simulation) -> None:
     """What administrators want has come to be."""
     simulation.until(lambda: not simulation.membership.pending)
 
 
-def joins(simulation: Simulation, name: str) -> None:
+def add_validator(simulation: Simulation, name: str) -> None:
     """It is announced, catches up, and is admitted."""
     simulation.membership.announce(name)
-    settled(simulation)
+    await_changes(simulation)
     simulation.membership.admit(name)
-    settled(simulation)
+    await_changes(simulation)
 
 
-def follows(simulation: Simulation, name: str) -> None:
+def require_catch_up(simulation: Simulation, name: str) -> None:
     """The node of `name` comes to where the others are."""
     try:
         simulation.until(
@@ -64,92 +70,94 @@ def follows(simulation: Simulation, name: str) -> None:
 
 def one_more(simulation: Simulation, views: DecisionViews) -> None:
     """A fifth member is admitted; then the others go on."""
-    begun(simulation)
-    joins(simulation, "e")
-    goes_on(simulation, views)
+    start_connected(simulation)
+    add_validator(simulation, "e")
+    require_progress(simulation, views)
 
 
 def one_less(simulation: Simulation, views: DecisionViews) -> None:
     """One of four is removed, and goes on running."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.membership.remove("d")
-    settled(simulation)
-    goes_on(simulation, views)
+    await_changes(simulation)
+    require_progress(simulation, views)
 
 
-def liar_removed(simulation: Simulation, views: DecisionViews) -> None:
+def byzantine_removed(simulation: Simulation, views: DecisionViews) -> None:
     """A liar is removed and goes on sealing; of those who are left, two are not heard."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.membership.remove("e", forced=True)
-    settled(simulation)
+    await_changes(simulation)
     simulation.advance(1)
     lose(simulation, Commit, view=0, of="cd")
     simulation.submit("a")
     simulation.advance(0.5)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def new_key(simulation: Simulation, views: DecisionViews) -> None:
     """A member gets a new key."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.membership.rotate("b")
-    settled(simulation)
-    goes_on(simulation, views)
+    await_changes(simulation)
+    require_progress(simulation, views)
 
 
 def dead_newcomer(simulation: Simulation, views: DecisionViews) -> None:
     """One decides alone; the other two want the second among the voters, whose machine is dead."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.membership.announce("b")
-    settled(simulation)
+    await_changes(simulation)
     simulation.crash("b")
     simulation.membership.admit("b")
     simulation.advance(TRIED_S)
-    goes_on_without(simulation, views, "b", "c")
+    require_progress_without(simulation, views, "b", "c")
 
 
 def dead_remainder(simulation: Simulation, views: DecisionViews) -> None:
     """Of three one is dead, and all want to be rid of the second: one would be left, and alone."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.crash("c")
     simulation.membership.remove("b")
     simulation.advance(TRIED_S)
-    goes_on_without(simulation, views, "c", "d")
+    require_progress_without(simulation, views, "c", "d")
 
 
 def newcomer_follows(simulation: Simulation, views: DecisionViews) -> None:
     """A node is announced and has to follow, without a seat."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.membership.announce("e")
-    settled(simulation)
-    follows(simulation, "e")
-    goes_on(simulation, views)
+    await_changes(simulation)
+    require_catch_up(simulation, "e")
+    require_progress(simulation, views)
 
 
-def nobody_familiar(simulation: Simulation, views: DecisionViews) -> None:
+def no_known_key(simulation: Simulation, views: DecisionViews) -> None:
     """The only voter gets a new key while an observer is cut off: it knows no key of anyone when it
     is back."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.membership.announce("b")
-    settled(simulation)
-    follows(simulation, "b")
+    await_changes(simulation)
+    require_catch_up(simulation, "b")
     simulation.isolate("b", abrupt=True)
     simulation.membership.rotate("a")
-    settled(simulation)
+    await_changes(simulation)
     simulation.heal()
-    follows(simulation, "b")
-    goes_on_without(simulation, views, "c")
+    require_catch_up(simulation, "b")
+    require_progress_without(simulation, views, "c")
 
 
-grown = scripted(one_more, spares=1)
+grown = scripted(one_more, standbys=1)
 shrunk = scripted(one_less)
-lingering = scripted(liar_removed, 5, adversaries=lambda: {"e": Lingerer()})
+former_validator_seals = scripted(
+    byzantine_removed, 5, adversaries=lambda: {"e": FormerValidator()}
+)
 rekeyed = scripted(new_key)
-too_early = scripted(dead_newcomer, 1, spares=2)
-too_few_left = scripted(dead_remainder, 3, spares=1)
-announced = scripted(newcomer_follows, spares=1)
-unfamiliar = scripted(nobody_familiar, 1, spares=2)
+too_early = scripted(dead_newcomer, 1, standbys=2)
+too_few_left = scripted(dead_remainder, 3, standbys=1)
+announced = scripted(newcomer_follows, standbys=1)
+unknown_keys = scripted(no_known_key, 1, standbys=2)
 
 
 # Bugs.
@@ -180,7 +188,7 @@ def _former_members_known(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ValidatorSet, "__contains__", lambda self, name: key(self, name) is not None)
 
 
-def _votes_on(patch: pytest.MonkeyPatch) -> None:
+def _votes_after_removal(patch: pytest.MonkeyPatch) -> None:
     begin_height = VoteSigner.begin_height
 
     def keep(self: VoteSigner, validators: ValidatorSet) -> None:
@@ -205,31 +213,31 @@ def _old_key_stays(patch: pytest.MonkeyPatch) -> None:
 def _newcomer_unready(patch: pytest.MonkeyPatch) -> None:
     admit = membership.admit
 
-    def hasty(request: Request, subject: ValidatorAdmit, ready: int) -> None:
+    def patched(request: Request, subject: ValidatorAdmit, ready: int) -> None:
         del ready
         admit(request, subject, 1)
 
-    patch.setattr(membership, "admit", hasty)
+    patch.setattr(membership, "admit", patched)
 
 
 def _remainder_unready(patch: pytest.MonkeyPatch) -> None:
     remove = membership.remove
 
-    def hasty(request: Request, subject: ValidatorRemove, ready: int) -> None:
+    def patched(request: Request, subject: ValidatorRemove, ready: int) -> None:
         del ready
         remove(request, subject, 100)
 
-    patch.setattr(membership, "remove", hasty)
+    patch.setattr(membership, "remove", patched)
 
 
-def _unverified_punished(patch: pytest.MonkeyPatch) -> None:
+def _unverified_penalized(patch: pytest.MonkeyPatch) -> None:
     class Nothing(Exception):  # noqa: N818 - what is not raised
         pass
 
     patch.setattr("node.blocks.engine.Unverified", Nothing)
 
 
-def _peers_of_the_start(patch: pytest.MonkeyPatch) -> None:
+def _initial_peers_kept(patch: pytest.MonkeyPatch) -> None:
     follow = MemberNode.follow_members
 
     def once(self: MemberNode) -> None:
@@ -260,14 +268,14 @@ BUGS: Final = (
         _former_members_known,
         "S5",
         0,
-        lingering,
+        former_validator_seals,
         "a liar is removed and goes on sealing; two of the others are not heard",
     ),
     Bug(
         "votes on without a seat",
         "rule 24: who has no seat observes",
-        _votes_on,
-        "seat",
+        _votes_after_removal,
+        "validator",
         0,
         shrunk,
         "one of four is removed",
@@ -276,7 +284,7 @@ BUGS: Final = (
         "votes on with the key of before",
         "rule 24: a seat votes with its key of that height",
         _old_key_stays,
-        "seat",
+        "validator",
         0,
         rekeyed,
         "a member changes its key",
@@ -302,16 +310,16 @@ BUGS: Final = (
     Bug(
         "who is ahead of a change is punished",
         "rule 24: a signature that cannot be verified yet is nobody's fault",
-        _unverified_punished,
+        _unverified_penalized,
         "blame",
         0,
-        under(Knobs(4, chaos_s=15, transactions=20, spares=1, membership=120)),
+        with_profile(FaultProfile(4, chaos_s=15, transactions=20, standbys=1, membership=120)),
         "members change, and change their keys",
     ),
     Bug(
         "peers stay those of the start",
         "the nodes that the state names are the peers",
-        _peers_of_the_start,
+        _initial_peers_kept,
         "live",
         0,
         announced,
@@ -323,7 +331,7 @@ BUGS: Final = (
         _no_hints,
         "live",
         0,
-        unfamiliar,
+        unknown_keys,
         "the only voter changes its key while an observer is cut off",
     ),
 )

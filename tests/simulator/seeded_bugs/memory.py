@@ -19,7 +19,7 @@ from consensus.replica import Replica
 from consensus.votes import VoteRecord
 from node.assembly import begin_chain
 from node.blocks.engine import Engine
-from simulator.faults.swarm import Knobs
+from simulator.faults.swarm import FaultProfile
 from storage import integrity, keyspace
 from storage.bucket_files import BucketFile
 from storage.buckets import Buckets
@@ -27,7 +27,7 @@ from storage.integrity import create_over
 from storage.protocols import Disk, KeyValues
 from storage.store import LedgerStore
 from storage.votes import VoteStore
-from tests.simulator.seeded_bugs.bug import Bug, under
+from tests.simulator.seeded_bugs.bug import Bug, with_profile
 from tests.simulator.seeded_bugs.scripts import (
     all_lost,
     data_lost,
@@ -44,10 +44,10 @@ def _not_persisted(patch: pytest.MonkeyPatch) -> None:
 def _sent_first(patch: pytest.MonkeyPatch) -> None:
     conclude = Replica._apply_rules
 
-    def hasty(self: Replica, now: float) -> list[Effect]:
+    def patched(self: Replica, now: float) -> list[Effect]:
         return sorted(conclude(self, now), key=lambda effect: isinstance(effect, Persist))
 
-    patch.setattr(Replica, "_apply_rules", hasty)
+    patch.setattr(Replica, "_apply_rules", patched)
 
 
 def _votes_unsynced(patch: pytest.MonkeyPatch) -> None:
@@ -87,26 +87,26 @@ def _tip_unsynced(patch: pytest.MonkeyPatch) -> None:
 def _buckets_unsynced(patch: pytest.MonkeyPatch) -> None:
     finish = BucketFile.finish
 
-    def hasty(self: BucketFile) -> None:
+    def patched(self: BucketFile) -> None:
         with pytest.MonkeyPatch.context() as during:
             during.setattr(self._file, "sync", lambda: None)
             finish(self)
 
-    patch.setattr(BucketFile, "finish", hasty)
+    patch.setattr(BucketFile, "finish", patched)
 
 
 def _journal_short(patch: pytest.MonkeyPatch) -> None:
     go_on = Buckets._write_due
 
-    def careless(self: Buckets, tip: int, more: int) -> None:
+    def patched(self: Buckets, tip: int, more: int) -> None:
         go_on(self, tip, more)
         if self._next is not None:
             self._covered = tip
 
-    patch.setattr(Buckets, "_write_due", careless)
+    patch.setattr(Buckets, "_write_due", patched)
 
 
-def _begins_afresh(patch: pytest.MonkeyPatch) -> None:
+def _vote_record_ignored(patch: pytest.MonkeyPatch) -> None:
     begin = Replica.__init__
 
     def forgetful(self: Replica, *args: Any, **options: Any) -> None:
@@ -118,10 +118,10 @@ def _begins_afresh(patch: pytest.MonkeyPatch) -> None:
 def _never_abstains(patch: pytest.MonkeyPatch) -> None:
     begin = Replica.__init__
 
-    def rash(self: Replica, *args: Any, **options: Any) -> None:
+    def patched(self: Replica, *args: Any, **options: Any) -> None:
         begin(self, *args, **options | {"abstaining": False})
 
-    patch.setattr(Replica, "__init__", rash)
+    patch.setattr(Replica, "__init__", patched)
 
 
 def _votes_below_its_record(patch: pytest.MonkeyPatch) -> None:
@@ -133,10 +133,10 @@ def _believes_its_record(patch: pytest.MonkeyPatch) -> None:
 
 
 def _rules_out_lower_views(patch: pytest.MonkeyPatch) -> None:
-    def hasty(record: VoteRecord, vote: Message) -> bool:
+    def patched(record: VoteRecord, vote: Message) -> bool:
         return rules_out(record, vote) or vote.view < record.view
 
-    patch.setattr("consensus.replica.rules_out", hasty)
+    patch.setattr("consensus.replica.rules_out", patched)
 
 
 def _view_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -162,7 +162,7 @@ def _accepted_forgotten(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(HeightState, "resume", unbound)
 
 
-def _chain_begun_anew(patch: pytest.MonkeyPatch) -> None:
+def _chain_reset_on_open(patch: pytest.MonkeyPatch) -> None:
     def repair(pairs: KeyValues, directory: Path, _: bytes, disk: Disk) -> LedgerStore:
         genesis = GENESIS.decode(pairs.get(keyspace.GENESIS) or b"")
         pairs.write_batch([(key, None) for key, _ in pairs.scan(b"", None)])
@@ -183,7 +183,7 @@ def _chain_begun_anew(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("simulator.runtime.machine.open_over", open_or_repair)
 
 
-_FEW = under(Knobs(4, chaos_s=2, transactions=3))
+_FEW = with_profile(FaultProfile(4, chaos_s=2, transactions=3))
 BUGS: Final = (
     Bug(
         "vote not persisted",
@@ -219,7 +219,7 @@ BUGS: Final = (
         _buckets_unsynced,
         "stopped",
         8,
-        under(Knobs(4, chaos_s=20, transactions=40, crashes=30)),
+        with_profile(FaultProfile(4, chaos_s=20, transactions=40, crashes=30)),
         "crashes",
     ),
     Bug(
@@ -228,13 +228,13 @@ BUGS: Final = (
         _journal_short,
         "stopped",
         3,
-        under(Knobs(4, chaos_s=20, transactions=40, crashes=30)),
+        with_profile(FaultProfile(4, chaos_s=20, transactions=40, crashes=30)),
         "crashes",
     ),
     Bug(
         "restart with a fresh vote record",
         "rule 17: after a restart a replica continues from what it persisted",
-        _begins_afresh,
+        _vote_record_ignored,
         "S4",
         0,
         restarted_primary,
@@ -291,16 +291,16 @@ BUGS: Final = (
         _rules_out_lower_views,
         "own",
         0,
-        under(Knobs(4, chaos_s=20, transactions=40, crashes=30)),
+        with_profile(FaultProfile(4, chaos_s=20, transactions=40, crashes=30)),
         "crashes",
     ),
     Bug(
         "opening begins the chain anew",
         "what was durable is there again",
-        _chain_begun_anew,
+        _chain_reset_on_open,
         "S2",
         0,
-        under(Knobs(4, chaos_s=10, transactions=15, crashes=30)),
+        with_profile(FaultProfile(4, chaos_s=10, transactions=15, crashes=30)),
         "crashes",
     ),
 )

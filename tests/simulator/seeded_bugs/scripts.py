@@ -13,20 +13,20 @@ from consensus.messages import Message, Packet, Prepare, PrePrepare, ViewChange
 from simulator.checks.invariants import INVARIANTS
 from simulator.checks.observers import Observer
 from simulator.checks.violation import Violation
-from simulator.faults.adversaries import Chooser, Stale
+from simulator.faults.adversaries import CertificateHider, SelectiveSender
 from simulator.faults.byzantine import Adversary
 from simulator.faults.counterfeits import Counterfeiter
-from simulator.run import DecisionViews, Outcome, conclude, demand_liveness
-from simulator.runtime.network import Frame, Weather
+from simulator.run import DecisionViews, Outcome, conclude, require_liveness
+from simulator.runtime.network import Frame, NetworkConditions
 from simulator.simulation import NotReached, Simulation
 from tests.simulator.seeded_bugs.adversaries import (
     Fabricator,
+    FarViewRequester,
+    FutureVoter,
     Impersonator,
-    Misdater,
-    Overreacher,
-    Perjurer,
-    Puller,
-    Stargazer,
+    SerialEquivocator,
+    SinglePrepareClaimer,
+    TimestampShifter,
     Usurper,
 )
 from tests.simulator.seeded_bugs.bug import Play
@@ -45,9 +45,9 @@ def scripted(
     n: int = 4,
     adversaries: Callable[[], Mapping[str, Adversary]] = dict,
     invariants: Invariants = INVARIANTS,
-    spares: int = 0,
+    standbys: int = 0,
 ) -> Play:
-    """`script` in a simulation of `n` (and `spares`) with `adversaries`, as one run of a seed."""
+    """`script` in a simulation of `n` (and `standbys`) with `adversaries`, as one run of a seed."""
 
     def play(seed: int) -> Outcome:
         outcome, views = Outcome(seed, n), DecisionViews()
@@ -57,12 +57,12 @@ def scripted(
             byzantine=adversaries(),
             observers=(views,),
             invariants=invariants,
-            spares=spares,
+            standbys=standbys,
         ) as simulation:
             try:
                 script(simulation, views)
             except NotReached as late:
-                outcome.harness = f"the stage is not set: {late}"
+                outcome.harness_error = f"the stage is not set: {late}"
             except Violation as violation:
                 outcome.invariant, outcome.violation = violation.invariant, str(violation)
                 outcome.last = list(map(str, simulation.trace.last()))
@@ -72,7 +72,7 @@ def scripted(
     return play
 
 
-def several(play: Play, count: int) -> Play:
+def best_of(play: Play, count: int) -> Play:
     """So many runs as one: for what a short one seldom meets."""
 
     def play_all(seed: int) -> Outcome:
@@ -148,12 +148,12 @@ def honest(simulation: Simulation) -> list[str]:
     return [name for name, machine in simulation.machines.items() if machine.honest]
 
 
-def goes_on(simulation: Simulation, views: DecisionViews) -> None:
+def require_progress(simulation: Simulation, views: DecisionViews) -> None:
     """All honest members, with the liars still among them, commit something new."""
-    demand_liveness(simulation, honest(simulation), views)
+    require_liveness(simulation, honest(simulation), views)
 
 
-def begun(simulation: Simulation) -> None:
+def start_connected(simulation: Simulation) -> None:
     """All are up and connected."""
     simulation.start()
     simulation.advance(1)
@@ -164,13 +164,13 @@ def begun(simulation: Simulation) -> None:
 
 def locked_by_all(simulation: Simulation, views: DecisionViews) -> None:
     """All honest members prepare a block in view 0, no Commit arrives, and the view changes."""
-    begun(simulation)
+    start_connected(simulation)
     lose(simulation, Commit, view=0)
     simulation.submit("a")
     simulation.until(lambda: have_sent(simulation, Commit, 0, honest(simulation)))
     simulation.until(lambda: all(simulation.view(name) > 0 for name in honest(simulation)))
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def locked_by_two(simulation: Simulation, views: DecisionViews) -> None:
@@ -178,20 +178,20 @@ def locked_by_two(simulation: Simulation, views: DecisionViews) -> None:
     are the first to ask for the next view, so that the two join them."""
     for name in ("a", "d"):
         simulation.machines[name].clock.drift_ppm = FAST_PPM
-    begun(simulation)
+    start_connected(simulation)
     lose(simulation, PrePrepare, view=0, to="d")
     lose(simulation, Commit, view=0)
     simulation.submit("a")
     simulation.until(lambda: have_sent(simulation, Commit, 0, "bc"))
     simulation.until(lambda: all(simulation.view(name) > 0 for name in honest(simulation)))
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def prepared_twice(simulation: Simulation, views: DecisionViews) -> None:
     """One member alone prepares a block in view 0; the others, who never hear of that, prepare a
     second one in view 1, and it is decided nowhere. In view 2 one of them is gone, the one back."""
-    begun(simulation)
+    start_connected(simulation)
     lose(simulation, Prepare, view=0, to="abc")
     lose(simulation, Commit, view=0)
     lose(simulation, Commit, view=1)
@@ -202,41 +202,41 @@ def prepared_twice(simulation: Simulation, views: DecisionViews) -> None:
     simulation.crash("a")
     simulation.until(lambda: simulation.view("b") == simulation.view("c") == 2)
     simulation.heal()
-    goes_on_without(simulation, views, "a")
+    require_progress_without(simulation, views, "a")
 
 
-def goes_on_without(simulation: Simulation, views: DecisionViews, *down: str) -> None:
+def require_progress_without(simulation: Simulation, views: DecisionViews, *down: str) -> None:
     """The others commit something new."""
-    demand_liveness(simulation, [name for name in honest(simulation) if name not in down], views)
+    require_liveness(simulation, [name for name in honest(simulation) if name not in down], views)
 
 
 def two_commits(simulation: Simulation, views: DecisionViews) -> None:
     """All prepare, but only two Commits get through, each again and again."""
-    begun(simulation)
-    simulation.network.weather = replace(simulation.network.weather, duplicates=1.0)
+    start_connected(simulation)
+    simulation.network.conditions = replace(simulation.network.conditions, duplicates=1.0)
     lose(simulation, Commit, view=0, of="cd")
     simulation.submit("a")
     simulation.until(lambda: have_sent(simulation, Commit, 0, "ab"))
     simulation.advance(0.5)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def two_commits_twice(simulation: Simulation, views: DecisionViews) -> None:
     """All prepare one block, in view 0 and again in view 1; one Commit of either view arrives."""
-    begun(simulation)
+    start_connected(simulation)
     lose(simulation, Commit, view=0, of="bcd")
     lose(simulation, Commit, view=1, of="abc")
     simulation.submit("a")
     simulation.until(lambda: have_sent(simulation, Commit, 1, "abcd"))
     simulation.advance(0.5)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def restarted(simulation: Simulation, views: DecisionViews) -> None:
     """The primary proposes, crashes, and is back before anything is decided, with other work."""
-    begun(simulation)
+    start_connected(simulation)
     lose(simulation, Commit, view=0)
     simulation.submit("a")
     simulation.until(lambda: have_sent(simulation, Commit, 0, "b"))
@@ -245,12 +245,12 @@ def restarted(simulation: Simulation, views: DecisionViews) -> None:
     simulation.submit("a")
     simulation.advance(2)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def restarted_in_view_1(simulation: Simulation, views: DecisionViews) -> None:
     """The first primary has asked for view 1 when it crashes, and it has work when it is back."""
-    begun(simulation)
+    start_connected(simulation)
     lose(simulation, Prepare, view=0)
     simulation.submit("a")
     simulation.until(lambda: all(simulation.view(name) == 1 for name in simulation.names))
@@ -261,14 +261,14 @@ def restarted_in_view_1(simulation: Simulation, views: DecisionViews) -> None:
     simulation.submit("a")
     simulation.advance(1)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def disk_lost(what: Literal["data", "all"]) -> Script:
     """The first primary is back with an empty disk, and with work, and cannot catch up at once."""
 
     def script(simulation: Simulation, views: DecisionViews) -> None:
-        begun(simulation)
+        start_connected(simulation)
         for height in (1, 2):
             simulation.submit("a")
             simulation.until(lambda height=height: min(simulation.heights().values()) == height)
@@ -279,14 +279,14 @@ def disk_lost(what: Literal["data", "all"]) -> Script:
         simulation.submit("a")
         simulation.advance(2)
         simulation.heal()
-        goes_on(simulation, views)
+        require_progress(simulation, views)
 
     return script
 
 
 def restored_copy(simulation: Simulation, views: DecisionViews) -> None:
     """The disk of a backup becomes what it was before heights for which its vote was needed."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.back_up("b")
     simulation.crash("d")
     for height in (1, 2):
@@ -296,23 +296,23 @@ def restored_copy(simulation: Simulation, views: DecisionViews) -> None:
     simulation.restore_backup("b", "image")
     simulation.start("b", "d")
     simulation.until(lambda: simulation.height("b") == 2)
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def late_prepares(simulation: Simulation, views: DecisionViews) -> None:
     """All accept a block, but the Prepares for it arrive only when everyone has left the view."""
-    begun(simulation)
+    start_connected(simulation)
     held = hold(simulation, Prepare, 0)
     simulation.submit("a")
     simulation.until(lambda: all(simulation.view(name) == 1 for name in simulation.names))
     simulation.heal()
     release(simulation, held)
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def learns_by_catching_up(simulation: Simulation, views: DecisionViews) -> None:
     """One member is down while others commit; when it comes back, a liar is the first to answer."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.crash("d")
     submission = simulation.submit("b")
     simulation.until(lambda: submission.state == "acknowledged")
@@ -320,10 +320,10 @@ def learns_by_catching_up(simulation: Simulation, views: DecisionViews) -> None:
     simulation.start("d")
     simulation.advance(15)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
-withdrawn = scripted(locked_by_two, adversaries=lambda: {"a": Stale()})
+hidden_certificate = scripted(locked_by_two, adversaries=lambda: {"a": CertificateHider()})
 all_locked = scripted(locked_by_all)
 two_certificates = scripted(prepared_twice)
 bare_usurper = scripted(locked_by_all, adversaries=lambda: {"b": Usurper(bare=True)})
@@ -334,7 +334,7 @@ restarted_later = scripted(restarted_in_view_1)
 data_lost = scripted(disk_lost("data"))
 all_lost = scripted(disk_lost("all"))
 old_copy = scripted(restored_copy)
-told_twice = scripted(two_commits)
+duplicate_commits = scripted(two_commits)
 prepares_too_late = scripted(late_prepares)
 false_source = scripted(learns_by_catching_up, adversaries=lambda: {"a": Counterfeiter()})
 
@@ -344,23 +344,23 @@ false_source = scripted(learns_by_catching_up, adversaries=lambda: {"a": Counter
 
 def first_blocks(simulation: Simulation, views: DecisionViews) -> None:
     """Nothing but a transaction, and then another."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.submit(honest(simulation)[0])
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
-def asks_first(simulation: Simulation, views: DecisionViews) -> None:
+def requests_view_first(simulation: Simulation, views: DecisionViews) -> None:
     """The first primary lies, and is the first to ask for the next view."""
     simulation.machines["a"].clock.drift_ppm = FAST_PPM
-    begun(simulation)
+    start_connected(simulation)
     simulation.submit("b")
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def view_changes_lost(simulation: Simulation, views: DecisionViews) -> None:
     """One transaction, while the view changes are lost that bring the prepared block along; they
     are repeated without it."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.advance(3)
     simulation.drop(
         lambda _, packet: (
@@ -372,34 +372,38 @@ def view_changes_lost(simulation: Simulation, views: DecisionViews) -> None:
     simulation.submit("b")
     simulation.advance(2.5)
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
-chosen = several(scripted(view_changes_lost, adversaries=lambda: {"a": Chooser()}), 8)
-overreached = scripted(asks_first, adversaries=lambda: {"a": Overreacher()})
+selective_sending = best_of(
+    scripted(view_changes_lost, adversaries=lambda: {"a": SelectiveSender()}), 8
+)
+single_prepare_claim = scripted(
+    requests_view_first, adversaries=lambda: {"a": SinglePrepareClaimer()}
+)
 
 
 def two_heights(simulation: Simulation, views: DecisionViews) -> None:
     """One block right after the other."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.submit("b")
     simulation.until(lambda: simulation.height("b") > 0)
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
-backdated = scripted(two_heights, adversaries=lambda: {"a": Misdater(-1_000)})
+backdated = scripted(two_heights, adversaries=lambda: {"a": TimestampShifter(-1_000)})
 
 
 def some_time(simulation: Simulation, views: DecisionViews) -> None:
     """Whoever floods the others has time to do it."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.advance(10)
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
-stargazing = scripted(some_time, adversaries=lambda: {"b": Stargazer()})
-perjured = scripted(some_time, adversaries=lambda: {"b": Perjurer()})
-pulled = scripted(first_blocks, adversaries=lambda: {"b": Puller()})
+future_votes = scripted(some_time, adversaries=lambda: {"b": FutureVoter()})
+many_equivocations = scripted(some_time, adversaries=lambda: {"b": SerialEquivocator()})
+far_view_requests = scripted(first_blocks, adversaries=lambda: {"b": FarViewRequester()})
 fabricated = scripted(some_time, adversaries=lambda: {"b": Fabricator()})
 impersonated = scripted(first_blocks, adversaries=lambda: {"b": Impersonator()})
 honest_blocks = scripted(first_blocks)
@@ -407,11 +411,11 @@ honest_blocks = scripted(first_blocks)
 
 def two_primaries_down(simulation: Simulation, views: DecisionViews) -> None:
     """The first two primaries crash, with a transaction under way."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.crash("a")
     simulation.crash("b")
     simulation.submit("c")
-    goes_on_without(simulation, views, "a", "b")
+    require_progress_without(simulation, views, "a", "b")
 
 
 dead_primaries = scripted(two_primaries_down, 7)
@@ -419,24 +423,24 @@ dead_primaries = scripted(two_primaries_down, 7)
 
 def proposed_alone(simulation: Simulation, views: DecisionViews) -> None:
     """The primary, cut off, builds a block that nobody ever sees; the others decide another."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.isolate("a", abrupt=True)
     simulation.submit("a")
     simulation.advance(0.5)
     decided = simulation.submit("b")
     simulation.until(lambda: decided.state == "acknowledged")
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
-lonely_primary = scripted(proposed_alone)
+isolated_primary = scripted(proposed_alone)
 
 
 def lossy(simulation: Simulation, views: DecisionViews) -> None:
     """One is down, so that every other is needed, and a third of all frames is lost."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.crash("d")
-    simulation.network.weather = replace(simulation.network.weather, loss=0.3)
+    simulation.network.conditions = replace(simulation.network.conditions, loss=0.3)
     submission = simulation.submit("a")
     try:
         simulation.until(lambda: submission.state == "acknowledged", LOSSY_S)
@@ -447,11 +451,11 @@ def lossy(simulation: Simulation, views: DecisionViews) -> None:
 steady_loss = scripted(lossy)
 
 
-def refused_as_too_young(simulation: Simulation, views: DecisionViews) -> None:
+def rejected_for_its_timestamp(simulation: Simulation, views: DecisionViews) -> None:
     """One member's clock is off, so that it refuses a block that all others prepare. The clock is
     set, the primary crashes, and the block comes again: now it needs that member."""
     simulation.machines["d"].clock.drift_ppm = -FAST_PPM
-    begun(simulation)
+    start_connected(simulation)
     simulation.shift_clock("d", -20_000)
     lose(simulation, Commit, view=0)
     simulation.submit("a")
@@ -461,16 +465,16 @@ def refused_as_too_young(simulation: Simulation, views: DecisionViews) -> None:
     simulation.crash("a")
     simulation.until(lambda: all(simulation.view(name) > 0 for name in "bcd"))
     simulation.heal()
-    goes_on_without(simulation, views, "a")
+    require_progress_without(simulation, views, "a")
 
 
-clock_off = scripted(refused_as_too_young)
+clock_off = scripted(rejected_for_its_timestamp)
 
 
 def an_hour_ahead(simulation: Simulation, views: DecisionViews) -> None:
     """All follow a source of time that is an hour ahead, a client too, and decide by it. Then it is
     right again, and the chain goes on."""
-    begun(simulation)
+    start_connected(simulation)
     for name in simulation.names:
         simulation.shift_clock(name, HOUR_MS)
     raw = simulation.consortium.transaction("b", simulation.now_ms + HOUR_MS)
@@ -478,22 +482,24 @@ def an_hour_ahead(simulation: Simulation, views: DecisionViews) -> None:
     simulation.until(lambda: submission.state == "acknowledged")
     for name in simulation.names:
         simulation.shift_clock(name, 0)
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 ahead = scripted(an_hour_ahead)
-ahead_with_a_liar = scripted(an_hour_ahead, adversaries=lambda: {"a": Misdater(60_000)})
-postdated = scripted(two_heights, adversaries=lambda: {"a": Misdater(60_000)})
+ahead_with_byzantine_primary = scripted(
+    an_hour_ahead, adversaries=lambda: {"a": TimestampShifter(60_000)}
+)
+postdated = scripted(two_heights, adversaries=lambda: {"a": TimestampShifter(60_000)})
 
 
 def broken_link(simulation: Simulation, views: DecisionViews) -> None:
     """One is down; of the others two do not hear each other but by the third."""
-    begun(simulation)
+    start_connected(simulation)
     simulation.crash("d")
     simulation.partition({"a", "c"}, {"b"}, abrupt=True)
     simulation.network.unblock([("b", "c"), ("c", "b")])
     simulation.advance(1)
-    goes_on_without(simulation, views, "d")
+    require_progress_without(simulation, views, "d")
 
 
 one_broken_link = scripted(broken_link)
@@ -503,10 +509,10 @@ def slowed(work_ms_per_mb: float) -> Play:
     """After a while, work begins to take time by its bytes."""
 
     def script(simulation: Simulation, views: DecisionViews) -> None:
-        begun(simulation)
+        start_connected(simulation)
         simulation.advance(60)
-        simulation.network.weather = Weather(work_ms_per_mb=work_ms_per_mb)
+        simulation.network.conditions = NetworkConditions(work_ms_per_mb=work_ms_per_mb)
         simulation.advance(10)
-        goes_on(simulation, views)
+        require_progress(simulation, views)
 
     return scripted(script)

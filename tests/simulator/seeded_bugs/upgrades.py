@@ -29,20 +29,26 @@ from simulator.checks.invariants import INVARIANTS
 from simulator.checks.violation import Violation
 from simulator.consortium import PARAMETERS
 from simulator.faults.filters import Filter
-from simulator.faults.swarm import Knobs
+from simulator.faults.swarm import FaultProfile
 from simulator.run import DecisionViews, Outcome
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
-from simulator.upgrade.invariants import ParametersOfTheirHeight, upgrade_invariants
+from simulator.upgrade.invariants import ActiveParametersApply, upgrade_invariants
 from simulator.upgrade.releases import Samples
-from simulator.upgrade.run import demand_answers
+from simulator.upgrade.run import require_responses
 from storage import formats
 from tests.simulator.seeded_bugs.bug import Bug
-from tests.simulator.seeded_bugs.scripts import HOUR_MS, begun, goes_on, lose, scripted
+from tests.simulator.seeded_bugs.scripts import (
+    HOUR_MS,
+    lose,
+    require_progress,
+    scripted,
+    start_connected,
+)
 from tests.simulator.upgrades import RELEASES, amended, upgrade
 from tests.support.next_release import installed
 
-SMALL: Final = Knobs(4, chaos_s=10, transactions=15, partitions=5)
+SMALL: Final = FaultProfile(4, chaos_s=10, transactions=15, partitions=5)
 SETTING: Final = "an upgrade of four"
 OVERTAKEN: Final = "a transaction of the old rules waits while the new ones are activated"
 
@@ -67,7 +73,7 @@ def overtaken(seed: int) -> Outcome:
     samples = Samples(RELEASES)
 
     def script(simulation: Simulation, views: DecisionViews) -> None:
-        begun(simulation)
+        start_connected(simulation)
         amended(simulation, term_blocks=1)
         simulation.drop(Filter({"message": "transactions", "source": ["d"]}))
         simulation.drop(lambda frame, packet: frame.source == "d" and packet is not None)
@@ -77,16 +83,16 @@ def overtaken(seed: int) -> Outcome:
         simulation.heal()
         for _ in simulation.names:
             committed(simulation)
-        goes_on(simulation, views)
-        demand_answers(simulation)
+        require_progress(simulation, views)
+        require_responses(simulation)
 
     with installed():
         return scripted(script, invariants=(*INVARIANTS, *upgrade_invariants(samples)))(seed)
 
 
-def impatient(simulation: Simulation, views: DecisionViews) -> None:
+def shortest_timeout(simulation: Simulation, views: DecisionViews) -> None:
     """The members vote for the shortest time-out; then the primary's proposal is lost."""
-    begun(simulation)
+    start_connected(simulation)
     amended(simulation, timeout_base_ms=PARAMETER_RANGES["timeout_base_ms"].lowest)
     lose(simulation, PrePrepare, view=0)
     lost_s = simulation.now_s
@@ -94,13 +100,13 @@ def impatient(simulation: Simulation, views: DecisionViews) -> None:
     if simulation.now_s - lost_s >= PARAMETERS.timeout_base_ms / 1_000:
         raise Violation("live", "b", simulation.height("b"), "it waited as long as genesis says")
     simulation.heal()
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def repeated_late(simulation: Simulation, views: DecisionViews) -> None:
     """A transaction is committed that is valid for ten hours. The validity is lowered to one, all
     nodes restart, and the transaction comes again in its last hour."""
-    begun(simulation)
+    start_connected(simulation)
     amended(simulation, validity_ms_max=12 * HOUR_MS)
     raw = simulation.consortium.transaction("a", simulation.now_ms, valid_ms=10 * HOUR_MS)
     simulation.submit("a", raw=raw)
@@ -109,23 +115,23 @@ def repeated_late(simulation: Simulation, views: DecisionViews) -> None:
     committed(simulation)
     for name in simulation.names:
         simulation.crash(name, "kept")
-    begun(simulation)
+    start_connected(simulation)
     # From a peer: a client would be told that the ledger rejects a second enrolment.
     peer = simulation.machines["b"].process
     assert peer is not None
     batch = encode(TransactionBatch((TransactionItem(raw, ()),)))
     simulation.network.inject(peer.endpoint, Frame("b", "a", Channel.BULK, *batch))
     simulation.advance(1)
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 def crowded(simulation: Simulation, views: DecisionViews) -> None:
     """The members vote for blocks of one transaction; then several come at once."""
-    begun(simulation)
+    start_connected(simulation)
     amended(simulation, block_transactions_max=1)
     for _ in range(20):
         simulation.submit("a")
-    goes_on(simulation, views)
+    require_progress(simulation, views)
 
 
 # Bugs.
@@ -151,7 +157,7 @@ def _not_checked_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("node.active_parameters.prepare_again", relabelled)
 
 
-def _dropped_in_silence(patch: pytest.MonkeyPatch) -> None:
+def _dropped_silently(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Waiting, "refused", lambda *_: None)
 
 
@@ -160,13 +166,13 @@ def _never_stops(patch: pytest.MonkeyPatch) -> None:
 
 
 def _stops_at_the_vote(patch: pytest.MonkeyPatch) -> None:
-    def hasty(own: SoftwareVersion, version: int, activation: ActivationEntry | None) -> None:
+    def patched(own: SoftwareVersion, version: int, activation: ActivationEntry | None) -> None:
         software.check_software(own, activation.version if activation else version, activation)
 
-    patch.setattr("node.active_parameters.check_software", hasty)
+    patch.setattr("node.active_parameters.check_software", patched)
 
 
-def _converts_at_once(patch: pytest.MonkeyPatch) -> None:
+def _converts_early(patch: pytest.MonkeyPatch) -> None:
     convert = formats.convert
     patch.setattr(formats, "convert", lambda pairs, _: convert(pairs, max(RULE_SETS)))
 
@@ -175,14 +181,14 @@ def _own_wire(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("simulator.runtime.network.common_version", lambda ours, _: ours.wire_max)
 
 
-def _terms_of_the_start(patch: pytest.MonkeyPatch) -> None:
+def _initial_terms_kept(patch: pytest.MonkeyPatch) -> None:
     def configure(self: Replica, timing: Timing, _: int) -> None:
         self._timing = timing
 
     patch.setattr(Replica, "configure", configure)
 
 
-def _time_outs_of_the_start(patch: pytest.MonkeyPatch) -> None:
+def _initial_timeouts_kept(patch: pytest.MonkeyPatch) -> None:
     def configure(self: Replica, _: Timing, term_blocks: int) -> None:
         self._term_blocks = term_blocks
 
@@ -245,7 +251,7 @@ BUGS: Final = (
             (
                 "the store is converted before the activation",
                 "until the activation an operator can go back",
-                _converts_at_once,
+                _converts_early,
                 "release",
                 0,
             ),
@@ -259,7 +265,7 @@ BUGS: Final = (
             (
                 "terms stay those of the start",
                 "parameters apply from the next height on",
-                _terms_of_the_start,
+                _initial_terms_kept,
                 "parameters",
                 1,
             ),
@@ -277,7 +283,7 @@ BUGS: Final = (
     Bug(
         "what no longer fits is dropped in silence",
         "what was accepted is committed, or refused with a code",
-        _dropped_in_silence,
+        _dropped_silently,
         "live",
         0,
         overtaken,
@@ -286,10 +292,10 @@ BUGS: Final = (
     Bug(
         "time-outs stay those of the start",
         "parameters apply from the next height on",
-        _time_outs_of_the_start,
+        _initial_timeouts_kept,
         "live",
         0,
-        scripted(impatient),
+        scripted(shortest_timeout),
         "the time-out is lowered, and a proposal is lost",
     ),
     Bug(
@@ -298,7 +304,7 @@ BUGS: Final = (
         _limit_of_genesis,
         "parameters",
         0,
-        scripted(crowded, invariants=(*INVARIANTS, ParametersOfTheirHeight)),
+        scripted(crowded, invariants=(*INVARIANTS, ActiveParametersApply)),
         "the limit is lowered, and several transactions come at once",
     ),
     Bug(

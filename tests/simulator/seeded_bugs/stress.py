@@ -13,11 +13,11 @@ from consensus.timing import Backoff
 from node.blocks import authentication
 from node.blocks.engine import Engine
 from p2p.gossip import Gossip as Protocol
-from simulator.faults.swarm import Knobs
-from simulator.runtime.network import costly
+from simulator.faults.swarm import FaultProfile
+from simulator.runtime.network import with_byte_costs
 from tests.simulator.regressions.switches import expires_by_the_clock_alone, never_insists
-from tests.simulator.seeded_bugs.bug import Bug, under
-from tests.simulator.seeded_bugs.scripts import chosen, slowed
+from tests.simulator.seeded_bugs.bug import Bug, with_profile
+from tests.simulator.seeded_bugs.scripts import selective_sending, slowed
 
 
 def _never_offered_again(patch: pytest.MonkeyPatch) -> None:
@@ -82,7 +82,7 @@ BUGS: Final = (
         expires_by_the_clock_alone,
         "held",
         8,
-        under(Knobs(4, chaos_s=10, transactions=10, outages=20)),
+        with_profile(FaultProfile(4, chaos_s=10, transactions=10, outages=20)),
         "hours without a quorum",
     ),
     Bug(
@@ -91,7 +91,7 @@ BUGS: Final = (
         _decided_blocks_only,
         "live",
         2,
-        chosen,
+        selective_sending,
         "a liar chooses who gets what, and view changes are lost",
     ),
     *(
@@ -101,10 +101,10 @@ BUGS: Final = (
             _never_offered_again,
             "live",
             seed,
-            under(
-                Knobs(
+            with_profile(
+                FaultProfile(
                     n,
-                    weather=replace(costly(80, 200), loss=0.4),
+                    conditions=replace(with_byte_costs(80, 200), loss=0.4),
                     chaos_s=2,
                     transactions=0,
                     bursts=60,
@@ -121,7 +121,9 @@ BUGS: Final = (
         _prepares_inside_unchecked,
         "S6",
         0,
-        under(Knobs(4, chaos_s=8, transactions=5, outages=30, byzantine={"a": "counterfeiter"})),
+        with_profile(
+            FaultProfile(4, chaos_s=8, transactions=5, outages=30, byzantine={"a": "counterfeiter"})
+        ),
         "a liar vouches for a block of its own",
     ),
     Bug(
@@ -130,7 +132,9 @@ BUGS: Final = (
         _view_changes_inside_unchecked,
         "own",
         0,
-        under(Knobs(4, chaos_s=8, transactions=5, outages=30, byzantine={"b": "counterfeiter"})),
+        with_profile(
+            FaultProfile(4, chaos_s=8, transactions=5, outages=30, byzantine={"b": "counterfeiter"})
+        ),
         "a liar vouches for a block of its own",
     ),
     Bug(
@@ -139,7 +143,9 @@ BUGS: Final = (
         _proofs_unchecked,
         "S5",
         9,
-        under(Knobs(4, chaos_s=10, transactions=20, byzantine={"a": "counterfeiter"})),
+        with_profile(
+            FaultProfile(4, chaos_s=10, transactions=20, byzantine={"a": "counterfeiter"})
+        ),
         "a liar vouches for a block of its own",
     ),
 )
