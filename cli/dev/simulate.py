@@ -143,7 +143,7 @@ def simulate(  # noqa: PLR0913 - one parameter an option
             finished = command.merge(files)
         elif shrink is not None:
             smaller = command.shrink(
-                files, shrink, output, within_s=within, print_progress=print_progress
+                files, shrink, output, within_s=within, progress=print_progress
             )
             print_document(smaller.document, smaller.text)
             return int(smaller.exit_code)

@@ -338,7 +338,7 @@ class ScenarioActions(Observer):
         if not simulation.running:
             return ""
         if name == "any":
-            return context_node or simulation.streams["any node"].choice(simulation.running)
+            return context_node or simulation.streams["roles"].choice(simulation.running)
         primary = simulation.primary(context_node if context_node in simulation.running else None)
         if name == "primary":
             return primary

@@ -7,7 +7,6 @@ nothing.
 from dataclasses import replace
 
 import pytest
-from tests.simulator.seeded_bugs.hardship import CHECKED_AGAIN
 
 from simulator.checks.invariants import OneBlockPerHeight
 from simulator.run import Outcome
@@ -18,6 +17,7 @@ from tests.simulator.seeded_bugs.bug import SEEDS_MAX, SEEDS_NEAR, Bug, Play, se
 from tests.simulator.seeded_bugs.catalog import BUGS, CHECKERS
 from tests.simulator.seeded_bugs.controls import CONTROLS, Control, split
 from tests.simulator.seeded_bugs.scripts import slowed
+from tests.simulator.seeded_bugs.stress import CHECKED_AGAIN
 
 _unpatched: dict[tuple[Play, int], Outcome] = {}
 """What the shipped code makes of a simulation and a seed: several bugs share them."""

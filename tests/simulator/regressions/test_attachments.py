@@ -25,7 +25,7 @@ from p2p.wire import (
     encode,
 )
 from simulator.consortium import VALID_MS
-from simulator.faults.adversary import Adversary
+from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from storage.attachments import AttachmentStore
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
