@@ -1,0 +1,120 @@
+"""The typed endpoints of a node's HTTP API.
+
+Each endpoint's path and response type are declared once, here. The server attaches a handler and
+an access rule in `node.api.routes`, the OpenAPI document is generated from those routes, and
+`Client.get` and `Client.items` decode the same types.
+"""
+
+from typing import Any, Final, Generic, TypeVar, cast
+
+from chain.genesis import Genesis
+from chain.types import PrincipalId
+from client.models import blocks, consortium, node, patients, supply
+from client.models.paging import Page, listed
+from ledger.access.cases import Case
+from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
+from ledger.schema.consent import AppointmentEntry, RequestEntry
+from ledger.schema.consortium import ProposalEntry
+from ledger.schema.fields import ItemId, ProposalId
+from ledger.schema.quality import RecallEntry, VerificationEntry
+from ledger.schema.record import RecordEntry
+from ledger.schema.supply_fields import SupplyId
+
+T = TypeVar("T")
+
+
+class Endpoint(Generic[T]):
+    """A path, with placeholders in braces, and the type that `GET` returns for it."""
+
+    def __init__(self, path: str, response: type[T]) -> None:
+        self.path = path
+        self.response = response
+
+
+class Listing(Endpoint[Page[T]]):
+    """An endpoint that returns pages of `item`."""
+
+    def __init__(self, path: str, item: type[T]) -> None:
+        super().__init__(path, cast("Any", Page)[item])
+        self.item = item
+
+
+# Transactions, blocks and state
+TRANSACTION: Final = Endpoint("/v1/transactions/{id}", blocks.TransactionStatus)
+RECEIPT: Final = Endpoint("/v1/receipts/{id}", blocks.TransactionReceipt)
+BLOCKS: Final = Listing("/v1/blocks", blocks.BlockSummary)
+BLOCK: Final = Endpoint("/v1/blocks/{block}", blocks.BlockDetails)
+GENESIS: Final = Endpoint("/v1/genesis", Genesis)
+STATE: Final = Endpoint("/v1/state/{key}", blocks.StateEntry)
+
+# Records and their keys
+_PATIENT: Final = "/v1/patients/{owner}"
+RECORDS: Final = Listing(f"{_PATIENT}/records", patients.RecordPreview)
+RECORD: Final = Endpoint("/v1/records/{id}", patients.ListedRecord)
+RECORD_VERSIONS: Final = Listing("/v1/records/{id}/versions", RecordEntry)
+CATEGORIES: Final = Listing(f"{_PATIENT}/categories", patients.ListedCategory)
+CATEGORY: Final = Endpoint(CATEGORIES.path + "/{category}/{author}", patients.ListedCategory)
+KEY_GRANTS: Final = Listing(f"{_PATIENT}/releases", patients.KeyGrant)
+
+# Consent and access
+CONSENTS: Final = Listing(f"{_PATIENT}/consents", patients.ListedConsent)
+CONSENT: Final = Endpoint("/v1/consents/{id}", patients.ListedConsent)
+ACCESSES: Final = Listing(f"{_PATIENT}/accesses", patients.ListedAccess)
+RECORD_DECISION: Final = Endpoint(f"{RECORD.path}/decision", patients.ExplainedDecision)
+CATEGORY_DECISION: Final = Endpoint(f"{CATEGORY.path}/decision", patients.ExplainedDecision)
+
+# Other lists about a patient
+REQUESTS: Final = Listing(f"{_PATIENT}/requests", listed("request", RequestEntry))
+EMERGENCIES: Final = Listing(f"{_PATIENT}/emergencies", listed("emergency", EmergencyEntry))
+CARE_PLANS: Final = Listing(f"{_PATIENT}/careplans", listed("plan", CarePlanEntry))
+HOLDS: Final = Listing(f"{_PATIENT}/holds", listed("hold", HoldEntry))
+ERASURES: Final = Listing(f"{_PATIENT}/erasures", patients.ListedErasure)
+RECOVERY: Final = Endpoint(f"{_PATIENT}/recovery", patients.RecoveryStatus)
+PROXIES: Final = Listing(
+    f"{_PATIENT}/proxies", listed("appointment", AppointmentEntry, PrincipalId)
+)
+APPOINTMENTS: Final = Listing("/v1/principals/{id}/appointments", patients.Appointment)
+PLAN_VERSIONS: Final = Listing("/v1/careplans/{id}/versions", CarePlanEntry)
+GOAL_REPORTS: Final = Listing("/v1/careplans/{id}/goals", listed("report", GoalReportEntry, ItemId))
+
+# Lists for an organization's privacy officers
+_MEMBER: Final = "/v1/organizations/{member}"
+REVIEWS_DUE: Final = Listing(f"{_MEMBER}/reviews", EMERGENCIES.item)
+UNREVIEWED: Final = Listing(f"{_MEMBER}/emergencies", EMERGENCIES.item)
+OPEN_DISPUTES: Final = Listing(f"{_MEMBER}/disputes", patients.ListedAccess)
+STAFF_ACCESSES: Final = Listing(f"{_MEMBER}/accesses", patients.ListedAccess)
+ACCESS_COUNTS: Final = Endpoint(f"{_MEMBER}/access-counts", patients.AccessCountPage)
+CASES: Final = Listing(f"{_MEMBER}/cases", Case)
+PENDING_ERASURES: Final = Listing(f"{_MEMBER}/erasures", patients.PendingErasure)
+ACTIVE_HOLDS: Final = Listing(f"{_MEMBER}/holds", HOLDS.item)
+
+# The consortium
+ORGANIZATIONS: Final = Endpoint("/v1/organizations", consortium.OrganizationList)
+MEMBERS: Final = Endpoint("/v1/members", consortium.Consortium)
+STAFF: Final = Listing(f"{_MEMBER}/staff", consortium.StaffMember)
+PRINCIPAL: Final = Endpoint("/v1/principals/{id}", consortium.PrincipalDetails)
+PROPOSALS: Final = Listing("/v1/proposals", listed("proposal", ProposalEntry, ProposalId))
+PROPOSAL: Final = Endpoint("/v1/proposals/{id}", consortium.CountedProposal)
+
+# The supply chain
+VERDICT: Final = Endpoint("/v1/supply/verdict", supply.Verdict)
+ITEM: Final = Endpoint("/v1/items/{epc}", supply.ItemDetails)
+TRACE: Final = Endpoint("/v1/items/{epc}/trace", supply.ItemTrace)
+HOLDERS: Final = Endpoint("/v1/lots/{class}/holders", supply.LotHolders)
+OUTCOMES: Final = Endpoint("/v1/lots/{class}/outcomes", supply.DerivedLots)
+PRODUCT: Final = Endpoint("/v1/products/{gtin}", supply.ProductDetails)
+PARTY: Final = Endpoint("/v1/parties/{gln}", supply.LocationOwner)
+SHIPMENTS: Final = Listing("/v1/shipments", supply.Shipment)
+RECALLS: Final = Listing("/v1/recalls", listed("recall", RecallEntry, SupplyId))
+RECALL: Final = Endpoint("/v1/recalls/{id}", supply.RecallDetails)
+DISPENSINGS: Final = Listing("/v1/recalls/{id}/dispensings", supply.Dispensing)
+VERIFICATIONS: Final = Listing(
+    "/v1/verifications", listed("verification", VerificationEntry, SupplyId)
+)
+SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply.SupplyAlerts)
+
+# The node
+NETWORK: Final = Endpoint("/v1/network", node.NetworkInfo)
+TIME: Final = Endpoint("/v1/time", node.ChainTime)
+READINESS: Final = Endpoint("/v1/readiness", node.ReadinessStatements)
+EVIDENCE: Final = Endpoint("/v1/evidence", node.EvidenceList)

@@ -1,0 +1,94 @@
+"""Responses about organizations, principals and proposals."""
+
+from collections.abc import Mapping
+
+from chain.codec import Record
+from chain.types import MemberId, PrincipalId, PrincipalKind, Role, Unsigned
+from ledger.schema.consortium import (
+    ProposalEntry,
+    RulesActivate,
+    Subject,
+    ValidatorAdmit,
+    ValidatorRemove,
+    VoteEntry,
+)
+from ledger.schema.fields import ProposalId
+from ledger.schema.identity import OrganizationEntry, PrincipalEntry
+from ledger.schema.succession import FormerMemberEntry
+
+
+class OrganizationSummary(Record, frozen=True):
+    """A current or `former` member. It writes, receives keys and is granted consents under the ID
+    `owner`. `acting` is the member now responsible for its tasks: itself, a successor, or null."""
+
+    id: MemberId
+    owner: PrincipalId
+    name: str
+    role: Role
+    former: bool
+    acting: MemberId | None
+
+
+class OrganizationList(Record, frozen=True):
+    """All current and former members, without their keys, which take kilobytes each."""
+
+    organizations: tuple[OrganizationSummary, ...]
+
+
+class Consortium(Record, frozen=True):
+    """The current `members`, the IDs of the `suspended` ones and of the `validators`, and the
+    `former` members. Nodes of members that are not validators run as observers."""
+
+    members: tuple[OrganizationEntry, ...]
+    suspended: tuple[MemberId, ...]
+    validators: tuple[MemberId, ...]
+    former: tuple[FormerMemberEntry, ...] = ()
+
+    def readiness_keys(self, subject: Subject) -> Mapping[str, bytes]:
+        """Returns the consensus keys of the members whose readiness statements a vote on `subject`
+        must include."""
+        match subject:
+            case ValidatorAdmit():
+                required = {subject.organization}
+            case ValidatorRemove():
+                required = {*self.validators} - {subject.organization}
+            case RulesActivate():
+                required = {*self.validators}
+            case _:
+                required = set()
+        return {
+            member.id: member.node.consensus_key
+            for member in self.members
+            if member.id in required and member.node is not None
+        }
+
+
+class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
+    """A proposal with its votes. To pass now, it would need `needed` of the `voters` eligible
+    members. Votes of members that were suspended later are still listed. `fingerprint` identifies
+    the member card if the proposal admits an organization."""
+
+    id: ProposalId
+    entry: ProposalEntry
+    votes: tuple[VoteEntry, ...]
+    voters: Unsigned
+    needed: Unsigned
+    fingerprint: str | None
+
+
+class PrincipalDetails(Record, frozen=True):
+    """A principal with its public keys. `card_code` is the code on the card of a patient or proxy
+    who has current keys; it is null for staff."""
+
+    id: PrincipalId
+    principal: PrincipalEntry
+    card_code: str | None
+
+
+class StaffMember(Record, frozen=True):
+    """A person, device or service of an organization. Staff with `leased` keys sign in through the
+    organization's identity provider."""
+
+    id: PrincipalId
+    kind: PrincipalKind
+    leased: bool

@@ -1,0 +1,32 @@
+"""Generic response types for paginated lists."""
+
+from typing import Any, Generic, TypeVar, cast
+
+from msgspec import defstruct
+
+from chain.codec import Record
+from ledger.schema.fields import CaseId
+
+T = TypeVar("T")
+
+
+class Page(Record, Generic[T], frozen=True):
+    """One page of a list. `next` is the cursor of the following page, or null on the last one."""
+
+    items: tuple[T, ...]
+    next: str | int | None
+
+
+class Listed(Record, Generic[T], frozen=True):
+    """A ledger entry with its ID."""
+
+    id: bytes
+    entry: T
+
+
+def listed(name: str, entry: type[T], id_type: Any = CaseId) -> type[Listed[T]]:
+    """Creates a `Listed` type whose JSON form is `{"id": ..., name: ...}`."""
+    fields = [("id", id_type), ("entry", entry)]
+    title = f"Listed{entry.__name__.removesuffix('Entry')}"
+    created = defstruct(title, fields, bases=(Listed,), rename={"entry": name}, frozen=True)
+    return cast("type[Listed[T]]", created)

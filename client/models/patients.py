@@ -1,0 +1,183 @@
+"""Responses about patients: records, keys, consents, accesses, erasures and key recovery."""
+
+from chain.codec import Record
+from chain.types import (
+    CategoryId,
+    Hash,
+    MemberId,
+    Milliseconds,
+    PrincipalId,
+    PrincipalKind,
+    RecordId,
+)
+from client.models.paging import Page
+from ledger.access.decision import Considered, Exemption, Why
+from ledger.access.task_queries import AccessCount
+from ledger.schema.care import AttestationEntry, ErasureEntry
+from ledger.schema.consent import AccessEntry, AppointmentEntry, ConsentEntry, DisputeEntry
+from ledger.schema.fields import AccessId, BasisKind, CaseId, Cited, ConsentId, Epoch
+from ledger.schema.record import CategoryEntry, RecordEntry, ReleaseEntry
+from ledger.schema.recovery import RecoveryEntry
+
+
+class ListedRecord(Record, frozen=True, rename={"entry": "record"}):
+    """One version of a record."""
+
+    id: RecordId
+    entry: RecordEntry
+
+
+class RecordPreview(ListedRecord, frozen=True):
+    """The current version of a record in a list. An `erased` record has no content left.
+
+    Depending on the `content` parameter, `attachment` is the whole ciphertext, or `header` is its
+    first part with the sealed kind, date and title. Both are null if the node has no copy.
+    """
+
+    erased: bool
+    header: bytes | None
+    attachment: bytes | None
+
+
+class ListedCategory(Record, frozen=True):
+    """One epoch of the key that `author` uses for one of `owner`'s categories."""
+
+    owner: PrincipalId
+    category: CategoryId
+    author: PrincipalId
+    entry: CategoryEntry
+
+
+class KeyGrant(Record, frozen=True, rename={"entry": "release"}):
+    """An epoch of a category key that was sealed to `reader`, which is an organization's owner ID
+    or the ID of a patient or proxy."""
+
+    category: CategoryId
+    author: PrincipalId
+    epoch: Epoch
+    reader: PrincipalId
+    entry: ReleaseEntry
+
+
+class ExplainedExemption(Record, frozen=True):
+    """A kind of access that remains possible despite a consent that denies access."""
+
+    code: Exemption
+    explanation: str
+
+
+class Grantee(Record, frozen=True):
+    """The recipient of a consent: a whole `organization`, or one of its clinicians.
+
+    `name` is the hash of a note with the clinician's name, if the organization has sealed one to
+    the patient.
+    """
+
+    organization: MemberId
+    organization_name: str
+    clinician: PrincipalId | None
+    name: Hash | None
+
+
+class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
+    """A consent. Its ID consists of the patient, the grantee and 16 random bytes."""
+
+    id: ConsentId
+    grantee: Grantee
+    entry: ConsentEntry
+    exemptions: tuple[ExplainedExemption, ...]
+
+
+class Reader(Record, frozen=True):
+    """The person or service that accessed a record.
+
+    `organization` is the display name of the reader's organization, or null for patients and
+    proxies. `name` is the hash of a note with the reader's name, if the organization has sealed
+    one to the patient.
+    """
+
+    kind: PrincipalKind
+    organization: str | None
+    name: Hash | None
+
+
+class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
+    """A logged access, with the patient's `dispute` if there is one. Its ID consists of the
+    patient, the block timestamp and 16 random bytes."""
+
+    id: AccessId
+    logged_ms: Milliseconds
+    reader: Reader
+    entry: AccessEntry
+    dispute: DisputeEntry | None
+
+
+class AccessCountPage(Page[AccessCount], frozen=True):
+    """Partial access counts; add up all pages for the totals. `complete` is false if the period
+    starts before the oldest access that the ledger still indexes by organization."""
+
+    complete: bool
+
+
+class Appointment(Record, frozen=True):
+    """A proxy's appointment by `patient`."""
+
+    patient: PrincipalId
+    appointment: AppointmentEntry
+
+
+class MemberAttestation(Record, frozen=True):
+    """A member's confirmation that it has erased its copies, or null if it is outstanding."""
+
+    organization: MemberId
+    attestation: AttestationEntry | None
+
+
+class ListedErasure(Record, frozen=True, rename={"entry": "erasure"}):
+    """An erasure, with one attestation for each member that stores data."""
+
+    id: CaseId
+    entry: ErasureEntry
+    attestations: tuple[MemberAttestation, ...]
+
+
+class PendingErasure(Record, frozen=True, rename={"entry": "erasure"}):
+    """An unfinished erasure. `held` is true while a legal hold prevents its approval."""
+
+    id: CaseId
+    entry: ErasureEntry
+    held: bool
+
+
+class ExplainedDecision(Record, frozen=True):
+    """The decision that the ledger would make on an access at block time `at_ms`.
+
+    `why` is a stable code, and `explanation` is the same in English. `considered` lists the
+    matching consents, most specific first. `cited` is the consent or emergency that permits the
+    access.
+    """
+
+    at_ms: Milliseconds
+    permit: bool
+    basis: BasisKind | None
+    cited: Cited | None
+    why: Why
+    explanation: str
+    considered: tuple[Considered, ...]
+
+
+class MergeNotice(Record, frozen=True):
+    """A notice that `organization` has replaced the patient's ID with another one, to whose keys
+    new records are sealed."""
+
+    organization: MemberId
+    merged_ms: Milliseconds
+
+
+class RecoveryStatus(Record, frozen=True):
+    """A patient's latest key recovery, the time when their encryption key last changed, and the
+    merge that retired their ID. Each is null if it has never happened."""
+
+    recovery: RecoveryEntry | None
+    keys_changed_ms: Milliseconds | None
+    merged: MergeNotice | None
