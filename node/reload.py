@@ -19,7 +19,7 @@ from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.listener import Certificate, Runner, TlsFiles, load_certificate
 from node.operator import logs
 from node.operator.config import SETTINGS, NodeConfig
-from node.operator.directory import Directory, unusable
+from node.operator.directory import Directory, file_error
 from node.operator.errors import InternalError, OperatorError
 
 _LOG: Final = logging.getLogger("medlock.reload")
@@ -118,7 +118,7 @@ class Reloader:
         try:
             sink = logs.open_sink(config, self._directory.log_path)
         except OSError as error:
-            raise unusable(self._directory.log_path, error) from None
+            raise file_error(self._directory.log_path, error) from None
         return _Prepared(config, certificate, sink)
 
     def _apply(self, prepared: _Prepared) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -131,7 +131,7 @@ class Reloader:
         elif prepared.certificate is not None:
             self._runner.renew(prepared.certificate)
         self._readdress(new.peers)
-        logs.use(prepared.sink, new.log_level)
+        logs.install(prepared.sink, new.log_level)
         self._config = replace(old, **{name: getattr(new, name) for name in changed})
         return _toml_names(changed), _toml_names(differing - changed)
 

@@ -32,7 +32,7 @@ from client.wallets.wallet import (
 )
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import device_of
-from node.operator.directory import unusable
+from node.operator.directory import file_error
 from node.operator.errors import InvalidArgument
 from node.operator.keys import RANDOM_PASSPHRASE
 from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, load_testnet
@@ -188,7 +188,7 @@ def export_command(
     try:
         write_atomically(output, encrypt_wallet(unlocked, passphrase, MODERATE, os.urandom))
     except OSError as error:
-        raise unusable(output, error) from None
+        raise file_error(output, error) from None
     print_progress("The copy opens with the new passphrase.")
     print_document({"file": str(output)}, str(output))
 

@@ -41,7 +41,7 @@ def show(directory: Path | None, file: Path | None, origin: bool) -> None:  # no
             _plain(getattr(loaded.config, name)),
             *([loaded.origins[name]] if origin else []),
             "reload" if setting.reloads else "restart",
-            setting.says,
+            setting.description,
         ]
         for name, setting in SETTINGS.items()
     ]

@@ -176,7 +176,7 @@ class _Setup:
     def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
         """Creates a node for a member, which keeps its wallets and card; returns the next steps."""
         directory = self.directory
-        if directory.holds_member(self.org):
+        if directory.is_member_without_node(self.org):
             config = directory.load_config({}, {}).config
             passphrase_file = passphrase_file or config.keys_passphrase_file
             passphrase: bytes | None = find_passphrase(directory.keys_path, passphrase_file)

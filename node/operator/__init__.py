@@ -1,1 +1,1 @@
-"""A node's directory, configuration and keys, and what its operator is told."""
+"""A node's directory, configuration, keys, logs and operator-facing errors."""

@@ -1,8 +1,7 @@
-"""The chain as one file: every block with its certificate; and the verification of such a file.
+"""Exports the chain to a single file, and verifies such a file.
 
-A file is a stream of MessagePack byte strings: a header that names the network, then one canonical
-`ChainEntry` per block, from height 1 on. Verification starts from the genesis file, trusts nobody,
-and executes everything again.
+The file is a stream of MessagePack byte strings: a header that identifies the network, then one
+canonical `ChainEntry` per block from height 1. Verification trusts only the genesis file.
 """
 
 import tempfile
@@ -42,13 +41,13 @@ CHECKED: Final = (
     "certificates: a quorum of valid commit signatures for every block",
     "transaction and result roots",
     "transaction signatures, approvals and validity, against the state before each block",
-    "execution: every state root computed again",
+    "execution: every state root recomputed",
 )
-"""What `verify_chain` has verified when it returns."""
+"""The checks that `verify_chain` performs."""
 
 
 class ChainHead(Record, frozen=True):
-    """The network that the file belongs to."""
+    """The file header, which identifies the network."""
 
     magic: Literal["medlock-chain"]
     chain_id: ChainId
@@ -56,8 +55,8 @@ class ChainHead(Record, frozen=True):
 
 
 class ChainEntry(Record, frozen=True):
-    """One committed block. If other validators vote after it, `next_validators` is their encoding:
-    with it, certificates can be checked without executing anything."""
+    """One committed block. If the block changes the validator set, `next_validators` is the new
+    set's encoding, which allows checking certificates without executing blocks."""
 
     block: Block
     certificate: Certificate
@@ -67,7 +66,7 @@ class ChainEntry(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class VerifiedChain:
-    """What the file proves: the chain up to `height`."""
+    """The tip and the transaction counts of a verified chain."""
 
     height: int
     block_hash: bytes
@@ -81,7 +80,7 @@ _ENTRY: Final = Codec[ChainEntry](ChainEntry, name="entry", bytes_max=ENTRY_BYTE
 
 
 class ChainWriter:
-    """Writes the stream; blocks must be added in order of height."""
+    """A writer for chain files. Blocks must be added in order of height."""
 
     def __init__(self, file: BinaryIO, chain_id: str, genesis_hash: bytes) -> None:
         self._file = file
@@ -89,7 +88,6 @@ class ChainWriter:
         self._write(_HEAD.encode(ChainHead("medlock-chain", chain_id, genesis_hash)))
 
     def add(self, entry: ChainEntry) -> None:
-        """Appends a block."""
         self._write(_ENTRY.encode(entry))
 
     def _write(self, raw: bytes) -> None:
@@ -102,11 +100,10 @@ def verify_chain(
     progress: Callable[[int], None],
     trusted: tuple[int, bytes] | None = None,
 ) -> VerifiedChain:
-    """Verifies the whole file against `genesis`; `progress` is called with the number of bytes
-    done.
+    """Verifies the file by re-executing it from `genesis`, passing the bytes read to `progress`.
 
-    `trusted` is a (height, block hash) that the chain must contain. Raises `OperatorError` (E050)
-    with the block and what is wrong with it, or E037 if the chain needs a later release.
+    `trusted` is a (height, block hash) that the chain must contain. Raises `VerificationFailed` for
+    the first invalid block, or `UpgradeRequired` if the chain needs newer software.
     """
     frames = _frames(file, progress)
     _check_head(next(frames, b""), genesis)
@@ -131,14 +128,14 @@ def _replay(
         try:
             entry = _ENTRY.decode(raw)
             executed = _check_block(entry, genesis, store, executor)
-        except InvalidMessage as refusal:
-            raise _broken(height, f"{refusal.code} at {refusal.field}") from None
-        except InvalidBlock as refusal:
-            raise _broken(height, str(refusal)) from None
+        except InvalidMessage as error:
+            raise _invalid_block(height, f"{error.code} at {error.field}") from None
+        except InvalidBlock as error:
+            raise _invalid_block(height, str(error)) from None
         following = executed.validators
         changed = entry.block.header.validators_hash != following.hash
         if entry.next_validators != (following.encode() if changed else None):
-            raise _broken(height, "chain.other_validators at next_validators")
+            raise _invalid_block(height, "chain.other_validators at next_validators")
         store.commit(
             entry.block,
             entry.certificate,
@@ -154,7 +151,7 @@ def _replay(
     if trusted is not None:
         header = store.header(trusted[0])
         if header is None or header.hash != trusted[1]:
-            raise _broken(trusted[0], "not the block that is trusted at that height")
+            raise _invalid_block(trusted[0], "does not match the trusted block at that height")
     return VerifiedChain(
         tip.header.height, tip.header.hash, tip.header.state_root, transactions, rejected
     )
@@ -200,33 +197,33 @@ def _check_head(raw: bytes, genesis: Genesis) -> None:
     try:
         head = _HEAD.decode(raw)
     except InvalidMessage:
-        raise VerificationFailed("this is not an exported chain") from None
+        raise VerificationFailed("the file is not a chain export") from None
     if (head.chain_id, head.genesis_hash) != (genesis.chain_id, genesis.hash):
         raise VerificationFailed("the file and the genesis file belong to different networks")
 
 
 def _frames(file: BinaryIO, progress: Callable[[int], None]) -> Iterator[bytes]:
-    """The byte strings of the stream; raises E050 if it is cut off or contains anything else."""
+    """Yields the stream's byte strings. Raises if it is truncated or contains anything else."""
     unpacker = msgpack.Unpacker(
         raw=True, max_buffer_size=ENTRY_BYTES_MAX + READ_BYTES, max_bin_len=ENTRY_BYTES_MAX
     )
     done = whole = 0
-    while piece := file.read(READ_BYTES):
+    while chunk := file.read(READ_BYTES):
         try:
-            unpacker.feed(piece)
+            unpacker.feed(chunk)
             for frame in unpacker:
                 if not isinstance(frame, bytes):
                     raise VerificationFailed("the file contains something that is not a block")
-                # Later, `tell` also counts the header of a frame whose content is missing.
+                # Read now: after the loop, `tell` also counts the header of a partial frame.
                 whole = unpacker.tell()
                 yield frame
         except (ValueError, msgpack.exceptions.UnpackException):
             raise VerificationFailed("the file is not a stream of blocks") from None
-        done += len(piece)
+        done += len(chunk)
         progress(done)
     if whole != done:
-        raise VerificationFailed(f"the file is cut off after byte {whole}")
+        raise VerificationFailed(f"the file is truncated after byte {whole}")
 
 
-def _broken(height: int, what: str) -> OperatorError:
+def _invalid_block(height: int, what: str) -> OperatorError:
     return VerificationFailed(f"block {height}: {what}")

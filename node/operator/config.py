@@ -1,7 +1,6 @@
-"""A node's configuration: the settings, where each value comes from, and what is refused.
+"""A node's settings, and how they are loaded and validated.
 
-Precedence: flag, `MEDLOCK_*`, node.toml, default. An unknown key is an error. Must not know what
-the settings do.
+Precedence: flag, `MEDLOCK_*` variable, node.toml, default. An unknown key is an error.
 """
 
 import difflib
@@ -36,7 +35,7 @@ OTHER_VARIABLES: Final = frozenset(
 """Environment variables that commands read but that are not part of a node's configuration."""
 
 Check = Callable[[Any], Any]
-"""Returns the value in its final form; raises `ValueError` with the expected form."""
+"""A validator that returns the normalized value, or raises `ValueError` with the expected form."""
 
 
 def _boolean(value: Any) -> bool:
@@ -51,14 +50,14 @@ def _boolean(value: Any) -> bool:
 
 def _integer(lowest: int, highest: int) -> Check:
     def check(value: Any) -> int:
-        expected = f"a whole number from {lowest} to {highest}"
+        expected = f"an integer from {lowest} to {highest}"
         if isinstance(value, str):
             try:
                 value = int(value)
             except ValueError:
                 raise ValueError(expected) from None
         if not isinstance(value, int) or isinstance(value, bool):
-            raise ValueError(expected)  # noqa: TRY004 - one refusal for type and range
+            raise ValueError(expected)  # noqa: TRY004 - same error for any bad value
         if not lowest <= value <= highest:
             raise ValueError(expected)
         return value
@@ -70,7 +69,7 @@ def _seconds(lowest: float, highest: float) -> Check:
     def check(value: Any) -> float:
         expected = f"a number of seconds from {lowest:g} to {highest:g}"
         if isinstance(value, bool):
-            raise ValueError(expected)  # noqa: TRY004 - one refusal for type and range
+            raise ValueError(expected)  # noqa: TRY004 - same error for any bad value
         try:
             number = float(value)
         except (TypeError, ValueError):
@@ -82,10 +81,10 @@ def _seconds(lowest: float, highest: float) -> Check:
     return check
 
 
-def _choice(*words: str) -> Check:
+def _choice(*choices: str) -> Check:
     def check(value: Any) -> str:
-        if value not in words:
-            raise ValueError(f"one of {', '.join(words)}")
+        if value not in choices:
+            raise ValueError(f"one of {', '.join(choices)}")
         return str(value)
 
     return check
@@ -98,7 +97,7 @@ def _path(value: Any) -> Path:
 
 
 def split_address(text: str) -> tuple[str, int]:
-    """Host and port of "host:port" or "[v6]:port"; `ValueError` for anything else."""
+    """Parses "host:port" or "[v6]:port". Raises `ValueError` for anything else."""
     host, colon, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not colon or not host or not (port.isascii() and port.isdigit()) or int(port) > 65_535:
@@ -108,13 +107,13 @@ def split_address(text: str) -> tuple[str, int]:
 
 def _address(value: Any) -> str:
     if not isinstance(value, str):
-        raise ValueError("HOST:PORT")  # noqa: TRY004 - one refusal for type and form
+        raise ValueError("HOST:PORT")  # noqa: TRY004 - same error for any bad value
     split_address(value)
     return value
 
 
 def is_private_url(text: str) -> bool:
-    """True for a well-formed https:// address, and for http:// on this machine."""
+    """Returns whether `text` is a well-formed https:// URL, or an http:// URL on loopback."""
     try:
         url = urlsplit(text)
         host, _ = url.hostname or "", url.port
@@ -127,49 +126,49 @@ def is_private_url(text: str) -> bool:
 def _public_url(value: Any) -> str:
     url = urlsplit(value) if isinstance(value, str) and is_private_url(value) else None
     if url is None or any((url.query, url.fragment, url.username, url.password)):
-        raise ValueError("https://HOST[:PORT][/PATH], or http:// for this machine only,")
+        raise ValueError("https://HOST[:PORT][/PATH] (http:// only for loopback)")
     return str(value).rstrip("/")
 
 
 def _issuer(value: Any) -> str:
-    """Kept as it is written: tokens name their issuer exactly, with or without a final slash."""
+    """Validates without normalizing, because tokens must match the issuer's trailing slash too."""
     _public_url(value)
     return str(value)
 
 
-def _word(value: Any) -> str:
+def _text(value: Any) -> str:
     if not isinstance(value, str) or not value:
-        raise ValueError("a text that is not empty")
+        raise ValueError("a non-empty string")
     return value
 
 
-def _words(value: Any) -> tuple[str, ...]:
-    # No commas as separators, unlike elsewhere: names of groups in a directory contain them.
-    return tuple(map(_word, value if isinstance(value, list | tuple) else [value]))
+def _texts(value: Any) -> tuple[str, ...]:
+    # Unlike other lists, this one is not split at commas, because LDAP group names contain them.
+    return tuple(map(_text, value if isinstance(value, list | tuple) else [value]))
 
 
 def _time_zone(value: Any) -> str:
     try:
-        return ZoneInfo(_word(value)).key
+        return ZoneInfo(_text(value)).key
     except (ZoneInfoNotFoundError, ValueError, OSError, TypeError):
-        raise ValueError("the name of a time zone, such as America/Los_Angeles,") from None
+        raise ValueError("the name of a time zone, such as America/Los_Angeles") from None
 
 
 def _networks(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
     try:
-        # `str` first: a number is an address to ip_network, and not to an operator.
+        # Convert to `str` first, or ip_network would accept an integer as an address.
         return tuple(str(ipaddress.ip_network(str(each))) for each in value)
     except (TypeError, ValueError):
-        raise ValueError("addresses, or networks such as 10.0.0.0/24,") from None
+        raise ValueError("IP addresses or networks, such as 10.0.0.0/24") from None
 
 
 def _origins(value: Any) -> tuple[str, ...]:
-    """Spelled as a browser sends them, or they would never match."""
-    expected = "origins as https://HOST[:PORT], or http:// for this machine only,"
+    """Normalizes origins to the form that browsers send, since they are compared exactly."""
+    expected = "origins of the form https://HOST[:PORT] (http:// only for loopback)"
     try:
-        urls = [urlsplit(_public_url(each).lower()) for each in _systems(value)]
+        urls = [urlsplit(_public_url(each).lower()) for each in _strings(value)]
     except ValueError:
         raise ValueError(expected) from None
     if any(each.path or "*" in each.netloc for each in urls):
@@ -179,7 +178,7 @@ def _origins(value: Any) -> tuple[str, ...]:
     )
 
 
-def _systems(value: Any) -> tuple[str, ...]:
+def _strings(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
     if not isinstance(value, list | tuple) or not all(isinstance(each, str) for each in value):
@@ -203,11 +202,11 @@ def _webhook(value: Any) -> str:
 def _hosts(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
-    expected = 'a list of names or addresses such as ["erp.example.org"]'
+    expected = 'a list of host names or addresses, such as ["erp.example.org"]'
     if not isinstance(value, list | tuple):
-        raise ValueError(expected)  # noqa: TRY004 - one refusal for type and form
+        raise ValueError(expected)  # noqa: TRY004 - same error for any bad value
     for each in value:
-        # Exactly what a URL's host is compared with.
+        # Entries must equal a parsed URL's hostname, which is what they are compared with.
         if not isinstance(each, str) or urlsplit(f"//{each}").hostname != each.strip("[]"):
             raise ValueError(expected)
     return tuple(each.strip("[]") for each in value)
@@ -217,64 +216,69 @@ def _addresses(value: Any) -> dict[str, str]:
     if isinstance(value, str):
         value = dict(part.partition("=")[::2] for part in value.split(",") if part)
     if not isinstance(value, Mapping):
-        raise ValueError("MEMBER = HOST:PORT pairs")  # noqa: TRY004 - one refusal for type and form
+        raise ValueError("MEMBER = HOST:PORT pairs")  # noqa: TRY004 - same error for any bad value
     for address in value.values():
         try:
             check_address(str(address), "p2p.peers")
-        except InvalidMessage as refusal:
-            raise ValueError(refusal.cause) from None
+        except InvalidMessage as error:
+            raise ValueError(error.cause) from None
     return {str(member): str(address) for member, address in value.items()}
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """How a value is configured: its key in node.toml, its valid values, its meaning.
+    """A setting's key in node.toml, its validator and its description.
 
-    A `development` setting is refused unless the node is a development node. One that `reloads`
-    changes while the node runs (`node.reload`); every other takes effect when the node starts.
+    A `development` setting is accepted only on a development node. A setting that `reloads` can
+    change while the node is running (see `node.reload`); the others need a restart.
     """
 
     toml: str
     check: Check
-    says: str
+    description: str
     development: bool = False
     reloads: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """All settings of a node. Sizes in bytes, durations as their names say."""
+    """All settings of a node. The suffix of a name gives its unit."""
 
     development: Annotated[
-        bool, Setting("development", _boolean, "a throw-away node: allows the switches below")
+        bool, Setting("development", _boolean, "marks a disposable node; allows test settings")
     ] = False
     clock_offset_ms: Annotated[
         int,
         Setting(
-            "clock_offset_ms", _integer(-86_400_000, 86_400_000), "added to the wall clock", True
+            "clock_offset_ms",
+            _integer(-86_400_000, 86_400_000),
+            "offset added to the system clock",
+            True,
         ),
     ] = 0
-    workers: Annotated[int, Setting("workers", _integer(1, 64), "threads for crypto and disk")] = 2
+    workers: Annotated[int, Setting("workers", _integer(1, 64), "crypto and disk threads")] = 2
     time_zone: Annotated[
         str | None,
-        Setting("time_zone", _time_zone, "of FHIR dates that name none; the system's if not set"),
+        Setting("time_zone", _time_zone, "zone for FHIR dates without one (default: the system's)"),
     ] = None
-    api_listen: Annotated[str, Setting("api.listen", _address, "where the HTTP API listens")] = (
+    api_listen: Annotated[str, Setting("api.listen", _address, "address of the HTTP API")] = (
         "127.0.0.1:7070"
     )
     api_tls_certificate: Annotated[
         Path | None,
-        Setting("api.tls_certificate", _path, "PEM; needed off loopback", reloads=True),
+        Setting(
+            "api.tls_certificate", _path, "PEM certificate; required off loopback", reloads=True
+        ),
     ] = None
     api_tls_key: Annotated[
-        Path | None, Setting("api.tls_key", _path, "PEM, mode 0600", reloads=True)
+        Path | None, Setting("api.tls_key", _path, "PEM private key, mode 0600", reloads=True)
     ] = None
     api_public_url: Annotated[
         str | None,
         Setting(
             "api.public_url",
             _public_url,
-            "where callers reach the API, through a proxy or under another name",
+            "URL that clients use, if the API is behind a proxy or has another name",
         ),
     ] = None
     api_trusted_proxies: Annotated[
@@ -282,59 +286,65 @@ class NodeConfig:
         Setting(
             "api.trusted_proxies",
             _networks,
-            "addresses and networks that are believed whose requests they forward",
+            "reverse proxies whose forwarded client addresses are trusted",
         ),
     ] = ()
     api_cors_origins: Annotated[
         tuple[str, ...],
-        Setting("api.cors_origins", _origins, "origins of browser apps that may use FHIR"),
+        Setting("api.cors_origins", _origins, "browser origins allowed to call the FHIR API"),
     ] = ()
     p2p_listen: Annotated[
-        str, Setting("p2p.listen", _address, "where peers connect to, over mutual TLS")
+        str, Setting("p2p.listen", _address, "address for peer connections (mutual TLS)")
     ] = "0.0.0.0:7071"
     p2p_latency_ms: Annotated[
         int,
-        Setting("p2p.latency_ms", _integer(0, 60_000), "holds back every frame that is sent", True),
+        Setting("p2p.latency_ms", _integer(0, 60_000), "delay added to every outgoing frame", True),
     ] = 0
     dial_cap_s: Annotated[
         float,
-        Setting("p2p.dial_cap_s", _seconds(0.05, 3_600), "longest pause between dials of a peer"),
+        Setting("p2p.dial_cap_s", _seconds(0.05, 3_600), "maximum delay between reconnects"),
     ] = 30.0
     peers: Annotated[
         dict[str, str],
         Setting(
             "p2p.peers",
             _addresses,
-            "MEMBER = HOST:PORT, instead of the ledger's address",
+            "MEMBER = HOST:PORT overrides for the peer addresses in the ledger",
             reloads=True,
         ),
     ] = field(default_factory=dict)
     mempool_bytes_max: Annotated[
         int,
-        Setting("mempool.bytes_max", _integer(1 << 20, 1 << 34), "bytes that wait for a block"),
+        Setting(
+            "mempool.bytes_max", _integer(1 << 20, 1 << 34), "size limit of pending transactions"
+        ),
     ] = 64 << 20
     mempool_transactions_max: Annotated[
         int,
         Setting(
             "mempool.transactions_max",
             _integer(1, 10_000_000),
-            "transactions that wait for a block",
+            "maximum number of pending transactions",
         ),
     ] = 50_000
     leveldb_compression: Annotated[
         str,
-        Setting("storage.leveldb_compression", _choice("snappy", "none"), "of LevelDB's tables"),
+        Setting(
+            "storage.leveldb_compression", _choice("snappy", "none"), "LevelDB table compression"
+        ),
     ] = "none"
     leveldb_cache_bytes: Annotated[
         int,
-        Setting("storage.leveldb_cache_bytes", _integer(1 << 20, 1 << 34), "LevelDB's block cache"),
+        Setting(
+            "storage.leveldb_cache_bytes", _integer(1 << 20, 1 << 34), "LevelDB block cache size"
+        ),
     ] = 32 << 20
     storage_reserve_bytes: Annotated[
         int,
         Setting(
             "storage.reserve_bytes",
             _integer(0, 1 << 40),
-            "DIR/reserve, to be deleted when the disk is full; 0: the disk is not watched",
+            "size of DIR/reserve, which you can delete if the disk fills; 0 disables disk checks",
         ),
     ] = 1 << 30
     storage_quota_bytes: Annotated[
@@ -342,26 +352,28 @@ class NodeConfig:
         Setting(
             "storage.quota_bytes",
             _integer(0, 1 << 40),
-            "takes the disk to be as large, with nothing on it but this directory",
+            "simulates a disk of this size that contains only this directory",
             development=True,
         ),
     ] = 0
     gateway_enabled: Annotated[
         bool,
         Setting(
-            "gateway.enabled", _boolean, "acts with the organization's keys, where keys/ holds them"
+            "gateway.enabled", _boolean, "runs the gateway if keys/ contains the service wallet"
         ),
     ] = True
     gateway_database: Annotated[
         DatabaseUrl | None,
-        Setting("gateway.database", database_url, "PostgreSQL, instead of SQLite in DIR/gateway"),
+        Setting(
+            "gateway.database", database_url, "PostgreSQL URL (default: SQLite in DIR/gateway)"
+        ),
     ] = None
     gateway_patient_wallets: Annotated[
         Path | None,
         Setting(
             "gateway.patient_wallets",
             _path,
-            "makes demo wallets for new patients in this folder",
+            "folder in which demo wallets for new patients are created",
             development=True,
         ),
     ] = None
@@ -369,8 +381,8 @@ class NodeConfig:
         tuple[str, ...],
         Setting(
             "gateway.patient_systems",
-            _systems,
-            "who issues the numbers by which the hospital recognises its patients",
+            _strings,
+            "identifier systems of the record numbers by which patients are matched",
         ),
     ] = ()
     gateway_patient_webhook: Annotated[
@@ -378,7 +390,7 @@ class NodeConfig:
         Setting(
             "gateway.patient_webhook",
             _webhook,
-            "where to report that something concerns the record of one of the hospital's patients",
+            "URL that is notified when a patient's record has new activity",
         ),
     ] = None
     gateway_epcis_policy: Annotated[
@@ -386,7 +398,7 @@ class NodeConfig:
         Setting(
             "gateway.epcis_policy",
             _choice("binding", "recording"),
-            "whether events that are captured move custody, or only say something",
+            "whether captured events change custody (binding) or are only recorded",
         ),
     ] = "binding"
     gateway_epcis_visibility: Annotated[
@@ -394,7 +406,7 @@ class NodeConfig:
         Setting(
             "gateway.epcis_visibility",
             _choice("consortium", "parties"),
-            "who can open events that are captured, where a client does not say",
+            "who can decrypt captured events, unless the client specifies it",
         ),
     ] = "consortium"
     gateway_epcis_hosts: Annotated[
@@ -406,61 +418,63 @@ class NodeConfig:
         ),
     ] = ()
     oidc_issuer: Annotated[
-        str | None, Setting("oidc.issuer", _issuer, "the OpenID Connect provider of the staff")
+        str | None, Setting("oidc.issuer", _issuer, "OpenID Connect provider for staff")
     ] = None
     oidc_client_id: Annotated[
-        str | None, Setting("oidc.client_id", _word, "the gateway's id at the provider")
+        str | None, Setting("oidc.client_id", _text, "the gateway's OIDC client ID")
     ] = None
     oidc_client_secret_file: Annotated[
-        Path | None, Setting("oidc.client_secret_file", _path, "its secret there, mode 0600")
+        Path | None,
+        Setting("oidc.client_secret_file", _path, "file with the client secret, mode 0600"),
     ] = None
     oidc_scopes: Annotated[
-        tuple[str, ...], Setting("oidc.scopes", _words, "asked for beside openid")
+        tuple[str, ...], Setting("oidc.scopes", _texts, "scopes to request besides openid")
     ] = ("profile",)
     oidc_name_claim: Annotated[
-        str, Setting("oidc.name_claim", _word, "has the name that patients see")
+        str, Setting("oidc.name_claim", _text, "claim with the name shown to patients")
     ] = "name"
     oidc_roles_claim: Annotated[
-        str, Setting("oidc.roles_claim", _word, "has a person's roles or groups")
+        str, Setting("oidc.roles_claim", _text, "claim with the user's roles or groups")
     ] = "roles"
     oidc_clinician_roles: Annotated[
-        tuple[str, ...], Setting("oidc.clinician_roles", _words, "roles of clinicians")
+        tuple[str, ...], Setting("oidc.clinician_roles", _texts, "roles that map to clinicians")
     ] = ()
     oidc_auditor_roles: Annotated[
-        tuple[str, ...], Setting("oidc.auditor_roles", _words, "roles of auditors")
+        tuple[str, ...], Setting("oidc.auditor_roles", _texts, "roles that map to auditors")
     ] = ()
     oidc_administrator_roles: Annotated[
-        tuple[str, ...], Setting("oidc.administrator_roles", _words, "roles of administrators")
+        tuple[str, ...],
+        Setting("oidc.administrator_roles", _texts, "roles that map to administrators"),
     ] = ()
     keys_passphrase_file: Annotated[
         Path | None,
-        Setting("keys.passphrase_file", _path, "opens keys/, so that the node restarts unattended"),
+        Setting("keys.passphrase_file", _path, "file with the passphrase for keys/"),
     ] = None
     log_level: Annotated[
         str,
         Setting(
             "log.level",
             _choice("debug", "info", "warning", "error"),
-            "the least level written",
+            "lowest level that is logged",
             reloads=True,
         ),
     ] = "info"
     log_format: Annotated[
-        str, Setting("log.format", _choice("json", "text"), "one line an event", reloads=True)
+        str, Setting("log.format", _choice("json", "text"), "format of log lines", reloads=True)
     ] = "json"
     log_target: Annotated[
         str,
         Setting(
             "log.target",
             _choice("stderr", "file"),
-            "file is DIR/log/node.log, rotated",
+            "log destination; file means DIR/log/node.log, rotated",
             reloads=True,
         ),
     ] = "stderr"
 
 
 def variable(name: str) -> str:
-    """The environment variable of the attribute `name`."""
+    """Returns the environment variable for the attribute `name`."""
     return f"{ENVIRONMENT_PREFIX}{name.upper()}"
 
 
@@ -468,7 +482,7 @@ SETTINGS: Final[dict[str, Setting]] = {
     name: hint.__metadata__[0]
     for name, hint in get_type_hints(NodeConfig, include_extras=True).items()
 }
-"""Every setting, by its attribute in `NodeConfig`."""
+"""Every setting, by its attribute name in `NodeConfig`."""
 _BY_TOML: Final = {setting.toml: name for name, setting in SETTINGS.items()}
 _TABLES: Final = frozenset(
     setting.toml.partition(".")[0] for setting in SETTINGS.values() if "." in setting.toml
@@ -477,26 +491,26 @@ _TABLES: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """`origins` says for every attribute where its value comes from."""
+    """A configuration, with the source of each attribute's value in `origins`."""
 
     config: NodeConfig
     origins: Mapping[str, str]
 
 
 def load(directory: Path, flags: Mapping[str, object], environ: Mapping[str, str]) -> Loaded:
-    """The configuration of the node in `directory`.
+    """Loads the configuration of the node in `directory`. Raises `OperatorError`.
 
-    `flags` maps attributes to values, None where a flag was not given. Raises `OperatorError`
-    (E001 to E005, E012). Relative paths in node.toml are taken from `directory`.
+    `flags` maps attributes to values, or to None if the flag was not given. Relative paths in
+    node.toml are resolved against `directory`.
     """
     path = directory / "node.toml"
     if not path.is_file():
-        raise NotANodeDirectory(f"{directory} is no node directory: node.toml is missing")
+        raise NotANodeDirectory(f"{directory} is not a node directory: node.toml is missing")
     return load_file(path, flags, environ)
 
 
 def load_file(path: Path, flags: Mapping[str, object], environ: Mapping[str, str]) -> Loaded:
-    """As `load`, from any file."""
+    """Loads a configuration like `load`, but from any file."""
     values: dict[str, Any] = {}
     origins = dict.fromkeys(SETTINGS, "default")
     for toml, value in _flatten(_parse(path)).items():
@@ -524,15 +538,15 @@ def _parse(path: Path) -> dict[str, Any]:
     try:
         raw = path.read_bytes()
     except OSError as error:
-        raise UnreadableConfig(f"{path} cannot be read: {error.strerror}") from None
+        raise UnreadableConfig(f"cannot read {path}: {error.strerror}") from None
     if len(raw) > CONFIG_BYTES_MAX:
         raise UnreadableConfig(f"{path} is larger than {CONFIG_BYTES_MAX} bytes")
     try:
         return tomllib.loads(raw.decode())
     except tomllib.TOMLDecodeError as error:
-        raise UnreadableConfig(f"{path} is not TOML: {error}") from None
+        raise UnreadableConfig(f"{path} is not valid TOML: {error}") from None
     except UnicodeDecodeError:
-        raise UnreadableConfig(f"{path} is not UTF-8") from None
+        raise UnreadableConfig(f"{path} is not valid UTF-8") from None
 
 
 def _flatten(document: Mapping[str, Any]) -> dict[str, Any]:
@@ -546,7 +560,7 @@ def _flatten(document: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """The settings in the environment, by attribute name."""
+    """Returns the settings found in the environment, by attribute name."""
     known = {variable(name): name for name in SETTINGS}
     found: dict[str, str] = {}
     for given, text in environ.items():
@@ -568,7 +582,7 @@ def _checked(name: str, value: object, where: str) -> Any:
     try:
         return SETTINGS[name].check(value)
     except ValueError as expected:
-        raise InvalidSetting(f"{where} is refused: {expected} expected") from None
+        raise InvalidSetting(f"invalid {where}: expected {expected}") from None
 
 
 def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
@@ -576,14 +590,14 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
         for name, setting in SETTINGS.items():
             if setting.development and getattr(config, name):
                 raise DevelopmentOnlySetting(
-                    f"{setting.toml} is set ({origins[name]}) and development is false"
+                    f"{setting.toml} is set ({origins[name]}), but development is false"
                 )
     if (config.oidc_issuer is None) != (config.oidc_client_id is None):
-        raise InvalidSetting("oidc.issuer and oidc.client_id are set together or not")
+        raise InvalidSetting("oidc.issuer and oidc.client_id must be set together")
     if (config.api_tls_certificate is None) != (config.api_tls_key is None):
-        raise InvalidSetting("api.tls_certificate and api.tls_key are set together or not")
+        raise InvalidSetting("api.tls_certificate and api.tls_key must be set together")
     if config.api_tls_certificate is None and not _is_loopback(split_address(config.api_listen)[0]):
-        raise TlsRequired(f"api.listen is {config.api_listen}, without TLS")
+        raise TlsRequired(f"api.listen is {config.api_listen}, but TLS is not configured")
 
 
 def _is_loopback(host: str) -> bool:

@@ -1,4 +1,4 @@
-"""The setting `gateway.database`: a URL that may contain a password, and is never shown whole."""
+"""The `gateway.database` setting: a URL that may contain a password and is never shown in full."""
 
 import re
 from dataclasses import dataclass, field
@@ -9,12 +9,14 @@ _URL: Final = re.compile(
     r"(?P<place>(?:(?:\[[0-9a-fA-F:.]+\]|[\w.%-]*+)(?::\d{1,5})?,?){1,8}+(?:/[\w.%-]*)?)"
     r"(?:\?\w+=[^@&=]*(?:&\w+=[^@&=]*)*)?"
 )
-"""Stricter than libpq, so that no part of a badly quoted password is taken for a host or a name."""
+"""Stricter than libpq, so that part of a badly quoted password is never displayed as a host
+name."""
 
 
 @dataclass(frozen=True, slots=True)
 class DatabaseUrl:
-    """`whole` is for the driver only; `shown` has hosts, ports and the name of the database."""
+    """A database URL. `whole` is only for the driver; `shown` has just hosts, ports and
+    database."""
 
     whole: str = field(repr=False)
     shown: str
@@ -24,11 +26,11 @@ class DatabaseUrl:
 
 
 def database_url(value: Any) -> DatabaseUrl:
-    """Raises `ValueError` with the expected form, which never repeats `value`."""
+    """Parses a PostgreSQL URL. Raises `ValueError` with a message that never includes `value`."""
     found = _URL.fullmatch(value) if isinstance(value, str) and value.isprintable() else None
     if found is None:
         raise ValueError(
-            "postgresql://[USER[:PASSWORD]@]HOST[:PORT]/NAME[?OPTION=VALUE&…], "
-            "with special characters percent-encoded,"
+            "postgresql://[USER[:PASSWORD]@]HOST[:PORT]/NAME[?OPTION=VALUE&…], with special "
+            "characters percent-encoded"
         )
     return DatabaseUrl(value, f"postgresql://{found['place']}")

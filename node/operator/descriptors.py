@@ -1,7 +1,7 @@
-"""Limits for open files and sockets, and how they are divided.
+"""Divides the process's file descriptors between the node and unauthenticated connections.
 
-The vote record and the store open files while they work; a node without free descriptors ends. So
-unauthenticated clients and peers can only use what is left after the node's own needs.
+The vote record and the store open files as they work, and the node crashes if none are free.
+Unauthenticated clients and peers therefore get only what the node itself does not need.
 """
 
 import resource
@@ -12,31 +12,30 @@ from node.operator.errors import FileLimitTooLow
 
 SOFT_LIMIT_MAX: Final = 65_536
 OWN_MAX: Final = 40
-"""The interpreter, logs, LevelDB (twice), packs, marks and votes need 28; the rest is for short
-peaks, such as tables that are being merged."""
+"""The interpreter, logs, two LevelDBs, packs, marks and votes need 28 descriptors. The rest covers
+short peaks, such as LevelDB compactions."""
 NEW_PEERS_MAX: Final = 16
-"""Peers that may be added before the next start, for which descriptors are reserved."""
+"""The number of peers that can join before the next restart; descriptors are reserved for them."""
 PEER_MAX: Final = 4
-"""Two connections, each of which may be replaced before it is closed."""
+"""Each peer has two connections, and each may be replaced before the old one is closed."""
 HANDSHAKES_MIN: Final = 4
 HANDSHAKES_MAX: Final = 128
 CONNECTIONS_MIN: Final = 4
 CONNECTIONS_MAX: Final = 1_024
-FILES_A_CONNECTION: Final = 2
-"""An HTTP connection, and the attachment that it uploads or downloads."""
+FILES_PER_CONNECTION: Final = 2
+"""One for the HTTP connection and one for the attachment that it transfers."""
 
 
 @dataclass(frozen=True, slots=True)
-class Shares:
-    """What unauthenticated clients and peers can use: handshakes, and connections to the HTTP
-    port."""
+class ConnectionLimits:
+    """The limits on concurrent peer handshakes and HTTP connections."""
 
     handshakes_max: int
     connections_max: int
 
 
 def raise_limit() -> int:
-    """Raises this process's own limit as far as possible; returns the limit in force."""
+    """Raises this process's open file limit as far as allowed, and returns the resulting limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = SOFT_LIMIT_MAX if hard == resource.RLIM_INFINITY else min(hard, SOFT_LIMIT_MAX)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -45,14 +44,13 @@ def raise_limit() -> int:
     return SOFT_LIMIT_MAX if soft == resource.RLIM_INFINITY else soft
 
 
-def share_out(limit: int, peers: int) -> Shares:
-    """Divides `limit` descriptors of a node with `peers` peers, of which there may be more while it
-    runs; raises E024 if they are too few."""
-    least = OWN_MAX + peers * PEER_MAX + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_A_CONNECTION
+def allocate_descriptors(limit: int, peers: int) -> ConnectionLimits:
+    """Divides `limit` descriptors for a node that currently has `peers` peers."""
+    least = OWN_MAX + peers * PEER_MAX + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_PER_CONNECTION
     if limit < least:
-        raise FileLimitTooLow(f"{limit} open files are allowed, {least} are needed")
+        raise FileLimitTooLow(f"the open file limit is {limit}, but at least {least} are needed")
     growth = min(NEW_PEERS_MAX * PEER_MAX, (limit - least) // 2)
     left = limit - OWN_MAX - peers * PEER_MAX - growth
     handshakes = max(HANDSHAKES_MIN, min(HANDSHAKES_MAX, left // 4))
-    connections = (left - handshakes) // FILES_A_CONNECTION
-    return Shares(handshakes, min(CONNECTIONS_MAX, connections))
+    connections = (left - handshakes) // FILES_PER_CONNECTION
+    return ConnectionLimits(handshakes, min(CONNECTIONS_MAX, connections))

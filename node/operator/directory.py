@@ -1,7 +1,6 @@
-"""A node's directory: its layout, permissions, and the lock that admits one process at a time.
+"""A node's directory: its layout, its permissions, and the lock that allows one process at a time.
 
-Must not know the content of the files, except for the public ones (genesis.json, card.json,
-address).
+This module parses only the public files (genesis.json, card.json, address).
 """
 
 import contextlib
@@ -41,19 +40,19 @@ from node.operator.keys import (
 
 LOCK_TRIES_MAX: Final = 10
 LOCK_PAUSE_S: Final = 0.02
-"""A process that only checks whether a node runs holds the lock for a moment."""
+"""Locking is retried because a process that checks for a running node holds the lock briefly."""
 
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """The process that uses the directory; `api` is the base URL of its HTTP API."""
+    """The process that has locked the directory. `api` is the base URL of its HTTP API."""
 
     pid: int
     api: str
 
 
 class Directory:
-    """The layout. Only `create` and `complete` create anything."""
+    """The paths in a node's directory. Only `create` and `complete` create subdirectories."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -73,83 +72,79 @@ class Directory:
         self.lock_path = path / "lock"
 
     def create(self) -> None:
-        """Creates the directory and those in it that `init` fills. Refuses one that is not
-        empty."""
+        """Creates the directory and its subdirectories. Raises `AlreadyExists` if not empty."""
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             if any(self.path.iterdir()):
-                raise AlreadyExists(f"{self.path} already holds something")
+                raise AlreadyExists(f"{self.path} is not empty")
             for below in (self.keys_path, self.attachments_path, self.log_path):
                 below.mkdir(mode=0o700)
         except OSError as error:
-            raise unusable(self.path, error) from None
+            raise file_error(self.path, error) from None
 
     def has_node(self) -> bool:
-        """False for the directory of a member without a node."""
+        """Returns whether the directory has node keys; a member without a node has none."""
         return (self.keys_path / NODE_KEYS).exists()
 
-    def holds_member(self, org: str) -> bool:
-        """True where `init --no-node` made this directory for `org`, and no node was added."""
+    def is_member_without_node(self, org: str) -> bool:
+        """Returns whether `init --no-node` created this directory for `org`, and it has no node."""
         if not self.card_path.exists() or self.has_node():
             return False
         return self.card().id == org
 
     def complete(self) -> None:
-        """Creates what a member's directory lacks for running a node."""
+        """Adds the subdirectories that a member's directory needs to run a node."""
         try:
             for below in (self.keys_path, self.attachments_path, self.log_path):
                 below.mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
-            raise unusable(self.path, error) from None
+            raise file_error(self.path, error) from None
 
     def load_config(self, flags: Mapping[str, object], environ: Mapping[str, str]) -> Loaded:
-        """The configuration (see `node.operator.config.load`)."""
         return load(self.path, flags, environ)
 
     def genesis(self) -> Genesis:
-        """The genesis of this directory's network; raises E006 if the file cannot be used."""
+        """Returns the network's genesis. Raises `InvalidGenesis` if the file is unusable."""
         return read_genesis(self.genesis_path)
 
     def load_keys(self, config: NodeConfig) -> NodeKeys:
-        """The node's consensus and transport keys."""
+        """Decrypts the node's consensus and transport keys."""
         return load_node_keys(self.keys_path, self.passphrase(config))
 
     def load_wallet(self, config: NodeConfig) -> Wallet:
-        """The wallet of the organization's service."""
+        """Decrypts the organization's service wallet."""
         return load_service_wallet(self.keys_path, self.passphrase(config))
 
     def card(self) -> Card:
-        """The card with which this member joined."""
+        """Returns the member card that this organization joined with."""
         return read_card(self.card_path)
 
     def members(self) -> MemberList | None:
-        """What `medlock node find-peers` has saved, if it was run; raises E018."""
+        """Returns the member list saved by `medlock node find-peers`, if any."""
         if not self.members_path.exists():
             return None
         try:
             return load_members(self.members_path)
-        except InvalidMessage as refusal:
-            cause = f"{self.members_path}: {sentence(refusal)}"
+        except InvalidMessage as error:
+            cause = f"{self.members_path}: {describe_invalid(error)}"
             raise MalformedFile(cause, fix="run medlock node find-peers again") from None
 
     def address(self) -> str | None:
-        """The address for peers that `init` was given; it counts until the node is announced."""
+        """Returns the peer address given to `init`, which applies until the node is announced."""
         if not self.address_path.exists():
             return None
         return self.address_path.read_text("utf-8", errors="replace").strip()
 
     def save_address(self, address: str) -> None:
-        """See `address`."""
         write_atomically(self.address_path, f"{address}\n".encode(), 0o644)
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:
-        """Locks the directory for this process; raises E014, which names the process that uses
-        it."""
+        """Locks the directory for this process. Raises `DirectoryInUse` if another has it."""
         try:
             descriptor = os.open(self.lock_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            raise unusable(self.lock_path, error) from None
+            raise file_error(self.lock_path, error) from None
         try:
             self._acquire(descriptor)
             os.ftruncate(descriptor, 0)
@@ -160,13 +155,13 @@ class Directory:
             os.close(descriptor)
 
     def running(self) -> Running | None:
-        """The process that uses the directory now, if any."""
+        """Returns the process that has locked the directory, if any."""
         try:
             descriptor = os.open(self.lock_path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise unusable(self.lock_path, error) from None
+            raise file_error(self.lock_path, error) from None
         try:
             fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -176,11 +171,11 @@ class Directory:
         return None
 
     def has_passphrase(self, config: NodeConfig) -> bool:
-        """False where the file of the passphrase is not there, such as an unmounted secret."""
+        """Returns whether the passphrase file exists; it may be a secret that is not mounted."""
         return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:
-        """The passphrase of the keys."""
+        """Returns the passphrase that encrypts the keys."""
         return find_passphrase(self.keys_path, config.keys_passphrase_file)
 
     def _acquire(self, descriptor: int) -> None:
@@ -195,12 +190,12 @@ class Directory:
         who = f"process {holder.pid}" if holder else "another process"
         raise DirectoryInUse(
             f"data directory is in use by {who}",
-            fix=f"medlock stop --dir {self.path}, or choose another --dir",
+            fix=f"run medlock stop --dir {self.path}, or choose another --dir",
         )
 
 
 def _holder(descriptor: int) -> Running | None:
-    """What the other process wrote; None if it has not written it yet."""
+    """Reads the lock owner from the lock file. Returns None if it has not been written yet."""
     try:
         held = json.loads(os.pread(descriptor, 4_096, 0))
         return Running(int(held["pid"]), str(held["api"]))
@@ -209,35 +204,35 @@ def _holder(descriptor: int) -> Running | None:
 
 
 def read_genesis(path: Path) -> Genesis:
-    """The checked genesis in `path`; E006 says what is wrong with it."""
+    """Reads and validates a genesis file. Raises `InvalidGenesis`."""
     try:
         genesis = load_genesis(path)
         _ = genesis.validators
-    except InvalidMessage as refusal:
-        raise InvalidGenesis(f"{path}: {sentence(refusal)}") from None
+    except InvalidMessage as error:
+        raise InvalidGenesis(f"{path}: {describe_invalid(error)}") from None
     except OSError as error:
         raise InvalidGenesis(f"{path}: {error.strerror}") from None
     return genesis
 
 
 def read_card(path: Path) -> Card:
-    """The checked member card in `path`; E013 says what is wrong with it."""
+    """Reads and validates a member card. Raises `InvalidMemberCard`."""
     try:
         card = load_card(path)
         check_card(card, "card")
-    except InvalidMessage as refusal:
-        raise InvalidMemberCard(f"{path}: {sentence(refusal)}") from None
+    except InvalidMessage as error:
+        raise InvalidMemberCard(f"{path}: {describe_invalid(error)}") from None
     except OSError as error:
         raise InvalidMemberCard(f"{path}: {error.strerror}") from None
     return card
 
 
-def unusable(path: Path, error: OSError) -> OperatorError:
-    """E016 with the operating system's message."""
+def file_error(path: Path, error: OSError) -> OperatorError:
+    """Converts an operating system error on `path` to an `OperatorError`."""
     return FileUnusable(f"{path}: {error.strerror or type(error).__name__}")
 
 
-def sentence(refusal: InvalidMessage) -> str:
-    """Code, field and cause of an error in one line."""
-    where = f" at {refusal.field}" if refusal.field else ""
-    return f"{refusal.code}{where}" + (f" ({refusal.cause})" if refusal.cause else "")
+def describe_invalid(error: InvalidMessage) -> str:
+    """Formats an error's code, field and cause as one line."""
+    where = f" at {error.field}" if error.field else ""
+    return f"{error.code}{where}" + (f" ({error.cause})" if error.cause else "")

@@ -1,4 +1,4 @@
-"""Makes a genesis from members' cards: the only place that decides the content of a new one."""
+"""Builds a new network's genesis from member cards. No other module decides its content."""
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
@@ -9,11 +9,11 @@ import msgspec
 from chain.card import Card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Parameters, check_genesis
-from node.operator.directory import sentence
+from node.operator.directory import describe_invalid
 from node.operator.errors import InvalidMemberCard
 
 PARAMETERS: Final = Parameters.__struct_fields__
-"""What the consortium agrees on, by name."""
+"""The names of the consortium's parameters."""
 NEW_NETWORK: Final = Parameters(
     actions_max=2_048,
     attachments_max=2_048,
@@ -21,8 +21,8 @@ NEW_NETWORK: Final = Parameters(
     transaction_weight_max=4_096,
     block_weight_max=6_144,
 )
-"""Room for a FHIR transaction of 1,000 entries. The largest registers 1,000 patients, each with two
-actions, two attachments and a weight of 4. A block has room for urgent transactions beside it."""
+"""Default parameters, sized for a FHIR transaction that registers 1,000 patients (two actions, two
+attachments and a weight of 4 each). A block still has capacity for urgent transactions."""
 
 
 def make_genesis(
@@ -32,27 +32,27 @@ def make_genesis(
     parameters: Mapping[str, int],
     time_ms: int,
 ) -> Genesis:
-    """The checked genesis of the members in `cards`; parameters not named are `NEW_NETWORK`'s.
+    """Returns a validated genesis for the members in `cards`. Raises `InvalidMemberCard`.
 
-    The first proposer is the first validator unless named. Raises `OperatorError` (E013).
+    Parameters default to `NEW_NETWORK`, and the first proposer to the first validator.
     """
     members = tuple(sorted((card.member for card in cards), key=lambda member: member.id))
     for one, next_one in pairwise(members):
         if one.id == next_one.id:
-            fix = "name each member's card once; two members need two ids"
-            raise InvalidMemberCard(f"two cards are of {one.id!r}", fix=fix)
+            fix = "pass each member's card once; every member needs its own ID"
+            raise InvalidMemberCard(f"two cards belong to {one.id!r}", fix=fix)
     voting = [member.id for member in members if member.node is not None]
     if not voting:
-        raise InvalidMemberCard("no card names a node, so there would be no validator")
+        raise InvalidMemberCard("no card includes a node, so there would be no validator")
     try:
         agreed = msgspec.structs.replace(NEW_NETWORK, **parameters)
         made = Genesis(chain_id, time_ms, agreed, members, first_proposer or voting[0])
-        # Struct constructors check no types, so everything passes once through the decoder's rules.
+        # Struct constructors do not check types, so validate by converting back and forth.
         made = msgspec.convert(msgspec.to_builtins(made, builtin_types=(bytes,)), Genesis)
         check_genesis(made)
         _ = made.validators
-    except InvalidMessage as refusal:
-        raise InvalidMemberCard(sentence(refusal)) from None
-    except msgspec.ValidationError as refusal:
-        raise InvalidMemberCard(f"genesis is refused: {refusal}") from None
+    except InvalidMessage as error:
+        raise InvalidMemberCard(describe_invalid(error)) from None
+    except msgspec.ValidationError as error:
+        raise InvalidMemberCard(f"invalid genesis: {error}") from None
     return made

@@ -1,8 +1,7 @@
-"""Examines the directory of a stopped node and reports what it contains and what is wrong with it.
+"""Checks a stopped node's directory for damage, without changing it.
 
-Nothing in the directory is changed: LevelDB repairs what it opens, so a copy is opened. Its table
-files never change once they are written, so they are linked instead of copied if the file system
-supports it.
+LevelDB repairs a database when it opens it, so only copies are opened. Table files are immutable,
+so they are hard-linked instead of copied where the file system allows.
 """
 
 import os
@@ -28,7 +27,7 @@ TABLE_SUFFIXES: Final = (".ldb", ".sst")
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One part of the directory. `problem` is None if it is intact."""
+    """The result for one part of the directory. `problem` is None if the part is intact."""
 
     name: str
     found: dict[str, Any]
@@ -37,14 +36,13 @@ class Part:
 
 
 def inspect_directory(directory: Directory, progress: Callable[[int], None]) -> list[Part]:
-    """The chain, the vote record and the attachments; `progress` is called with the number of
-    attachments done."""
+    """Checks the chain, the vote record and the attachments, reporting each to `progress`."""
     genesis = directory.genesis()
-    looks: tuple[Callable[[Directory, Genesis, Path], Part], ...] = (_chain, _votes, _attachments)
+    checks: tuple[Callable[[Directory, Genesis, Path], Part], ...] = (_chain, _votes, _attachments)
     parts = []
-    for index, look in enumerate(looks):
+    for index, check in enumerate(checks):
         with tempfile.TemporaryDirectory(prefix="medlock-inspect-") as scratch:
-            parts.append(look(directory, genesis, Path(scratch)))
+            parts.append(check(directory, genesis, Path(scratch)))
         progress(index + 1)
     return parts
 
@@ -97,8 +95,8 @@ def _votes(directory: Directory, _: Genesis, scratch: Path) -> Part:
     if stored.record is not None:
         try:
             record = VOTE_RECORD.decode(stored.record)
-        except InvalidMessage as refusal:
-            return Part("votes", found, f"the vote record does not decode: {refusal.code}")
+        except InvalidMessage as error:
+            return Part("votes", found, f"cannot decode the vote record: {error.code}")
         found |= {"height": record.height, "view": record.view, "committed": record.committed}
     return Part("votes", found, None)
 
@@ -123,13 +121,15 @@ def _attachments(directory: Directory, _: Genesis, scratch: Path) -> Part:
     missing = found["missing"] = attachments.missing
     attachments.close()
     if missing:
-        lack = f"{missing} attachments that blocks name are not here"
-        return Part("attachments", found, lack, "start the node: it fetches them from its peers")
+        problem_text = f"{missing} attachments referenced by blocks are missing"
+        return Part(
+            "attachments", found, problem_text, "start the node to fetch them from its peers"
+        )
     return Part("attachments", found, None)
 
 
 def _mirror(source: Path, copy: Path) -> None:
-    """A copy to work on, with the immutable files linked."""
+    """Makes a working copy of `source`, hard-linking the immutable files."""
     shutil.copytree(source, copy, copy_function=_link_or_copy)
 
 

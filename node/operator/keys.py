@@ -1,9 +1,9 @@
-"""The keys of an organization that runs a node: created once by `init`, opened by `run`.
+"""An organization's key files, which `medlock init` creates and `medlock run` unlocks.
 
-`keys/node.keys` contains the keys of the process (the consensus key and the transport key); the two
-wallets belong to the organization's administrator and its service (gateway). All are encrypted with
-one passphrase: the operator's own file, or a random one next to the keys, in which case file modes
-are the only protection. Must not know the network.
+`keys/node.keys` has the node's consensus and transport keys. The two wallets belong to the
+organization's administrator and to its service (the gateway). One passphrase encrypts all three:
+either the operator's own, or a random one stored next to the keys, in which case file permissions
+are the only protection.
 """
 
 import base64
@@ -40,11 +40,11 @@ NODE_KEYS: Final = "node.keys"
 SERVICE_WALLET: Final = "service.wallet"
 ADMINISTRATOR_WALLET: Final = "administrator.wallet"
 PASSPHRASE: Final = "passphrase"  # noqa: S105 - a file's name
-"""The file of the random passphrase, if the operator gave none."""
+"""The file that stores the random passphrase if the operator did not supply one."""
 RANDOM_PASSPHRASE: Final = KdfLimits(operations=1, memory_bytes=8_192)
 """32 random bytes cannot be guessed, so key stretching would only cost time."""
 CONSENSUS_KEYS_MAX: Final = 2
-"""The key in use, and its replacement."""
+"""The current key and its replacement: during a rotation, the height decides which one signs."""
 _KEYS_BYTES_MAX: Final = 1 << 16
 _AEAD_DOMAIN: Final = b"medlock node keys"
 
@@ -71,8 +71,7 @@ _FILE: Final = Codec[_File](_File, name="node_keys_file", bytes_max=2 * _KEYS_BY
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys:
-    """The keys of a running node: consensus keys, newest last, and the `transport` certificate that
-    the ledger names."""
+    """A node's consensus keys (newest last) and the transport identity that the ledger lists."""
 
     member: str
     consensus: tuple[SigningKey, ...]
@@ -81,7 +80,7 @@ class NodeKeys:
 
 @dataclass(frozen=True, slots=True)
 class Organization:
-    """A new organization's secrets, before they are written. `node` is None if it runs no node."""
+    """A new organization's secrets before they are saved. `node` is None if it runs no node."""
 
     id: str
     name: str
@@ -91,7 +90,7 @@ class Organization:
     node: NodeKeys | None
 
     def card(self, addresses: tuple[str, ...]) -> Card:
-        """The signed member card; `addresses` are where peers connect to the node."""
+        """Returns the signed member card. `addresses` are where peers can reach the node."""
         keys, entry = [self.administrator.signing_key, self.service.signing_key], None
         if self.node is not None:
             keys += [self.node.consensus[-1], self.node.transport.key]
@@ -105,7 +104,7 @@ class Organization:
 def new_organization(
     member: str, name: str, role: Role, random: Random, *, with_node: bool
 ) -> Organization:
-    """Fresh keys."""
+    """Generates the wallets, and optionally the node keys, of a new organization."""
     gateway = new_private_key(Suite.ML_KEM_768_X25519, random)
     service = new_wallet("service", member, random, organization_keys=(gateway,))
     administrator = new_wallet("administrator", member, random)
@@ -114,12 +113,12 @@ def new_organization(
 
 
 def node_entry(keys: NodeKeys, addresses: tuple[str, ...]) -> NodeEntry:
-    """The ledger's entry for a node that is to vote with its newest key."""
+    """Returns the ledger entry that announces the node with its newest consensus key."""
     return NodeEntry(keys.consensus[-1].public, keys.transport.certificate_der, addresses)
 
 
 def new_node_keys(member: str, random: Random) -> NodeKeys:
-    """A consensus key and a transport identity that nobody has seen."""
+    """Generates a consensus key and a transport identity."""
     return NodeKeys(member, (SigningKey(random(32)),), Identity(SigningKey(random(32))))
 
 
@@ -130,8 +129,7 @@ def save_organization(
     random: Random,
     limits: KdfLimits = MODERATE,
 ) -> None:
-    """Writes everything into `keys_path`; if `passphrase` is None, encrypted with a random one next
-    to it."""
+    """Saves all keys in `keys_path`. If `passphrase` is None, stores a random one with them."""
     if passphrase is None:
         limits = RANDOM_PASSPHRASE
         passphrase = new_passphrase(random)
@@ -154,47 +152,45 @@ def save_node_keys(
 
 
 def add_node(keys_path: Path, keys: NodeKeys, passphrase: bytes | None, random: Random) -> None:
-    """Writes the keys of a node for a member that already has wallets, here or elsewhere; if
-    `passphrase` is None, encrypted with a random one next to them."""
-    beside = keys_path / PASSPHRASE
+    """Saves node keys for an existing member, whose wallets may be stored elsewhere.
+
+    If `passphrase` is None, stores a random one with the keys.
+    """
+    stored = keys_path / PASSPHRASE
     if passphrase is None:
         passphrase = new_passphrase(random)
-        write_atomically(beside, passphrase + b"\n")
-    limits = RANDOM_PASSPHRASE if beside.exists() else MODERATE
+        write_atomically(stored, passphrase + b"\n")
+    limits = RANDOM_PASSPHRASE if stored.exists() else MODERATE
     save_node_keys(keys_path, keys, passphrase, random, limits)
 
 
 def new_passphrase(random: Random) -> bytes:
-    """32 random bytes as text, so that a person can copy it."""
+    """Returns 32 random bytes, encoded as text so that a person can copy them."""
     return base64.urlsafe_b64encode(random(32)).rstrip(b"=")
 
 
 def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:
-    """The passphrase of `keys_path`: from the file `configured`, otherwise from the file next to
-    the keys.
-
-    Raises `OperatorError` (E009, E010).
-    """
+    """Reads the passphrase from the `configured` file, or else from the one in `keys_path`."""
     path = configured or keys_path / PASSPHRASE
     if not path.exists():
-        raise KeysUnavailable(f"the passphrase of {keys_path} is not at {path}")
+        raise KeysUnavailable(f"the passphrase file for {keys_path} does not exist: {path}")
     passphrase = read_secret(path)
     if not 0 < len(passphrase) <= PASSPHRASE_BYTES_MAX:
-        raise KeysUnavailable(f"{path} holds no passphrase")
+        raise KeysUnavailable(f"{path} does not contain a passphrase")
     return passphrase
 
 
 def read_secret(path: Path) -> bytes:
-    """The line in a file that only its owner may read. Raises `OperatorError` (E009, E010)."""
+    """Reads a one-line secret. Raises `OperatorError` if it is unreadable or not private."""
     return _read_private(path).removesuffix(b"\n").removesuffix(b"\r")
 
 
 def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
-    """The node's own keys. Raises `OperatorError` (E001, E009, E010)."""
+    """Decrypts the node's keys. Raises `OperatorError`."""
     path = keys_path / NODE_KEYS
     if not path.exists():
         raise NotANodeDirectory(
-            f"{path} is missing: no node runs from here",
+            f"{path} is missing, so this directory cannot run a node",
             why="the organization was created without a node, or this is not a node directory",
         )
     secrets = _decrypt(path, _read_private(path), passphrase)
@@ -205,10 +201,10 @@ def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
 def add_consensus_key(
     keys_path: Path, passphrase: bytes, in_use: bytes | None, random: Random
 ) -> NodeKeys:
-    """Adds the consensus key that is to replace `in_use`, the public key on the chain. If there is
-    already one that is not on the chain yet, none is generated.
+    """Adds a consensus key to replace `in_use`, the public key that is on the chain.
 
-    The key before the one in use is removed: it is not valid for any future height.
+    Reuses a pending replacement, so that an interrupted rotation can be repeated. Drops the key
+    before `in_use`, which is not valid at any future height.
     """
     keys = load_node_keys(keys_path, passphrase)
     if len(keys.consensus) == CONSENSUS_KEYS_MAX and keys.consensus[-1].public != in_use:
@@ -221,7 +217,7 @@ def add_consensus_key(
 
 
 def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
-    """The wallet with which the node's own organization calls its API."""
+    """Decrypts the wallet that the organization uses to call its own node's API."""
     path = keys_path / SERVICE_WALLET
     check_wallet_file(path)
     try:
@@ -231,12 +227,12 @@ def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:
 
 
 def check_wallet_file(path: Path) -> None:
-    """Raises `OperatorError` (E009, E010) unless the wallet is there, for its owner only."""
+    """Raises `OperatorError` unless the wallet exists and only its owner can access it."""
     if not path.exists():
         raise KeysUnavailable(
-            f"{path} is not there",
+            f"{path} does not exist",
             why="the wallet is kept elsewhere, or the directory was created for a node only",
-            fix="name the wallet to use: --as FILE",
+            fix="pass the wallet with --as FILE",
         )
     _read_private(path)
 
@@ -244,7 +240,9 @@ def check_wallet_file(path: Path) -> None:
 def _read_private(path: Path) -> bytes:
     try:
         if path.stat().st_mode & 0o077:
-            raise InsecurePermissions(f"{path} can be read by others", fix=f"chmod 600 {path}")
+            raise InsecurePermissions(
+                f"{path} is accessible to other users", fix=f"chmod 600 {path}"
+            )
         return read_bounded(path, 2 * _KEYS_BYTES_MAX)
     except OSError as error:
         raise KeysUnavailable(f"{path}: {error.strerror}") from None
@@ -263,13 +261,13 @@ def _decrypt(path: Path, raw: bytes, passphrase: bytes) -> _Secrets:
         limits = KdfLimits(file.operations, file.memory_bytes)
         box = secret.Aead(_derive(passphrase, file.salt, limits))
         return _SECRETS.decode(box.decrypt(file.ciphertext, _AEAD_DOMAIN))
-    except InvalidMessage as refusal:
-        raise KeysUnavailable(f"{path} is no file of node keys: {refusal.code}") from None
+    except InvalidMessage as error:
+        raise KeysUnavailable(f"{path} is not a node key file: {error.code}") from None
     except (CryptoError, ValueError):
         raise KeysUnavailable(
-            f"{path} does not open",
-            why="the passphrase is wrong, or the file was changed",
-            fix="name the right file in keys.passphrase_file, or restore the keys from a copy",
+            f"cannot decrypt {path}",
+            why="the passphrase is wrong, or the file was modified",
+            fix="check keys.passphrase_file, or restore the keys from a backup",
         ) from None
 
 
@@ -280,6 +278,6 @@ def _derive(passphrase: bytes, salt: bytes, limits: KdfLimits) -> bytes:
         )
     except (SodiumRuntimeError, MemoryError):
         raise KeysUnavailable(
-            f"opening the keys takes {limits.memory_bytes >> 20} MiB of memory",
+            f"unlocking the keys requires {limits.memory_bytes >> 20} MiB of memory",
             fix="free some memory",
         ) from None

@@ -1,8 +1,7 @@
-"""Logs: one event in a line, as JSON or text, without personal data.
+"""Logging without personal data, one event per line, as JSON or text.
 
-Only constant messages and short scalars are logged. Bytes are never logged, long strings are
-replaced, and for exceptions of other libraries only type and position are shown, because their
-messages may repeat input. Must not know what the node does.
+Only constant messages and short scalars are logged. Bytes and long strings are replaced by their
+size. Third-party exceptions show only their type and location, as their messages may quote input.
 """
 
 import datetime as dt
@@ -23,33 +22,32 @@ LOG_FILE_BYTES_MAX: Final = 16 << 20
 LOG_FILES_MAX: Final = 5
 STRING_CHARACTERS_MAX: Final = 200
 FRAMES_MAX: Final = 20
-_OURS: Final = (InvalidMessage, Rejected, OperatorError, AssertionError, OSError)
-"""Exceptions whose messages contain no input: our own, and the operating system's."""
+_SAFE_EXCEPTIONS: Final = (InvalidMessage, Rejected, OperatorError, AssertionError, OSError)
+"""Exceptions whose messages never quote input: Medlock's own and the operating system's."""
 _STANDARD: Final = frozenset(
     (*logging.LogRecord("", 0, "", 0, "", (), None).__dict__, "message", "asctime", "taskName")
 )
 
 
-class NoContent(logging.Filter):
-    """Replaces every argument and extra field by what may be logged of it."""
+class RedactingFilter(logging.Filter):
+    """A filter that replaces each argument and extra field with its `redact`ed form."""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Always lets the record through, cleaned."""
         if isinstance(record.args, dict):
-            record.args = {name: presentable(each) for name, each in record.args.items()}
+            record.args = {name: redact(each) for name, each in record.args.items()}
         elif record.args:
-            record.args = tuple(presentable(each) for each in record.args)
+            record.args = tuple(redact(each) for each in record.args)
         for name, value in list(record.__dict__.items()):
             if name not in _STANDARD:
-                record.__dict__[name] = presentable(value)
+                record.__dict__[name] = redact(value)
         if record.exc_info:
             record.exc_text = _exception(record.exc_info)
             record.exc_info = None
         return True
 
 
-def presentable(value: object) -> Any:  # noqa: PLR0911 - one visible match
-    """Numbers, booleans and short strings unchanged; for everything else, its type and size."""
+def redact(value: object) -> Any:  # noqa: PLR0911 - one visible match
+    """Returns numbers, booleans and short strings as they are, and a placeholder for the rest."""
     match value:
         case None | bool() | int() | float():
             return value
@@ -58,9 +56,9 @@ def presentable(value: object) -> Any:  # noqa: PLR0911 - one visible match
         case bytes() | bytearray() | memoryview():
             return f"<{len(value)} bytes>"
         case BaseException():
-            return _says(value)
+            return _describe(value)
         case Path():
-            return presentable(str(value))
+            return redact(str(value))
         case list() | tuple():
             return f"<{len(value)} items>"
         case _:
@@ -68,10 +66,9 @@ def presentable(value: object) -> Any:  # noqa: PLR0911 - one visible match
 
 
 class JsonLines(logging.Formatter):
-    """One JSON object a line: time, level, logger, event, then the extra fields."""
+    """A formatter for one JSON object per line: time, level, logger, event and extra fields."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line."""
         line = {
             "time": _time(record),
             "level": record.levelname.lower(),
@@ -84,22 +81,21 @@ class JsonLines(logging.Formatter):
 
 
 class TextLines(logging.Formatter):
-    """The same as text, for people."""
+    """A formatter for human-readable lines, with any exception printed below."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line, and the exception below it."""
         extras = "".join(f" {name}={value}" for name, value in _extras(record).items())
         line = f"{_time(record)} {record.levelname:<7} {record.name}: {record.getMessage()}{extras}"
         return f"{line}\n{record.exc_text}" if record.exc_text else line
 
 
 def configure(config: NodeConfig, log_path: Path) -> None:
-    """Sends every logger's records where the configuration says, and only there."""
-    use(open_sink(config, log_path), config.log_level)
+    """Routes all log records to the configured destination only."""
+    install(open_sink(config, log_path), config.log_level)
 
 
 def open_sink(config: NodeConfig, log_path: Path) -> logging.Handler:
-    """Where the configuration sends records, opened anew. Raises `OSError`."""
+    """Opens a new handler for the configured destination. Raises `OSError`."""
     sink: logging.Handler
     if config.log_target == "file":
         sink = logging.handlers.RotatingFileHandler(
@@ -110,13 +106,13 @@ def open_sink(config: NodeConfig, log_path: Path) -> logging.Handler:
         )
     else:
         sink = logging.StreamHandler(sys.stderr)
-    sink.addFilter(NoContent())
+    sink.addFilter(RedactingFilter())
     sink.setFormatter(JsonLines() if config.log_format == "json" else TextLines())
     return sink
 
 
-def use(sink: logging.Handler, level: str) -> None:
-    """Sends all records of at least `level` to `sink`, and closes what had them before."""
+def install(sink: logging.Handler, level: str) -> None:
+    """Sends records of `level` and above to `sink`, and closes the previous handlers."""
     root = logging.getLogger()
     for other in list(root.handlers):
         root.removeHandler(other)
@@ -128,19 +124,19 @@ def use(sink: logging.Handler, level: str) -> None:
 
 
 def _time(record: logging.LogRecord) -> str:
-    moment = dt.datetime.fromtimestamp(record.created, dt.UTC)
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    created = dt.datetime.fromtimestamp(record.created, dt.UTC)
+    return created.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _extras(record: logging.LogRecord) -> dict[str, Any]:
     return {name: value for name, value in record.__dict__.items() if name not in _STANDARD}
 
 
-def _says(error: BaseException) -> str:
+def _describe(error: BaseException) -> str:
     name = type(error).__name__
     if isinstance(error, BaseExceptionGroup):
-        return f"{name}[{', '.join(_says(each) for each in error.exceptions[:FRAMES_MAX])}]"
-    return f"{name}: {presentable(str(error))}" if isinstance(error, _OURS) else name
+        return f"{name}[{', '.join(_describe(each) for each in error.exceptions[:FRAMES_MAX])}]"
+    return f"{name}: {redact(str(error))}" if isinstance(error, _SAFE_EXCEPTIONS) else name
 
 
 def _exception(
@@ -150,8 +146,8 @@ def _exception(
     if error is None:
         return ""
     frames = traceback.extract_tb(error.__traceback__)[-FRAMES_MAX:]
-    places = [f"  {Path(frame.filename).name}:{frame.lineno} {frame.name}" for frame in frames]
-    lines = [_says(error), *places]
+    locations = [f"  {Path(frame.filename).name}:{frame.lineno} {frame.name}" for frame in frames]
+    lines = [_describe(error), *locations]
     if isinstance(error, BaseExceptionGroup):
         lines.extend(
             _exception((type(each), each, each.__traceback__))

@@ -1,7 +1,7 @@
-"""Which signals stop a node, and which make it read its configuration again.
+"""The signals that stop a node or reload its configuration.
 
-Service managers, log rotation and terminals send more signals than SIGTERM, and the default action
-of nearly all of them is to end the process at once. Must not know what stopping or reloading is.
+Service managers, log rotation and terminals send signals other than SIGTERM, and the default action
+for nearly all of them would kill the process without a clean shutdown.
 """
 
 import asyncio
@@ -14,19 +14,19 @@ STOP: Final = tuple(
     for name in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGPWR")
     if hasattr(signal, name)
 )
-"""From service managers and containers, from Ctrl-C and Ctrl-\\ at a terminal, at a power cut."""
+"""Sent by service managers and containers, by Ctrl-C and Ctrl-\\, and on power failure."""
 RELOAD: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-"""From `systemctl reload` and closed terminals; the other two from log rotation."""
+"""SIGHUP comes from `systemctl reload` and closed terminals, the other two from log rotation."""
 
 
 def ignore_reload() -> None:
-    """Until `handle` takes over: a node that is still starting reads its configuration anyhow."""
+    """Ignores reload signals until `handle` is called. A starting node reads its config anyway."""
     for number in RELOAD:
         signal.signal(number, signal.SIG_IGN)
 
 
 def handle(stop: Callable[[], object], reload: Callable[[], object]) -> None:
-    """Has the running loop call `stop` or `reload` for each signal, until it is closed."""
+    """Makes the running event loop call `stop` or `reload` on the corresponding signals."""
     loop = asyncio.get_running_loop()
     for numbers, react in ((STOP, stop), (RELOAD, reload)):
         for number in numbers:

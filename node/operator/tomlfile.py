@@ -1,11 +1,11 @@
-"""Writes node.toml: the few lines that `init` and test networks put there."""
+"""Writes the node.toml that `medlock init` and test networks create."""
 
 import json
 from collections.abc import Mapping
 
 
 def node_toml(settings: Mapping[str, object]) -> str:
-    """The file that sets `settings` ("api.listen": value), tables in order."""
+    """Formats `settings`, keyed by dotted names such as "api.listen", as TOML."""
     tables: dict[str, list[str]] = {"": []}
     for key, value in settings.items():
         table, _, name = key.rpartition(".")
@@ -26,5 +26,5 @@ def _value(value: object) -> str:
         case list() | tuple():
             return f"[{', '.join(_value(each) for each in value)}]"
         case _:
-            # A JSON string is a TOML basic string, once the one escape is avoided that TOML lacks.
+            # A JSON string is a valid TOML string, except that TOML also requires escaping DEL.
             return json.dumps(str(value), ensure_ascii=False).replace("\x7f", "\\u007f")

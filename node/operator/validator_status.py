@@ -1,5 +1,4 @@
-"""Compares the consortium's entry for this node with the node's keys: whether it is a validator,
-and if not, what its operator can do. Must not know where keys are stored, or any network."""
+"""Compares a node's keys with its ledger entry to explain why it is not acting as a validator."""
 
 import logging
 from collections.abc import Collection
@@ -13,41 +12,43 @@ ANNOUNCE: Final = "medlock node announce --dir DIR"
 
 
 class Finding(NamedTuple):
-    """A sentence for the log; `level` is one of `logging`'s."""
+    """A log message with its `logging` level."""
 
     level: int
     sentence: str
 
 
-def look(
+def check_validator_status(
     state: StateReader, me: str, held: Collection[bytes], certificate_der: bytes
 ) -> list[Finding]:
-    """The findings for `me`, whose node has the consensus keys `held` and connects with
-    `certificate_der`."""
+    """Checks member `me` against its node's consensus keys (`held`) and transport certificate."""
     entry = organization(state, me)
     if entry is None:
         waiting = (
-            f"waiting to be admitted: {me} is no member as far as this node knows the chain; send "
-            "card.json to a member. The node goes on by itself after the vote"
+            f"waiting to be admitted: {me} is not a member at this node's height; send card.json "
+            "to a member. The node continues automatically after the vote"
         )
         return [Finding(logging.WARNING, waiting)]
     if former_member(decoded(state), me) is not None:
-        return []  # The running node says so, and no key would help.
+        return []  # The running node reports this itself, and no key would help.
     known = entry.node
-    seat = validators(state).key(me)
-    if seat is not None and seat not in held:
+    validator_key = validators(state).key(me)
+    if validator_key is not None and validator_key not in held:
         return [
             Finding(
                 logging.ERROR,
-                f"observing: the seat of {me} has a consensus key that is not held here; put "
-                f"keys/node.keys back from a copy, or give the seat this node's key: {ANNOUNCE}",
+                (
+                    f"observing: this node does not have the consensus key of validator {me}; "
+                    "restore keys/node.keys from a backup, or register this node's key: "
+                    f"{ANNOUNCE}"
+                ),
             )
         ]
-    if known is None or (seat is None and known.consensus_key not in held):
+    if known is None or (validator_key is None and known.consensus_key not in held):
         return [
             Finding(
                 logging.WARNING,
-                f"observing: the consortium knows no node of {me} with this key yet; {ANNOUNCE}",
+                f"observing: the node of {me} has not been announced with this key; {ANNOUNCE}",
             )
         ]
     findings = []
@@ -55,10 +56,12 @@ def look(
         findings.append(
             Finding(
                 logging.ERROR,
-                f"the consortium knows another certificate of {me}: its peers refuse this node; "
-                f"{ANNOUNCE}",
+                (
+                    f"the ledger lists a different certificate for {me}, so peers reject this "
+                    f"node; {ANNOUNCE}"
+                ),
             )
         )
-    if seat is None:
-        findings.append(Finding(logging.INFO, f"observing: {me} has no seat in consensus"))
+    if validator_key is None:
+        findings.append(Finding(logging.INFO, f"observing: {me} is not a validator"))
     return findings

@@ -204,7 +204,7 @@ def test_a_hint_to_the_help_names_the_command(medlock: Terminal) -> None:
 def test_two_cards_of_one_member_make_no_genesis(medlock: Terminal, tmp_path: Path) -> None:
     card = member(medlock, tmp_path / "a", "hospital-a") / "card.json"
     refused = medlock.run("genesis", "create", card, card, "-o", "genesis.json", "--json")
-    assert refused.error["cause"] == "two cards are of 'hospital-a'"
+    assert refused.error["cause"] == "two cards belong to 'hospital-a'"
     assert "once" in refused.error["fix"]
 
 

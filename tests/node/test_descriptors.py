@@ -4,7 +4,13 @@ needs."""
 import pytest
 
 from node.api.server.limits import CONNECTIONS_MAX
-from node.operator.descriptors import NEW_PEERS_MAX, OWN_MAX, PEER_MAX, Shares, share_out
+from node.operator.descriptors import (
+    NEW_PEERS_MAX,
+    OWN_MAX,
+    PEER_MAX,
+    ConnectionLimits,
+    allocate_descriptors,
+)
 from node.operator.errors import OperatorError
 from p2p.limits import Limits
 
@@ -12,7 +18,7 @@ from p2p.limits import Limits
 @pytest.mark.parametrize("limit", [64, 100, 256, 1_024, 4_096, 65_536])
 @pytest.mark.parametrize("peers", [0, 3])
 def test_api_clients_leave_enough_files_for_the_node(limit: int, peers: int) -> None:
-    shares = share_out(limit, peers)
+    shares = allocate_descriptors(limit, peers)
     taken = shares.handshakes_max + 2 * shares.connections_max
     assert taken + OWN_MAX + PEER_MAX * peers <= limit
     assert min(shares.handshakes_max, shares.connections_max) >= 4
@@ -22,18 +28,20 @@ def test_api_clients_leave_enough_files_for_the_node(limit: int, peers: int) -> 
 def test_api_clients_leave_enough_files_for_nodes_announced_later(
     newcomers: int,
 ) -> None:
-    shares = share_out(1_024, 3)
+    shares = allocate_descriptors(1_024, 3)
     taken = shares.handshakes_max + 2 * shares.connections_max
     assert taken + OWN_MAX + PEER_MAX * (3 + newcomers) <= 1_024
 
 
 def test_with_enough_of_them_the_usual_limits_hold() -> None:
-    assert share_out(65_536, 12) == Shares(Limits().handshakes_max, CONNECTIONS_MAX)
+    assert allocate_descriptors(65_536, 12) == ConnectionLimits(
+        Limits().handshakes_max, CONNECTIONS_MAX
+    )
 
 
 @pytest.mark.parametrize(("limit", "peers"), [(63, 3), (99, 12), (20, 0)])
 def test_a_node_that_could_not_vote_does_not_start(limit: int, peers: int) -> None:
     with pytest.raises(OperatorError) as caught:
-        share_out(limit, peers)
+        allocate_descriptors(limit, peers)
     assert caught.value.code == "E024"
     assert str(limit) in caught.value.cause

@@ -174,7 +174,7 @@ def test_a_member_without_a_node_has_no_node_keys(tmp_path: Path) -> None:
     one = organization("pharmacy", with_node=False)
     save_organization(directory.keys_path, one, None, os.urandom)
     assert one.card(()).node is None
-    with pytest.raises(OperatorError, match="no node runs from here") as caught:
+    with pytest.raises(OperatorError, match="this directory cannot run a node") as caught:
         directory.load_keys(NodeConfig())
     assert code_of(caught) == "E001"
 

@@ -14,7 +14,7 @@ from ledger.queries import validators
 from ledger.schema.consortium import NodeAnnounce
 from node.backend import NotReady
 from node.blocks.engine import PacketReceived
-from node.operator.validator_status import look
+from node.operator.validator_status import check_validator_status
 from p2p.wire import AttachmentHave
 from tests.node.cluster import NAMES, Cluster, cluster
 
@@ -101,12 +101,17 @@ class TestRotation:
             assert certificate is not None
             assert "hospital-a" not in [seal.validator for seal in certificate.seals]
             state = running.node.parts.store.state
-            (finding,) = look(state, "hospital-a", [b"k" * 32], b"")
-            assert "key that is not held here" in finding.sentence
+            (finding,) = check_validator_status(state, "hospital-a", [b"k" * 32], b"")
+            assert "does not have the consensus key" in finding.sentence
             known = transport_certificate(four.keys["hospital-b"])
-            assert look(state, "hospital-b", [four.keys["hospital-b"].public], known) == []
-            (finding,) = look(state, "hospital-b", [four.keys["hospital-b"].public], b"other")
-            assert "another certificate" in finding.sentence
+            assert (
+                check_validator_status(state, "hospital-b", [four.keys["hospital-b"].public], known)
+                == []
+            )
+            (finding,) = check_validator_status(
+                state, "hospital-b", [four.keys["hospital-b"].public], b"other"
+            )
+            assert "a different certificate" in finding.sentence
             await four.until(running.backend.can_commit)
             await four.stop("wholesaler")
             await four.until(lambda: not running.backend.can_commit())

@@ -39,7 +39,7 @@ from node.api.server.limits import (
     RSA_EXPONENT_MAX,
     RSA_EXPONENT_MIN,
 )
-from node.operator.directory import sentence
+from node.operator.directory import describe_invalid
 from node.operator.errors import InvalidRegisteredKeys
 
 ES384: Final = "ES384"
@@ -171,9 +171,9 @@ def _look(path: Path, before: _Seen) -> _Seen:
         try:
             return _Seen(digest, read_key_set(raw))
         except InvalidMessage as refusal:
-            return _Seen(digest, problem=sentence(refusal))
+            return _Seen(digest, problem=describe_invalid(refusal))
     except InvalidMessage as refusal:
-        return _Seen(b"", problem=sentence(refusal))
+        return _Seen(b"", problem=describe_invalid(refusal))
     except OSError as error:
         return _Seen(b"", problem=error.strerror or type(error).__name__)
 
