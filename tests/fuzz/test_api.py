@@ -245,12 +245,12 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
     """With requests that mean something, where rng would need too long."""
     service = visit.wallets["service"]
     assert service is not None
-    work = SUBMISSION.encode(Submission(visit.network.work().raw, ()))
+    signed = SUBMISSION.encode(Submission(visit.network.new_transaction().raw, ()))
     upload = os.urandom(100)
     bodies: dict[str, dict[str, Any]] = {
-        "submitTransaction": {"data": work, "type": "application/msgpack"},
+        "submitTransaction": {"data": signed, "type": "application/msgpack"},
         "submitBatch": {
-            "data": len(work).to_bytes(4, "big") + work,
+            "data": len(signed).to_bytes(4, "big") + signed,
             "type": "application/msgpack",
         },
         "putAttachment": {"data": upload, "type": "application/octet-stream"},

@@ -53,12 +53,12 @@ def check(codec: Codec[Any], raw: bytes) -> None:
     try:
         value = codec.decode(raw)
     except InvalidMessage as error:
-        refusal = error
+        rejection = error
     else:
         assert codec.encode(value) == raw or codec is HANDSHAKE, "which later releases may extend"
         return
-    assert refusal.code.startswith("codec.")
-    assert refusal.field.startswith(codec.name)
+    assert rejection.code.startswith("codec.")
+    assert rejection.field.startswith(codec.name)
 
 
 @every_codec

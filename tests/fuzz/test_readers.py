@@ -46,11 +46,11 @@ NAMES = st.sampled_from(sorted(setting.toml for setting in SETTINGS.values()))
 JSON_TEXT = GARBAGE.map(lambda value: json.dumps(value, default=repr).encode())
 
 
-def attempt(read: Callable[[], Any], refusal: type[Exception]) -> tuple[Any, Any]:
+def attempt(read: Callable[[], Any], rejection: type[Exception]) -> tuple[Any, Any]:
     """The answer, or the refusal; every other exception is a failure."""
     try:
         return read(), None
-    except refusal as error:
+    except rejection as error:
         return None, error
 
 
@@ -68,8 +68,8 @@ def harness() -> Harness:
     | st.binary(max_size=64)
 )
 def test_frames(raw: bytes) -> None:
-    found, refusal = attempt(lambda: frames.decode(raw, frames_max=4, version=1), InvalidMessage)
-    assert frames.encode(found, 1) == raw if found else refusal.code.startswith("frame.")
+    found, rejection = attempt(lambda: frames.decode(raw, frames_max=4, version=1), InvalidMessage)
+    assert frames.encode(found, 1) == raw if found else rejection.code.startswith("frame.")
 
 
 @BUDGET
@@ -155,16 +155,16 @@ def test_configurations(
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "fuzzed-node.toml"
     path.write_text(text, "utf-8", errors="surrogatepass")
-    _, refusal = attempt(lambda: load_file(path, {}, environ), OperatorError)
-    assert refusal is None or refusal.code in {"E002", "E003", "E004", "E005", "E012"}
+    _, rejection = attempt(lambda: load_file(path, {}, environ), OperatorError)
+    assert rejection is None or rejection.code in {"E002", "E003", "E004", "E005", "E012"}
 
 
 @BUDGET
 @given(JSON_TEXT | damaged(JSON_TEXT) | st.binary(max_size=80))
 def test_fhir_json(raw: bytes) -> None:
-    value, refusal = attempt(lambda: fhir_json.parse(raw), InvalidMessage)
-    if refusal is not None:
-        assert refusal.code.startswith("json.")
+    value, rejection = attempt(lambda: fhir_json.parse(raw), InvalidMessage)
+    if rejection is not None:
+        assert rejection.code.startswith("json.")
         return
     written = fhir_json.canonical(value)
     assert fhir_json.parse(written) == value
@@ -174,9 +174,9 @@ def test_fhir_json(raw: bytes) -> None:
 @BUDGET
 @given(damaged(st.just(written(document(*EVENTS)))) | JSON_TEXT | st.binary(max_size=80))
 def test_epcis_documents(raw: bytes) -> None:
-    found, refusal = attempt(lambda: parse_document(raw), InvalidMessage)
-    if refusal is not None:
-        assert 1 <= len(refusal.faults) <= 32
+    found, rejection = attempt(lambda: parse_document(raw), InvalidMessage)
+    if rejection is not None:
+        assert 1 <= len(rejection.faults) <= 32
         return
     for event in found.events:
         alone = {**event.raw, "@context": list(event.context)}
@@ -187,8 +187,8 @@ def test_epcis_documents(raw: bytes) -> None:
 @given(st.text("()0123456789\x1d]dCQe/:%.*abc", max_size=60) | st.text(max_size=60))
 def test_names_of_things(text: str) -> None:
     for read in (parse_identifier, lambda label: read_barcode(label, 2026)):
-        found, refusal = attempt(lambda read=read: read(text), InvalidMessage)
-        assert found or refusal.code.startswith(("identifier.", "barcode."))
+        found, rejection = attempt(lambda read=read: read(text), InvalidMessage)
+        assert found or rejection.code.startswith(("identifier.", "barcode."))
 
 
 @BUDGET
@@ -203,19 +203,19 @@ def test_json_bodies(raw: bytes) -> None:
 
 @BUDGET
 @given(st.lists(st.binary(max_size=40), max_size=6))
-def test_batch_streams(pieces: list[bytes]) -> None:
+def test_batch_streams(chunks: list[bytes]) -> None:
     """However a stream is cut, its frames are the same."""
-    assert cut(pieces) == cut([b"".join(pieces)])
+    assert cut(chunks) == cut([b"".join(chunks)])
 
 
-def cut(pieces: list[bytes]) -> list[bytes | str]:
+def cut(chunks: list[bytes]) -> list[bytes | str]:
     stream, found = Frames(), list[bytes | str]()
-    for piece in pieces:
-        stream.feed(piece)
+    for chunk in chunks:
+        stream.feed(chunk)
         try:
             found += stream
-        except InvalidMessage as refusal:
-            return [*found, refusal.code]
+        except InvalidMessage as rejection:
+            return [*found, rejection.code]
     return found
 
 
@@ -240,9 +240,9 @@ CLAIMS = st.dictionaries(
     | st.text(alphabet="eyJ.-_09", max_size=60)
 )
 def test_assertions(text: str) -> None:
-    _, refusal = attempt(lambda: assertions.read(text, ["node"], 30.0, 0.0), Problem)
-    assert refusal is None or 400 <= refusal.status < 500
-    assert refusal is not None or assertions.signer(text, [bytes(32)]) is None
+    _, rejection = attempt(lambda: assertions.read(text, ["node"], 30.0, 0.0), Problem)
+    assert rejection is None or 400 <= rejection.status < 500
+    assert rejection is not None or assertions.signer(text, [bytes(32)]) is None
 
 
 def part(value: Any) -> str:

@@ -16,7 +16,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
 
 
 @pytest.fixture
-def whole(network: Testnet) -> Iterator[Testnet]:
+def faulty_network(network: Testnet) -> Iterator[Testnet]:
     """The shared network for a test that breaks it; mended afterwards, however the test ended."""
     yield network
     network.testnet("heal")

@@ -55,11 +55,11 @@ class Gateways:
 
     network: Testnet
     staff: dict[str, Wallet] = field(default_factory=dict)
-    refused: list[Reply] = field(default_factory=list)
+    errors: list[Reply] = field(default_factory=list)
     """Every answer that was no 2xx."""
     _tokens: dict[tuple[str, str], str] = field(default_factory=dict)
 
-    async def enrol_staff(self) -> None:
+    async def enroll_staff(self) -> None:
         for name, kind, organization in STAFF:
             wallet = new_wallet(kind, organization, os.urandom)  # type: ignore[arg-type]
             administrator = f"{organization}-administrator"
@@ -73,7 +73,9 @@ class Gateways:
 
     # FHIR.
 
-    async def ask(self, node: str, method: str, path: str, who: str = "", **request: Any) -> Reply:
+    async def request(
+        self, node: str, method: str, path: str, who: str = "", **request: Any
+    ) -> Reply:
         """`who` is of the staff; `resource` goes as the body, `purpose` as the purpose of use."""
         url = path if path.startswith("http") else self.network.base(node) + BASE + path
         headers = dict(request.pop("headers", {}))
@@ -92,22 +94,22 @@ class Gateways:
                 # The node has been restarted, or has given newer ones to the same principal.
                 del self._tokens[node, who or node]
         if reply.status >= 300:
-            self.refused.append(reply)
+            self.errors.append(reply)
         return reply
 
     async def get(self, node: str, path: str, who: str = "", **request: Any) -> Reply:
-        return await self.ask(node, "GET", path, who, **request)
+        return await self.request(node, "GET", path, who, **request)
 
     async def post(self, node: str, path: str, resource: Any, who: str = "") -> Reply:
-        return await self.ask(node, "POST", path, who, resource=resource)
+        return await self.request(node, "POST", path, who, resource=resource)
 
-    async def created(self, node: str, resource: Any, who: str = "") -> bytes:
+    async def create(self, node: str, resource: Any, who: str = "") -> bytes:
         """The record that `resource` has become."""
         reply = await self.post(node, f"/{resource['resourceType']}", resource, who)
         assert reply.status == 201, reply.body
         return bytes.fromhex(reply.document["id"])
 
-    async def loaded(self, node: str, bundle: Any) -> list[str]:
+    async def load(self, node: str, bundle: Any) -> list[str]:
         """Where each entry of a transaction went: `Type/id`."""
         reply = await self.post(node, "", bundle)
         assert reply.status == 200, reply.body
@@ -171,11 +173,11 @@ class Gateways:
         assert done.height is not None
         return done.height
 
-    async def refusal(self, node: str, builder: TransactionBuilder, wallet: str = "") -> str:
+    async def rejection_code(self, node: str, builder: TransactionBuilder, wallet: str = "") -> str:
         """Why the ledger takes it not, neither at the node's door nor in a block."""
-        with pytest.raises(ApiError) as refused:
+        with pytest.raises(ApiError) as rejected:
             await self.commit(node, builder, wallet)
-        return refused.value.code
+        return rejected.value.code
 
     async def grant(
         self,
@@ -192,32 +194,32 @@ class Gateways:
             reader = organization_recipient(members[B])
         owner = organization_owner(B)
         consent = builder.grant_consent(pseudonym, owner, provision, standing, reader)
-        await self.network.reached(B, await self.commit(A, builder))
+        await self.network.wait_for_height(B, await self.commit(A, builder))
         return consent
 
     async def revoke(self, pseudonym: bytes, consent: bytes) -> None:
         builder = self.builder(self.patient(pseudonym))
         builder.add(ConsentRevoke(consent))
-        await self.network.reached(B, await self.commit(A, builder))
+        await self.network.wait_for_height(B, await self.commit(A, builder))
 
     async def erase(self, pseudonym: bytes) -> bytes:
         """She asks for it, and her hospital grants it, step by step; the erasure."""
         builder = self.builder(self.patient(pseudonym))
         erasure = builder.request_erasure(pseudonym)
         await self.commit(A, builder)
-        steward = f"{A}-administrator"
+        controller = f"{A}-administrator"
         async with self.network.api(A) as api:
             while True:
-                builder = self.builder(self.network.wallet(steward))
+                builder = self.builder(self.network.wallet(controller))
                 builder.add(ErasureApprove(erasure))
-                await self.commit(A, builder, steward)
+                await self.commit(A, builder, controller)
                 entries = {each.id: each.entry async for each in api.erasures_of(pseudonym)}
                 if entries[erasure].status == "erased":
                     return erasure
 
     # What the chain says.
 
-    async def general(self, pseudonym: bytes, node: str = A) -> CategoryName:
+    async def general_key(self, pseudonym: bytes, node: str = A) -> CategoryName:
         """The current key of what hospital A writes about her, the emergency summary aside."""
         async with self.network.api(node) as api:
             found = [
@@ -231,11 +233,11 @@ class Gateways:
         async with self.network.api(node) as api:
             return [each async for each in api.accesses_of(pseudonym)]
 
-    async def releases(self, pseudonym: bytes, node: str = A) -> list[Release]:
+    async def key_grants(self, pseudonym: bytes, node: str = A) -> list[Release]:
         async with self.network.api(node) as api:
             return [each async for each in api.releases_of(pseudonym)]
 
-    async def stands(self, node: str, key: bytes, codec: Codec[T]) -> T:
+    async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
         """What stands under a key of the state, proven, as soon as something does."""
         genesis = load_genesis(self.network.path / "genesis.json")
         async with self.network.api(node) as api:
@@ -248,14 +250,14 @@ class Gateways:
         return codec.decode(value)
 
 
-class Stolen:
+class StolenNode:
     """Everything that an organization has: a copy of its node's directory, with its keys, opened by
     somebody who cares for no rule."""
 
     def __init__(self, network: Testnet, node: str, folder: Path) -> None:
         directory = Directory(network.path / node)
         self._copy = Directory(folder / f"{node}-{secrets.token_hex(4)}")
-        network.pause_at_once(node)
+        network.pause(node)
         try:
             copytree(directory.path, self._copy.path)
         finally:

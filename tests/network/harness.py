@@ -36,7 +36,7 @@ VALID_MS = 1_800_000
 
 
 @dataclass(frozen=True)
-class Said:
+class CommandResult:
     """How a command ended and what it printed."""
 
     exit_code: int
@@ -48,7 +48,7 @@ class Said:
         return json.loads(self.out)
 
 
-def run(command: list[str], environ: dict[str, str] | None = None) -> Said:
+def run(command: list[str], environ: dict[str, str] | None = None) -> CommandResult:
     """Runs a command without any `MEDLOCK_*` of ours."""
     ours = {name: text for name, text in os.environ.items() if not name.startswith("MEDLOCK_")}
     done = subprocess.run(
@@ -59,14 +59,16 @@ def run(command: list[str], environ: dict[str, str] | None = None) -> Said:
         check=False,
         timeout=2 * WAIT_S,
     )
-    return Said(done.returncode, done.stdout, done.stderr.decode())
+    return CommandResult(done.returncode, done.stdout, done.stderr.decode())
 
 
-def medlock(*arguments: object, exit_code: int = 0, environ: dict[str, str] | None = None) -> Said:
+def medlock(
+    *arguments: object, exit_code: int = 0, environ: dict[str, str] | None = None
+) -> CommandResult:
     """Runs the command line; it must end with `exit_code`."""
-    said = run([sys.executable, "-P", "-m", "cli", *map(str, arguments)], environ)
-    assert said.exit_code == exit_code, f"{arguments} ended with {said.exit_code}: {said.err}"
-    return said
+    output = run([sys.executable, "-P", "-m", "cli", *map(str, arguments)], environ)
+    assert output.exit_code == exit_code, f"{arguments} ended with {output.exit_code}: {output.err}"
+    return output
 
 
 async def until(condition: Callable[[], Awaitable[T]], timeout_s: float = WAIT_S) -> T:
@@ -100,22 +102,22 @@ class Testnet:
 
     def up(self, *options: str) -> Any:
         """Starts those nodes that do not run, and waits until all stand at one block."""
-        said = medlock(
+        output = medlock(
             "testnet", "up", "--detach", "--no-samples", "--json", "--dir", self.path, *options
         )
-        return said.document
+        return output.document
 
     def down(self) -> None:
         medlock("testnet", "down", "--dir", self.path)
 
-    def testnet(self, command: str, *arguments: str, exit_code: int = 0) -> Said:
+    def testnet(self, command: str, *arguments: str, exit_code: int = 0) -> CommandResult:
         return medlock("testnet", command, *arguments, "--dir", self.path, exit_code=exit_code)
 
-    def member(self, group: str, *arguments: object, exit_code: int = 0) -> Said:
+    def run(self, group: str, *arguments: object, exit_code: int = 0) -> CommandResult:
         """A command that takes `--node` and `--as`."""
         return medlock(group, *arguments, "--dir", self.path, exit_code=exit_code)
 
-    def kill_at_once(self, *names: str) -> None:
+    def kill(self, *names: str) -> None:
         """SIGKILL to all of them, faster than one command for each could."""
         self._signal(signal.SIGKILL, names)
 
@@ -127,7 +129,7 @@ class Testnet:
             assert time.monotonic() < deadline_s, "a killed process holds files"
             time.sleep(POLL_S)
 
-    def pause_at_once(self, *names: str) -> None:
+    def pause(self, *names: str) -> None:
         """SIGSTOP to all of them; at return all have stopped."""
         pids = self._signal(signal.SIGSTOP, names)
         deadline_s = time.monotonic() + WAIT_S
@@ -189,12 +191,12 @@ class Testnet:
         ) as api:
             yield api
 
-    async def ask(self, node: str, path: str = "/v1/status") -> dict[str, Any]:
+    async def get(self, node: str, path: str = "/v1/status") -> dict[str, Any]:
         """A document of the node's API, or an `ApiError` soon."""
         async with self.api(node, deadline_s=ASK_S) as api:
             return await api.get_json(path)
 
-    async def proofs_of_equivocation(self, node: str) -> int:
+    async def equivocation_count(self, node: str) -> int:
         """How many proofs the node has counted that somebody said two things at once."""
         async with self.api(node) as api:
             answer = await api._transport.call(Request("GET", "/metrics"))
@@ -203,9 +205,9 @@ class Testnet:
         return int(float(counted[1]))
 
     async def why_stalled(self, node: str) -> dict[str, Any]:
-        return await self.ask(node, "/v1/why-stalled")
+        return await self.get(node, "/v1/why-stalled")
 
-    def work(self) -> BuiltTransaction:
+    def new_transaction(self) -> BuiltTransaction:
         """A signed transaction that is valid on its own: hospital A enrols a clinician."""
         builder = TransactionBuilder(
             self.network, self.wallet("hospital-a-administrator"), os.urandom
@@ -216,25 +218,25 @@ class Testnet:
     async def commit(self, node: str, deadline_s: float = WAIT_S) -> int:
         """Has `node` commit something; the height."""
         async with self.api(node, "hospital-a-administrator", deadline_s) as api:
-            submitted = await api.submit(self.work().raw)
+            submitted = await api.submit(self.new_transaction().raw)
         assert submitted.result is not None
         assert submitted.result.ok
         assert submitted.height is not None
         return submitted.height
 
-    async def reached(self, node: str, height: int) -> None:
+    async def wait_for_height(self, node: str, height: int) -> None:
         """Waits until `node` has a block that another node has acknowledged."""
 
         async def has_it() -> bool:
-            return bool((await self.ask(node))["height"] >= height)
+            return bool((await self.get(node))["height"] >= height)
 
         await until(has_it)
 
-    async def agreement(self, height: int = 0) -> dict[str, Any]:
+    async def wait_for_agreement(self, height: int = 0) -> dict[str, Any]:
         """Waits until all four stand at one block, at `height` or above; one of the answers."""
 
         async def agreed() -> dict[str, Any] | None:
-            seen = await asyncio.gather(*(self.ask(name) for name in NODES))
+            seen = await asyncio.gather(*(self.get(name) for name in NODES))
             tips = {(each["height"], each["block_hash"], each["state_root"]) for each in seen}
             return seen[0] if len(tips) == 1 and seen[0]["height"] >= height else None
 
@@ -242,7 +244,7 @@ class Testnet:
         assert found is not None
         return found
 
-    async def is_on_all(self, transactions: list[bytes]) -> bool:
+    async def is_committed_on_all(self, transactions: list[bytes]) -> bool:
         """True where every node has committed every one of `transactions`."""
         for name in NODES:
             async with self.api(name) as api:
@@ -289,9 +291,9 @@ async def load(network: Testnet, nodes: tuple[str, ...]) -> AsyncIterator[list[b
     async def client(name: str) -> None:
         async with network.api(name, "hospital-a-administrator") as api:
             while True:
-                work = network.work()
-                await api.submit(work.raw)
-                acknowledged.append(work.id)
+                signed = network.new_transaction()
+                await api.submit(signed.raw)
+                acknowledged.append(signed.id)
 
     async with asyncio.TaskGroup() as tasks:
         clients = [tasks.create_task(client(name)) for name in nodes]

@@ -69,8 +69,8 @@ class Project:
             text=True,
             check=False,
         )
-        said = f"{' '.join(map(str, command))} ended with {done.returncode}:\n{done.stdout}"
-        assert done.returncode == exit_code, said
+        output = f"{' '.join(map(str, command))} ended with {done.returncode}:\n{done.stdout}"
+        assert done.returncode == exit_code, output
         return done.stdout
 
     def pip(self, *arguments: str | Path, exit_code: int = 0) -> str:
@@ -193,9 +193,9 @@ def test_what_would_not_be_found_when_installed_fails_the_build(
     """After `wheel`, which is built without it."""
     module = source.path / "node" / "misnamed.py"
     module.write_text(MISNAMED, "utf-8")
-    said = source.pip(
+    output = source.pip(
         "wheel", "--no-deps", "--no-build-isolation", "-w", "never", source.path, exit_code=1
     )
     module.unlink()
     for number in range(2, MISNAMED.count("\n") + 1):
-        assert f"medlock/node/misnamed.py:{number}: " in said
+        assert f"medlock/node/misnamed.py:{number}: " in output

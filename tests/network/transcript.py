@@ -19,38 +19,38 @@ from testnet.state import Testnet, load_testnet
 from tests.support import zygote
 
 ROOT = Path(__file__).parents[2]
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _PART = re.compile(r"(…|<[A-Z]+>| +)")
 
 
 @dataclass(frozen=True)
-class Typed:
+class Command:
     """A command and what it prints, line by line."""
 
     command: str
-    prints: tuple[str, ...]
+    output: tuple[str, ...]
 
 
-def blocks_of(text: str) -> list[list[Typed]]:
+def console_blocks(text: str) -> list[list[Command]]:
     """The commands of each console block."""
-    return [list(_typed(match[1].splitlines())) for match in _BLOCK.finditer(text)]
+    return [list(_commands(match[1].splitlines())) for match in _BLOCK.finditer(text)]
 
 
-def _typed(lines: list[str]) -> list[Typed]:
-    found: list[Typed] = []
+def _commands(lines: list[str]) -> list[Command]:
+    found: list[Command] = []
     for line in lines:
         if line.startswith("$ "):
-            found.append(Typed(line[2:], ()))
+            found.append(Command(line[2:], ()))
         else:
             assert found, f"no command prints {line!r}"
-            found[-1] = Typed(found[-1].command, (*found[-1].prints, line))
+            found[-1] = Command(found[-1].command, (*found[-1].output, line))
     return found
 
 
-def pattern_of(prints: tuple[str, ...]) -> re.Pattern[str]:
+def output_pattern(output: tuple[str, ...]) -> re.Pattern[str]:
     """What matches the whole output of a command."""
-    return re.compile("".join(map(_line, prints)), re.DOTALL)
+    return re.compile("".join(map(_line, output)), re.DOTALL)
 
 
 def _line(line: str) -> str:
@@ -73,24 +73,24 @@ class Shell:
 
     folder: Path
     path: str
-    learnt: dict[str, str] = field(default_factory=dict)
+    variables: dict[str, str] = field(default_factory=dict)
     testnet: Testnet | None = None
     """Its nodes get the time to reach the same block, as they do while a reader types."""
 
-    def follow(self, block: list[Typed]) -> None:
+    def check(self, block: list[Command]) -> None:
         """Types each command, and demands that it prints what the document says."""
         for each in block:
             if self.testnet is not None:
-                asyncio.run(await_agreement(self.testnet, 0, lambda _: None, PATIENCE_S))
-            printed = self.type(each.command)
-            match = pattern_of(each.prints).fullmatch(printed)
+                asyncio.run(await_agreement(self.testnet, 0, lambda _: None, TIMEOUT_S))
+            printed = self.run(each.command)
+            match = output_pattern(each.output).fullmatch(printed)
             assert match is not None, (
                 f"$ {each.command}\nprinted:\n{printed}\nand should have printed:\n"
-                + "\n".join(each.prints)
+                + "\n".join(each.output)
             )
-            self.learnt |= match.groupdict()
+            self.variables |= match.groupdict()
 
-    def type(self, command: str) -> str:
+    def run(self, command: str) -> str:
         """What `command` prints, on both streams."""
         ours = {name: text for name, text in os.environ.items() if not name.startswith("MEDLOCK_")}
         done = subprocess.run(
@@ -98,28 +98,28 @@ class Shell:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            env=ours | self.learnt | {"PATH": self.path},
+            env=ours | self.variables | {"PATH": self.path},
             cwd=self.folder,
             check=False,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
         )
         text = done.stdout.decode()
         return text if not text or text.endswith("\n") else text + "\n"
 
 
 @contextmanager
-def reading(blocks: list[list[Typed]], folder: Path) -> Iterator[Shell]:
+def document_shell(blocks: list[list[Command]], folder: Path) -> Iterator[Shell]:
     """A reader's terminal in a checkout (`folder`, empty as yet), where the first of `blocks` has
     been typed, and the last one is at the end; no test network stays behind."""
     (folder / "configs").symlink_to(ROOT / "configs")
     program = folder / "bin" / "medlock"
     program.parent.mkdir()
-    reader = Shell(folder, f"{program.parent}:{os.environ['PATH']}")
+    shell = Shell(folder, f"{program.parent}:{os.environ['PATH']}")
     with zygote.serving(program):
         try:
-            reader.follow(blocks[0])
-            reader.testnet = load_testnet(folder / ".medlock" / "testnet")
-            yield reader
-            reader.follow(blocks[-1])
+            shell.check(blocks[0])
+            shell.testnet = load_testnet(folder / ".medlock" / "testnet")
+            yield shell
+            shell.check(blocks[-1])
         finally:
-            reader.type("medlock testnet down")
+            shell.run("medlock testnet down")

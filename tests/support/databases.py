@@ -22,7 +22,7 @@ from gateway.database.sqlite import SqliteDatabase, in_memory
 
 KEY: Final = b"vault key of".ljust(32, b".")
 ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
-PATIENCE_S: Final = 120
+TIMEOUT_S: Final = 120
 
 
 class Server:
@@ -59,7 +59,7 @@ class Server:
                 stderr=output,
                 **self._how,
             )
-        deadline_s = time.monotonic() + PATIENCE_S
+        deadline_s = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 self.admin = psycopg.connect(self._url, autocommit=True)
@@ -74,7 +74,7 @@ class Server:
         """Ends the server without a checkpoint."""
         self.admin.close()
         self._process.send_signal(signal.SIGQUIT)
-        self._process.wait(PATIENCE_S)
+        self._process.wait(TIMEOUT_S)
 
     def remove(self) -> None:
         self.crash()

@@ -67,7 +67,7 @@ def test_the_pictures_of_the_readme_can_be_taken(
     patient.do("consent", "grant", "hospital-b")
     records = patient.do("record", "list")["records"]
     for reader, record in zip((doctor, doctor, "demo-doctor"), records, strict=False):
-        consortium.member("record", "get", record["id"], "--as", reader)
+        consortium.run("record", "get", record["id"], "--as", reader)
     wide = phone | {"viewport": {"width": 900, "height": 760}}
     take("who-looked", patient.open("accesses", **wide), "Dr Bo Lind", "Dr Alex Moreau")
 

@@ -207,9 +207,7 @@ def test_alerts_and_blocks_tell_of_a_rejected_attempt(
     devices: Devices, consortium: Consortium
 ) -> None:
     file = ROOT / "configs" / "samples" / "supply" / "dispensing.json"
-    consortium.member(
-        "supply", "capture", file, "--patient", "x", "--as", "hospital-b", exit_code=1
-    )
+    consortium.run("supply", "capture", file, "--patient", "x", "--as", "hospital-b", exit_code=1)
     page = devices.open("hospital-a-administrator", "network/alerts")
     for text in (
         "You have expired goods",

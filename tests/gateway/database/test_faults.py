@@ -19,7 +19,7 @@ from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
 from gateway.database.keys import Keys
 from gateway.database.overwriting import PAGE_BYTES
-from tests.support.databases import KEY, PATIENCE_S, new_database, server, url_of
+from tests.support.databases import KEY, TIMEOUT_S, new_database, server, url_of
 
 KEPT = [(b"kept", bytes(20_000))]
 
@@ -195,7 +195,7 @@ def test_only_one_thread_waits_for_a_server_that_does_not_answer(
 
     def connect(*, writes: bool) -> None:
         waiting.set()
-        assert timed_out.wait(PATIENCE_S)
+        assert timed_out.wait(TIMEOUT_S)
         raise DatabaseProblem("database.unreachable")
 
     database = open_database(tmp_path, KEY, "postgresql://")
@@ -203,7 +203,7 @@ def test_only_one_thread_waits_for_a_server_that_does_not_answer(
     monkeypatch.setattr(database, "_connect", connect)
     with ThreadPoolExecutor(1) as thread:
         first = thread.submit(database.probe)
-        assert waiting.wait(PATIENCE_S)
+        assert waiting.wait(TIMEOUT_S)
         with refused(database, "unreachable"):
             database.probe()
         timed_out.set()
@@ -245,7 +245,7 @@ def test_a_kill_loses_nothing_that_was_acknowledged(engine: str, tmp_path: Path)
 @pytest.mark.long
 def test_a_file_that_cannot_grow_in_a_checkpoint_loses_nothing(tmp_path: Path) -> None:
     with writer("sqlite", tmp_path, "500000") as process:
-        output, errors = process.communicate(timeout=PATIENCE_S)
+        output, errors = process.communicate(timeout=TIMEOUT_S)
     assert errors.split()[-1] in {b"database.not_writable", b"database.full"}
     assert written("sqlite", tmp_path) == int(output.split()[-1])
 

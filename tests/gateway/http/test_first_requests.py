@@ -13,7 +13,7 @@ from gateway.epcis.service.supply import DEFAULTS
 from tests.cli.member_commands import FAST, WallClock
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import hospital
-from tests.network.transcript import ROOT, Shell, blocks_of
+from tests.network.transcript import ROOT, Shell, console_blocks
 from tests.node.api.solo import Solo
 
 
@@ -24,7 +24,7 @@ from tests.node.api.solo import Solo
 async def test_a_page_begins_with_a_request_that_works(
     hospitals: Hospitals, tmp_path: Path, page: str, member: str
 ) -> None:
-    first = blocks_of((ROOT / "docs" / page).read_text("utf-8"))[0]
+    first = console_blocks((ROOT / "docs" / page).read_text("utf-8"))[0]
     assert "medlock wallet token" in first[0].command
     save_wallet(tmp_path / member, hospitals.staff[member]["service"], b"secret", os.urandom, FAST)
     (tmp_path / "passphrase").write_bytes(b"secret")
@@ -41,6 +41,6 @@ async def test_a_page_begins_with_a_request_that_works(
             }
             programs = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
             reader = Shell(tmp_path, programs, settings)
-            await asyncio.to_thread(reader.follow, first)
+            await asyncio.to_thread(reader.check, first)
     finally:
         solo.close()

@@ -28,7 +28,7 @@ from tests.network.harness import (
     ASK_S,
     NODES,
     WAIT_S,
-    Said,
+    CommandResult,
     Testnet,
     in_half_an_hour_ms,
     run,
@@ -72,8 +72,8 @@ class Consortium:
         process = self.processes.pop(name)
         if by is not None:
             process.send_signal(by)
-        _, said = await asyncio.to_thread(process.communicate, timeout=WAIT_S)
-        return process.returncode, said.decode()
+        _, stderr = await asyncio.to_thread(process.communicate, timeout=WAIT_S)
+        return process.returncode, stderr.decode()
 
     def kill(self) -> None:
         for process in self.processes.values():
@@ -96,17 +96,19 @@ class Consortium:
 
     async def medlock(
         self, *arguments: object, release: str = OLD_RELEASE, exit_code: int = 0
-    ) -> Said:
+    ) -> CommandResult:
         command = [sys.executable, "-m", release, *map(str, arguments)]
-        said = await asyncio.to_thread(run, command, {"PYTHONPATH": str(ROOT)})
-        assert said.exit_code == exit_code, f"{arguments} ended with {said.exit_code}: {said.err}"
-        return said
+        output = await asyncio.to_thread(run, command, {"PYTHONPATH": str(ROOT)})
+        assert output.exit_code == exit_code, (
+            f"{arguments} ended with {output.exit_code}: {output.err}"
+        )
+        return output
 
     async def by(self, name: str, *arguments: object, **how: Any) -> Any:
         """The document of a command of the member `name`, at its own node, once that has what
         B's has."""
         if {name, B} <= self.processes.keys():
-            await self.reached((await self.status(B))["height"], name)
+            await self.wait_for_height((await self.status(B))["height"], name)
         return (await self.medlock(*arguments, "--dir", self.paths[name], "--json", **how)).document
 
     def administrator(self, name: str) -> Wallet:
@@ -120,9 +122,9 @@ class Consortium:
         self, node: str, member: str = B, deadline_s: float = ASK_S
     ) -> AsyncIterator[Client]:
         wallet = self.administrator(member)
-        patience = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
+        retry_policy = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
         async with connect(
-            self.bases[node], (wallet.principal, wallet.signing_key), patience
+            self.bases[node], (wallet.principal, wallet.signing_key), retry_policy
         ) as api:
             yield api
 
@@ -130,7 +132,7 @@ class Consortium:
         async with self.api(node) as api:
             return await api.get_json("/v1/status")
 
-    async def reached(self, height: int, *names: str) -> None:
+    async def wait_for_height(self, height: int, *names: str) -> None:
         async def have_it() -> bool:
             return all([(await self.status(name))["height"] >= height for name in names])
 
@@ -151,7 +153,7 @@ class Consortium:
 
     async def vote(self, opened: dict[str, Any], *members: str) -> None:
         """Votes that need no readiness, without a process for each, at B's node."""
-        await self.reached(opened["height"], B)
+        await self.wait_for_height(opened["height"], B)
         proposal = opened["proposal"]
         for member in members:
             await self.submit(B, member, ProposalVote(bytes.fromhex(proposal), "for"))

@@ -87,7 +87,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
     async with consortium.load():
         altered = path.parent / "altered.json"
         altered.write_text((path / "card.json").read_text().replace(p2p_at, "127.0.0.1:9"))
-        refused = await consortium.medlock(
+        rejected = await consortium.medlock(
             "consortium",
             "organization",
             "admit",
@@ -96,7 +96,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
             consortium.paths[A],
             exit_code=3,
         )
-        assert "the card was changed after it was signed" in refused.err
+        assert "the card was changed after it was signed" in rejected.err
         opened = await consortium.by(A, "consortium", "organization", "admit", path / "card.json")
         await consortium.vote(opened, A, B, MAKER)
         await consortium.ready(NEW)
@@ -117,7 +117,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
         await consortium.medlock(*reading, exit_code=5)
         patient = f"patient-{record['patient']}"
         granted = await consortium.medlock("consent", "grant", NEW, "--as", patient, *testnet)
-        await consortium.reached(granted.document["height"], NEW)
+        await consortium.wait_for_height(granted.document["height"], NEW)
         assert record["type"].encode() in (await consortium.medlock(*reading)).out
     assert NEW in (await consortium.agree(*NODES, NEW))["validators"]
     assert {name: consortium.processes[name].pid for name in NODES} == founders
@@ -180,17 +180,17 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
             "for",
             *consortium.asking(*NODES, NEW),
         )
-        await consortium.reached((await consortium.status(B))["height"], NEW)
-        refused = await consortium.medlock(*deciding, "--dir", consortium.paths[NEW], exit_code=1)
-        assert "rules.not_ready" in refused.err
-        assert "medlock consortium rules show says who has to upgrade" in refused.err
+        await consortium.wait_for_height((await consortium.status(B))["height"], NEW)
+        rejected = await consortium.medlock(*deciding, "--dir", consortium.paths[NEW], exit_code=1)
+        assert "rules.not_ready" in rejected.err
+        assert "medlock consortium rules show says who has to upgrade" in rejected.err
 
-        refusals = []
+        rejections = []
         for name in (A, MAKER):
             with pytest.raises(ApiError) as caught:
                 await consortium.submit(name, B, NoticePost(bytes(32)))
-            refusals.append((caught.value.status, caught.value.code, caught.value.field))
-        assert refusals[0] == refusals[1], "the next release refuses as the present one does"
+            rejections.append((caught.value.status, caught.value.code, caught.value.field))
+        assert rejections[0] == rejections[1], "the next release refuses as the present one does"
 
 
 async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
@@ -219,10 +219,10 @@ async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
     assert needs in (await consortium.status(SELLER))["warnings"][0]["cause"]
     async with consortium.load():
         for again in (OLD_RELEASE, NEXT_RELEASE):
-            code, said = await consortium.ended(SELLER)
-            assert (code, f"{needs}; install it and start again" in said) == (3, True)
+            code, output = await consortium.ended(SELLER)
+            assert (code, f"{needs}; install it and start again" in output) == (3, True)
             consortium.start(SELLER, again)
-        await consortium.reached(first, *NODES, NEW)
+        await consortium.wait_for_height(first, *NODES, NEW)
         assert "starting from genesis" not in consortium.log(SELLER).partition(needs)[2]
         await consortium.submit(SELLER, B, NoticePost(bytes(32)))
     assert (await consortium.agree(*NODES, NEW))["rules"]["version"] == 2
@@ -266,7 +266,7 @@ async def test_a_node_without_a_chain_finds_members_that_genesis_does_not_name(
     found = await consortium.by(SELLER, "node", "find-peers", "--api", consortium.bases[NEW])
     assert found == {"height": height, "nodes": sorted((B, MAKER, SELLER, NEW))}
     consortium.start(SELLER, NEXT_RELEASE)
-    await consortium.reached(height, SELLER)
+    await consortium.wait_for_height(height, SELLER)
     await consortium.agree(SELLER, NEW)
 
 

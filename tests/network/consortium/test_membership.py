@@ -83,7 +83,7 @@ def newcomer(network: Testnet) -> Iterator[Newcomer]:
 def vote(network: Testnet, proposal: str, voter: str, *asked: str) -> dict[str, Any]:
     """An administrator votes for it, and shows the readiness of the nodes `asked`."""
     options = [option for base in asked for option in ("--ask", base)]
-    said = network.member(
+    output = network.run(
         "consortium",
         "proposal",
         "vote",
@@ -94,7 +94,7 @@ def vote(network: Testnet, proposal: str, voter: str, *asked: str) -> dict[str, 
         f"{voter}-administrator",
         *options,
     )
-    document: dict[str, Any] = said.document
+    document: dict[str, Any] = output.document
     return document
 
 
@@ -111,8 +111,8 @@ async def vote_quietly(network: Testnet, proposal: str, *voters: str) -> None:
 
 
 def propose(network: Testnet, *words: str) -> str:
-    said = network.member("consortium", "validator", *words, "--json", "--as", f"{A}-administrator")
-    proposal: str = said.document["proposal"]
+    output = network.run("consortium", "validator", *words, "--json", "--as", f"{A}-administrator")
+    proposal: str = output.document["proposal"]
     return proposal
 
 
@@ -124,7 +124,7 @@ async def seals(network: Testnet, node: str, height: int) -> list[str]:
 
 
 async def validators(network: Testnet, node: str = A) -> list[str]:
-    found: list[str] = (await network.ask(node))["validators"]
+    found: list[str] = (await network.get(node))["validators"]
     return found
 
 
@@ -177,14 +177,14 @@ async def test_it_is_admitted_while_it_is_killed_and_votes_when_it_is_back(
 async def test_a_receipt_from_after_the_change_is_proven_offline(
     network: Testnet, tmp_path: Path
 ) -> None:
-    work = network.work()
+    signed = network.new_transaction()
     async with network.api(A, f"{A}-administrator") as api:
-        await api.submit(work.raw)
+        await api.submit(signed.raw)
     file, genesis = tmp_path / "receipt", network.path / "genesis.json"
-    network.member("receipt", "get", work.id.hex(), "-o", file, "--as", A)
-    said = medlock("receipt", "verify", file, "--genesis", genesis)
-    assert b"VALID" in said.out
-    assert b"4 of 5 signatures" in said.out
+    network.run("receipt", "get", signed.id.hex(), "-o", file, "--as", A)
+    output = medlock("receipt", "verify", file, "--genesis", genesis)
+    assert b"VALID" in output.out
+    assert b"4 of 5 signatures" in output.out
 
 
 async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
@@ -194,8 +194,8 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
     await vote_quietly(network, proposal, A, B, MAKER)
     ready = (network.base(A), network.base(B), newcomer.base)
     voting = ("vote", proposal, "for", "--as", f"{NEW}-administrator")
-    refused = network.member("consortium", "proposal", *voting, "--ask", ready[0], exit_code=1)
-    assert "validator.not_ready" in refused.err, "one of four is no quorum"
+    rejected = network.run("consortium", "proposal", *voting, "--ask", ready[0], exit_code=1)
+    assert "validator.not_ready" in rejected.err, "one of four is no quorum"
     done = vote(network, proposal, NEW, *ready)
     assert (done["status"], done["ready"]) == ("enacted", sorted([A, B, NEW]))
     assert await validators(network) == sorted([A, B, MAKER, NEW])
@@ -204,7 +204,7 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
     height = await network.commit(A)
 
     async def follows() -> bool:
-        status = await network.ask(SELLER)
+        status = await network.get(SELLER)
         return status["height"] >= height and status["phase"] == "observing"
 
     await until(follows)
@@ -213,7 +213,7 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
 
 async def test_a_key_is_rotated_under_load(network: Testnet) -> None:
     path = network.path / B
-    listed = network.member("consortium", "organization", "list", "--as", A, "--json").document
+    listed = network.run("consortium", "organization", "list", "--as", A, "--json").document
     (before,) = (each for each in listed["organizations"] if each["id"] == B)
     async with load(network, (A, MAKER)) as acknowledged:
         medlock("stop", "--dir", path)
@@ -228,7 +228,7 @@ async def test_a_key_is_rotated_under_load(network: Testnet) -> None:
     network.kill_and_wait(MAKER)
     height = await network.commit(A)
     assert B in await seals(network, A, height), "without it there is no quorum"
-    assert await network.proofs_of_equivocation(A) == 0
+    assert await network.equivocation_count(A) == 0
 
 
 async def _more_than(acknowledged: list[bytes], count: int) -> bool:

@@ -25,8 +25,8 @@ async def test_both_sides_warn_with_both_fingerprints(tmp_path: Path) -> None:
             consortium.start(name)
         for name in (A, B):
             await until(lambda: asyncio.to_thread(has_logged, consortium, name, prints))  # noqa: B023
-            said = await consortium.medlock("status", "--dir", consortium.paths[name])
-            (line,) = (each for each in said.out.decode().splitlines() if "other_genesis" in each)
+            output = await consortium.medlock("status", "--dir", consortium.paths[name])
+            (line,) = (each for each in output.out.decode().splitlines() if "other_genesis" in each)
             assert all(each in line for each in prints)
     finally:
         consortium.kill()

@@ -13,7 +13,7 @@ from ledger.schema.consortium import ProposalVote, ValidatorRemove
 from ledger.schema.succession import HANDOVER
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
-from tests.network.harness import Said, Testnet, until
+from tests.network.harness import CommandResult, Testnet, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 VOTERS = (B, "manufacturer", "regulator", "wholesaler")
@@ -32,19 +32,19 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
 ) -> None:
     gateways = Gateways(network)
 
-    async def command(wallet: str, *words: str, exit_code: int = 0) -> Said:
+    async def command(wallet: str, *words: str, exit_code: int = 0) -> CommandResult:
         arguments = (*words, "--as", wallet, "--node", B)
-        return await asyncio.to_thread(network.member, *arguments, exit_code=exit_code)
+        return await asyncio.to_thread(network.run, *arguments, exit_code=exit_code)
 
     async def agree(proposal: bytes) -> None:
         for each in VOTERS:
             # A node that is behind when the others drop it never learns why.
-            await network.reached(A, (await network.ask(B))["height"])
+            await network.wait_for_height(A, (await network.get(B))["height"])
             builder = gateways.builder(network.wallet(f"{each}-administrator"))
             builder.add(ProposalVote(proposal, "for"))
             await gateways.commit(B, builder)
 
-    _, path = await gateways.loaded(A, transaction(patient("Liz"), observation()))
+    _, path = await gateways.load(A, transaction(patient("Liz"), observation()))
     liz, administrator = bytes.fromhex(path.partition("/")[2])[:16], f"{B}-administrator"
     builder = gateways.builder(network.wallet(administrator))
     removal = builder.open_proposal(ValidatorRemove(A, forced=True))
@@ -75,7 +75,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     await until(knows_it)
     logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
     assert "a vote has released this organization" in logs
-    assert A not in (await network.ask(B))["peers"]
+    assert A not in (await network.get(B))["peers"]
     with pytest.raises(ApiError):
         async with network.api(B, A) as api:
             await api.members()

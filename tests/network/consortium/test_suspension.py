@@ -31,7 +31,7 @@ def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
     network.up()
     made = Gateways(network)
     try:
-        asyncio.run(made.enrol_staff())
+        asyncio.run(made.enroll_staff())
         yield made
     finally:
         network.down()
@@ -52,7 +52,7 @@ async def decide(gateways: Gateways, subject: Subject, voters: Sequence[str]) ->
         builder = gateways.builder(gateways.network.wallet(f"{voter}-administrator"))
         builder.add(ProposalVote(proposal, "for"))
         height = await gateways.commit(A, builder)
-    await gateways.network.agreement(height)
+    await gateways.network.wait_for_agreement(height)
     return proposal
 
 
@@ -60,7 +60,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
     gateways: Gateways,
 ) -> None:
     network, doctor = gateways.network, gateways.staff["doctor-b"]
-    places = await gateways.loaded(A, transaction(patient("Liz", "suspension"), observation()))
+    places = await gateways.load(A, transaction(patient("Liz", "suspension"), observation()))
     owner, record = (bytes.fromhex(each.partition("/")[2]) for each in places)
     pseudonym, path = owner[:16], f"/Observation/{record.hex()}"
     consent = await gateways.grant(pseudonym, Provision())
@@ -77,25 +77,25 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
         async with network.api(node) as api:
             found = await api.get_json(f"/v1/proposals/{proposal.hex()}")
         assert (found["proposal"]["status"], len(found["votes"])) == ("enacted", 4)
-        assert await gateways.refusal(node, log()) == "organization.suspended"
+        assert await gateways.rejection_code(node, log()) == "organization.suspended"
     assert await suspended_members(gateways) == [B]
 
     logged = len(await gateways.accesses(pseudonym))
     read = await gateways.get(B, path, "doctor-b")
     assert (read.status, read.reason) == (403, "access.denied.reader.suspended")
     for resource in (proposed(pseudonym), observation(f"Patient/{owner.hex()}")):
-        refused = await gateways.post(B, f"/{resource['resourceType']}", resource, "doctor-b")
-        assert (refused.status, refused.reason) == (403, "organization.suspended"), refused.body
+        rejected = await gateways.post(B, f"/{resource['resourceType']}", resource, "doctor-b")
+        assert (rejected.status, rejected.reason) == (403, "organization.suspended"), rejected.body
     own = await gateways.post(B, "", transaction(patient("Bert", "of-b")))
     assert (own.status, own.reason) == (403, "organization.suspended"), own.body
     assert len(await gateways.accesses(pseudonym)) == logged
 
     # It still owes a deletion, and says so; and its node still takes part.
-    leaving = await gateways.loaded(A, transaction(patient("Gone", "leaving"), observation()))
+    leaving = await gateways.load(A, transaction(patient("Gone", "leaving"), observation()))
     erasure = await gateways.erase(bytes.fromhex(leaving[0].partition("/")[2])[:16])
     key = ATTESTATION.key(erasure, organization_owner(B))
-    assert (await gateways.stands(A, key, ATTESTATION)).organization == B
-    await network.agreement(await network.commit(A))
+    assert (await gateways.wait_for_entry(A, key, ATTESTATION)).organization == B
+    await network.wait_for_agreement(await network.commit(A))
 
     await decide(gateways, OrganizationReinstate(B), VOTERS)
     assert await suspended_members(gateways) == []
@@ -107,7 +107,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
 async def test_its_patients_decide_on_and_what_it_wrote_waits_for_its_return(
     gateways: Gateways,
 ) -> None:
-    places = await gateways.loaded(B, transaction(patient("Bea", "of-b"), observation()))
+    places = await gateways.load(B, transaction(patient("Bea", "of-b"), observation()))
     owner, record = (bytes.fromhex(each.partition("/")[2]) for each in places)
     pseudonym, path = owner[:16], f"/Observation/{record.hex()}"
 
@@ -125,6 +125,6 @@ async def test_its_patients_decide_on_and_what_it_wrote_waits_for_its_return(
     await permitted()
     waiting = await gateways.get(A, path, "doctor-a")
     assert (waiting.status, waiting.reason) == (503, "key.not_released")
-    assert await gateways.releases(pseudonym) == []
+    assert await gateways.key_grants(pseudonym) == []
     await decide(gateways, OrganizationReinstate(B), VOTERS)
     assert (await gateways.get(A, path, "doctor-a")).status == 200

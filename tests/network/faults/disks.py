@@ -106,8 +106,8 @@ def no_mounts(place: Path) -> str | None:
     try:
         with disk(place):
             pass
-    except (AssertionError, OSError) as refusal:
-        return f"no image can be mounted: {refusal}"
+    except (AssertionError, OSError) as rejection:
+        return f"no image can be mounted: {rejection}"
     return None
 
 

@@ -32,8 +32,8 @@ def unavailable() -> str | None:
     try:
         _ip("netns", "add", probe)
         _ip("netns", "del", probe)
-    except AssertionError as refusal:
-        return f"no network namespace is to be had: {refusal}"
+    except AssertionError as rejection:
+        return f"no network namespace is to be had: {rejection}"
     return None
 
 

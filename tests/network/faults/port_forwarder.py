@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 CLONE_NEWNET = 0x40000000
-PIECE_BYTES = 1 << 16
+CHUNK_BYTES = 1 << 16
 
 
 def enter(namespace: str) -> None:
@@ -30,8 +30,8 @@ def enter(namespace: str) -> None:
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Everything from `reader` to `writer`, then the end of it."""
     with suppress(OSError):
-        while piece := await reader.read(PIECE_BYTES):
-            writer.write(piece)
+        while chunk := await reader.read(CHUNK_BYTES):
+            writer.write(chunk)
             await writer.drain()
     writer.close()
 

@@ -19,7 +19,7 @@ from tests.network.faults.history import History, OnChain, Read, Write
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
 
 ADMINISTRATOR = "hospital-a-administrator"
-PATIENCE_S = 3.0
+TIMEOUT_S = 3.0
 """After this a client calls the outcome of a write unknown, and goes on."""
 
 
@@ -42,7 +42,7 @@ class Register:
 
     async def keep_writing(self, node: str) -> None:
         """One write after the other at `node`, for ever."""
-        async with self.network.api(node, ADMINISTRATOR, PATIENCE_S) as api:
+        async with self.network.api(node, ADMINISTRATOR, TIMEOUT_S) as api:
             while True:
                 value, built = self.write()
                 begun_s = time.monotonic()
@@ -65,7 +65,7 @@ class Register:
 
     async def keep_reading(self, node: str) -> None:
         """One read after the other at `node`, for ever."""
-        async with self.network.api(node, ADMINISTRATOR, PATIENCE_S) as api:
+        async with self.network.api(node, ADMINISTRATOR, TIMEOUT_S) as api:
             while True:
                 begun_s = time.monotonic()
                 try:
@@ -88,7 +88,7 @@ class Register:
 
         What nobody has acknowledged may be committed while this looks, above that block.
         """
-        tip = (await self.network.agreement())["height"]
+        tip = (await self.network.wait_for_agreement())["height"]
         chains = [await self.chain(name, tip) for name in NODES]
         assert all(each == chains[0] for each in chains)
         assert self.history.violations(chains[0]) == []
@@ -117,14 +117,14 @@ async def register(network: Testnet) -> AsyncIterator[Register]:
     async with network.api("hospital-a", ADMINISTRATOR) as api:
         enrolled = await api.submit(builder.sign(in_half_an_hour_ms()).raw)
     assert enrolled.height is not None
-    await network.agreement(enrolled.height)
+    await network.wait_for_agreement(enrolled.height)
     initial = clinician.encryption_keys[0].public.public
     made = Register(network, clinician.principal, History(initial))
     async with asyncio.TaskGroup() as tasks:
         clients = [
-            tasks.create_task(work(name))
+            tasks.create_task(signed(name))
             for name in NODES
-            for work in (made.keep_writing, made.keep_reading)
+            for signed in (made.keep_writing, made.keep_reading)
         ]
         try:
             yield made

@@ -39,7 +39,7 @@ async def test_a_primary_ahead_of_time_is_replaced_and_not_followed(askew: Testn
     assert genesis["first_proposer"] == "hospital-a"
     assert genesis["parameters"]["timestamp_drift_ms_max"] < AHEAD_MS
     height = await askew.commit("hospital-b")
-    now = await askew.agreement(height)
+    now = await askew.wait_for_agreement(height)
     assert now["primary"] != "hospital-a"
     async with askew.api("hospital-b") as api:
         for each in range(1, now["height"] + 1):
@@ -53,7 +53,7 @@ async def test_a_node_is_told_that_its_clock_differs(askew: Testnet) -> None:
     """Its peers tell it the time, in processes of their own."""
 
     async def is_told() -> bool:
-        reasons = (await askew.ask("hospital-a"))["reasons"]
+        reasons = (await askew.get("hospital-a"))["reasons"]
         return "clock.differs" in [each["code"] for each in reasons]
 
     await until(is_told)
@@ -62,28 +62,28 @@ async def test_a_node_is_told_that_its_clock_differs(askew: Testnet) -> None:
         document = await response.json(content_type=None)
     assert response.status == 503
     assert "clock.differs" in [each["code"] for each in document["reasons"]]
-    said = askew.member("why-stalled", "--node", "hospital-a").out.decode()
-    assert "ahead of the others'" in said
-    others = (await askew.ask("hospital-b"))["reasons"]
+    output = askew.run("why-stalled", "--node", "hospital-a").out.decode()
+    assert "ahead of the others'" in output
+    others = (await askew.get("hospital-b"))["reasons"]
     assert "clock.differs" not in [each["code"] for each in others]
 
 
 @pytest.mark.network
 @pytest.mark.parametrize("hours", [1, -1])
 async def test_a_clock_that_jumps_an_hour_is_named_and_stops_nobody_else(
-    whole: Testnet, hours: int
+    faulty_network: Testnet, hours: int
 ) -> None:
-    toml = whole.path / JUMPY / "node.toml"
+    toml = faulty_network.path / JUMPY / "node.toml"
     right = toml.read_text()
-    whole.testnet("kill", JUMPY)
+    faulty_network.testnet("kill", JUMPY)
     offset = f"clock_offset_ms = {hours * HOUR_MS}\n"
     toml.write_text(right.replace("development = true\n", f"development = true\n{offset}"))
-    directory = Directory(whole.path / JUMPY)
+    directory = Directory(faulty_network.path / JUMPY)
     process = processes.spawn(directory)
     try:
 
         async def named() -> bool:
-            await whole.commit("hospital-a")
+            await faulty_network.commit("hospital-a")
             return "block.time_off" in (directory.log_path / "node.log").read_text()
 
         await until(named)
@@ -91,41 +91,41 @@ async def test_a_clock_that_jumps_an_hour_is_named_and_stops_nobody_else(
         toml.write_text(right)
         process.kill()
         process.wait()
-    whole.testnet("restart", JUMPY)
-    await whole.agreement(await whole.commit("hospital-a"))
+    faulty_network.testnet("restart", JUMPY)
+    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
 
 
 @pytest.mark.network
 async def test_an_expired_certificate_keeps_clients_away_and_the_vote_goes_on(
-    whole: Testnet, tmp_path: Path
+    faulty_network: Testnet, tmp_path: Path
 ) -> None:
     expired = certificate_for(tmp_path, "127.0.0.1", days=(-10, -1))
-    toml = whole.path / JUMPY / "node.toml"
+    toml = faulty_network.path / JUMPY / "node.toml"
     right = toml.read_text()
-    whole.testnet("kill", JUMPY)
+    faulty_network.testnet("kill", JUMPY)
     expired.key.chmod(0o600)
     files = f'[api]\ntls_certificate = "{expired.certificate}"\ntls_key = "{expired.key}"\n'
     toml.write_text(right.replace("[api]\n", files))
-    directory = Directory(whole.path / JUMPY)
+    directory = Directory(faulty_network.path / JUMPY)
     process = processes.spawn(directory)
     try:
         context = ssl.create_default_context(cafile=str(expired.certificate))
-        base = whole.base(JUMPY).replace("http://", "https://")
+        base = faulty_network.base(JUMPY).replace("http://", "https://")
 
-        async def refused() -> bool:
+        async def rejected() -> bool:
             """Nobody listens yet, or a certificate is shown that no client takes."""
             async with connect(base, None, RetryPolicy(deadline_s=2.0), tls=context) as api:
                 with pytest.raises(ApiError) as caught:
                     await api.get_json("/healthz")
             return caught.value.code == "api.tls"
 
-        await until(refused)
+        await until(rejected)
         assert "certificate of the API has expired" in (directory.log_path / "node.log").read_text()
-        whole.testnet("kill", "hospital-b")
-        await whole.commit("hospital-a")
+        faulty_network.testnet("kill", "hospital-b")
+        await faulty_network.commit("hospital-a")
     finally:
         toml.write_text(right)
         process.kill()
         process.wait()
-    whole.up()
-    await whole.agreement()
+    faulty_network.up()
+    await faulty_network.wait_for_agreement()

@@ -36,11 +36,11 @@ def largest(data: Path) -> Path:
 
 
 @pytest.fixture
-def stopped(whole: Testnet, tmp_path: Path) -> Path:
+def stopped(faulty_network: Testnet, tmp_path: Path) -> Path:
     """A copy of the directory of a node that was killed after it had committed."""
-    whole.up()
-    whole.testnet("kill", DAMAGED)
-    return Path(shutil.copytree(whole.path / DAMAGED, tmp_path / DAMAGED))
+    faulty_network.up()
+    faulty_network.testnet("kill", DAMAGED)
+    return Path(shutil.copytree(faulty_network.path / DAMAGED, tmp_path / DAMAGED))
 
 
 @pytest.mark.parametrize("damage", [flip_a_bit, cut_the_tail, lose_a_file])
@@ -50,10 +50,10 @@ async def test_a_damaged_store_is_named_and_the_node_does_not_start(
     await network.commit("hospital-a")
     medlock("inspect", "--dir", stopped)
     damage(stopped / "data")
-    said = medlock("run", "--dir", stopped, exit_code=7)
-    assert "error[E051]" in said.err
-    assert "(store." in said.err
-    repair = re.search(r"fix: (rm -r .*) \(", said.err)
+    output = medlock("run", "--dir", stopped, exit_code=7)
+    assert "error[E051]" in output.err
+    assert "(store." in output.err
+    repair = re.search(r"fix: (rm -r .*) \(", output.err)
     assert repair is not None
     assert repair[1] == f"rm -r {stopped / 'data'}", "never keys/ or votes/"
     inspected = medlock("inspect", "--dir", stopped, "--json", exit_code=7).document
@@ -62,56 +62,56 @@ async def test_a_damaged_store_is_named_and_the_node_does_not_start(
 
 
 async def test_a_wiped_store_is_learnt_again_and_wiped_attachments_alone_are_not(
-    whole: Testnet,
+    faulty_network: Testnet,
 ) -> None:
-    height = await whole.commit("hospital-a")
-    directory = whole.path / DAMAGED
-    whole.testnet("kill", DAMAGED)
+    height = await faulty_network.commit("hospital-a")
+    directory = faulty_network.path / DAMAGED
+    faulty_network.testnet("kill", DAMAGED)
     shutil.rmtree(directory / "attachments")
-    said = medlock("run", "--dir", directory, exit_code=7)
-    assert "error[E051]" in said.err
-    assert "attachments is gone" in said.err
+    output = medlock("run", "--dir", directory, exit_code=7)
+    assert "error[E051]" in output.err
+    assert "attachments is gone" in output.err
     assert not (directory / "attachments").exists()
     shutil.rmtree(directory / "data")
-    whole.testnet("restart", DAMAGED)
-    await whole.agreement(height)
-    assert (await whole.ask(DAMAGED))["phase"] != "abstaining", "its votes were kept"
-    whole.testnet("kill", "manufacturer")
-    await whole.commit("hospital-a")
+    faulty_network.testnet("restart", DAMAGED)
+    await faulty_network.wait_for_agreement(height)
+    assert (await faulty_network.get(DAMAGED))["phase"] != "abstaining", "its votes were kept"
+    faulty_network.testnet("kill", "manufacturer")
+    await faulty_network.commit("hospital-a")
 
 
-async def test_a_node_with_a_damaged_vote_record_keeps_silent(whole: Testnet) -> None:
-    await whole.agreement(await whole.commit("hospital-a"))
-    whole.testnet("kill", DAMAGED)
-    for slot in (whole.path / DAMAGED / "votes").glob("slot-*"):
+async def test_a_node_with_a_damaged_vote_record_keeps_silent(faulty_network: Testnet) -> None:
+    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
+    faulty_network.testnet("kill", DAMAGED)
+    for slot in (faulty_network.path / DAMAGED / "votes").glob("slot-*"):
         raw = bytearray(slot.read_bytes())
         raw[-1] ^= 0x01
         slot.write_bytes(raw)
-    said = medlock("inspect", "--dir", whole.path / DAMAGED, exit_code=7).out.decode()
-    assert "votes: the vote record is corrupt" in said
-    whole.testnet("kill", "manufacturer")
-    whole.testnet("restart", DAMAGED)
-    before = await whole.ask(DAMAGED)
+    output = medlock("inspect", "--dir", faulty_network.path / DAMAGED, exit_code=7).out.decode()
+    assert "votes: the vote record is corrupt" in output
+    faulty_network.testnet("kill", "manufacturer")
+    faulty_network.testnet("restart", DAMAGED)
+    before = await faulty_network.get(DAMAGED)
     assert before["phase"] == "abstaining"
-    assert "vote record is corrupt" in whole.testnet("logs", DAMAGED).out.decode()
+    assert "vote record is corrupt" in faulty_network.testnet("logs", DAMAGED).out.decode()
 
-    work = whole.work()
-    async with whole.api("hospital-a", "hospital-a-administrator") as api:
-        await api.submit(work.raw, wait="accepted")
+    signed = faulty_network.new_transaction()
+    async with faulty_network.api("hospital-a", "hospital-a-administrator") as api:
+        await api.submit(signed.raw, wait="accepted")
 
     async def given_up() -> bool:
         """Two ask for another primary; a third vote would be enough for a quorum."""
-        stalled = await whole.why_stalled("hospital-b")
+        stalled = await faulty_network.why_stalled("hospital-b")
         return stalled["waiting_for"] == "view-changes" and DAMAGED in stalled["missing"]
 
     await until(given_up)
-    said = whole.member("why-stalled", "--node", DAMAGED).out.decode()
-    assert "does not know all its votes, and casts none until that is safe" in said
-    assert (await whole.ask("hospital-b"))["height"] == before["height"]
+    output = faulty_network.run("why-stalled", "--node", DAMAGED).out.decode()
+    assert "does not know all its votes, and casts none until that is safe" in output
+    assert (await faulty_network.get("hospital-b"))["height"] == before["height"]
 
-    whole.testnet("restart", "manufacturer")
+    faulty_network.testnet("restart", "manufacturer")
 
     async def committed() -> bool:
-        return await whole.is_on_all([work.id])
+        return await faulty_network.is_committed_on_all([signed.id])
 
     await until(committed)

@@ -64,35 +64,35 @@ async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
     network: Testnet,
 ) -> None:
     directories = [Directory(network.path / name) for name in NODES]
-    await network.agreement(await network.commit(AT))
+    await network.wait_for_agreement(await network.commit(AT))
     for each in directories:
         leave(each, 10)
     await_words(directories, "the disk fills up")
     await_reports(directories[0], "scarce")
     assert medlock("peers", "--dir", directories[0].path).out.count(b"% free (scarce)") == 3
-    await network.agreement(await network.commit(AT))
+    await network.wait_for_agreement(await network.commit(AT))
 
     for each in directories:
         leave(each, 3)
     await_words(directories, "writes of clients are refused")
     for name in NODES:
-        with pytest.raises(ApiError) as refused:
+        with pytest.raises(ApiError) as rejected:
             await network.commit(name, deadline_s=3.0)
-        assert (refused.value.status, refused.value.code) == (503, "storage.low")
+        assert (rejected.value.status, rejected.value.code) == (503, "storage.low")
     await decide(Gateways(network), OrganizationSuspend("hospital-b"), VOTERS)
 
     for each in directories:
         (each.path / "ballast").unlink()
     await_words(directories, "the disk has room again")
     await_reports(directories[0], "enough")
-    await network.agreement(await network.commit(AT))
+    await network.wait_for_agreement(await network.commit(AT))
 
     full = Directory(network.path / AT)
     leave(full, 0.5)
     assert wait_until(lambda: full.running() is None, WAIT_S)
-    said = medlock("run", "--dir", full.path, exit_code=3).err
-    assert "error[E028]" in said
-    assert f"rm {full.reserve_path}" in said
+    output = medlock("run", "--dir", full.path, exit_code=3).err
+    assert "error[E028]" in output
+    assert f"rm {full.reserve_path}" in output
     full.reserve_path.unlink()
     restart(full)
-    await network.agreement(await network.commit("hospital-a"))
+    await network.wait_for_agreement(await network.commit("hospital-a"))

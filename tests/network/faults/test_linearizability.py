@@ -32,7 +32,7 @@ async def order(network: Testnet, command: str, *arguments: str) -> None:
 
 async def kill_the_primary(seen: Register, rng: random.Random) -> None:
     """SIGKILL; it comes back once the others have gone on."""
-    primary = str((await seen.network.ask(rng.choice(NODES)))["primary"])
+    primary = str((await seen.network.get(rng.choice(NODES)))["primary"])
     await order(seen.network, "kill", primary)
     await progress(seen)
     await order(seen.network, "restart", primary)
@@ -40,14 +40,14 @@ async def kill_the_primary(seen: Register, rng: random.Random) -> None:
 
 async def pause_the_primary(seen: Register, rng: random.Random) -> None:
     """SIGSTOP: its links stay open, and it wakes up in the belief that no time has passed."""
-    primary = str((await seen.network.ask(rng.choice(NODES)))["primary"])
+    primary = str((await seen.network.get(rng.choice(NODES)))["primary"])
     await order(seen.network, "pause", primary)
     await progress(seen)
     await order(seen.network, "resume", primary)
 
 
 async def pause_a_backup(seen: Register, rng: random.Random) -> None:
-    primary = (await seen.network.ask(rng.choice(NODES)))["primary"]
+    primary = (await seen.network.get(rng.choice(NODES)))["primary"]
     backup = rng.choice([name for name in NODES if name != primary])
     await order(seen.network, "pause", backup)
     await progress(seen)
@@ -76,7 +76,7 @@ async def cut_in_halves(seen: Register, rng: random.Random) -> None:
 
 
 async def kill_all(seen: Register, _: random.Random) -> None:
-    await asyncio.to_thread(seen.network.kill_at_once, *NODES)
+    await asyncio.to_thread(seen.network.kill, *NODES)
     await asyncio.to_thread(seen.network.up)
 
 
@@ -90,9 +90,9 @@ FAULTS: tuple[Fault, ...] = (
 )
 
 
-async def test_a_register_stays_linearizable_through_faults(whole: Testnet) -> None:
+async def test_a_register_stays_linearizable_through_faults(faulty_network: Testnet) -> None:
     rng = random.Random(campaign.seed())
-    async with register(whole) as seen:
+    async with register(faulty_network) as seen:
         for _ in range(campaign.rounds(1)):
             for fault in rng.sample(FAULTS, len(FAULTS)):
                 await progress(seen)
@@ -101,4 +101,4 @@ async def test_a_register_stays_linearizable_through_faults(whole: Testnet) -> N
     await seen.check()
     assert {each.node for each in seen.history.reads} == set(NODES)
     assert {each.node for each in seen.history.acknowledged} == set(NODES)
-    assert [await whole.proofs_of_equivocation(name) for name in NODES] == [0] * len(NODES)
+    assert [await faulty_network.equivocation_count(name) for name in NODES] == [0] * len(NODES)

@@ -25,7 +25,7 @@ async def test_a_cable_is_cut_and_mended_while_clients_watch(joined: Joined) -> 
     network, switch = joined
     async with register(network) as seen:
         await progress(seen)
-        primary = str((await network.ask("hospital-a"))["primary"])
+        primary = str((await network.get("hospital-a"))["primary"])
         rest = [name for name in NODES if name != primary]
         switch.split(rest)
         await progress(seen)
@@ -43,13 +43,13 @@ async def test_a_cable_is_cut_and_mended_while_clients_watch(joined: Joined) -> 
 
 async def test_one_that_sends_and_cannot_hear_does_not_stop_the_others(joined: Joined) -> None:
     network, switch = joined
-    deaf = str((await network.agreement())["primary"])
+    deaf = str((await network.wait_for_agreement())["primary"])
     hearing = next(name for name in NODES if name != deaf)
     switch.deafen(deaf)
     try:
         heights = [await network.commit(hearing) for _ in range(3)]
-        assert (await network.ask(hearing))["primary"] != deaf
-        assert (await network.ask(deaf))["height"] < heights[-1]
+        assert (await network.get(hearing))["primary"] != deaf
+        assert (await network.get(deaf))["height"] < heights[-1]
     finally:
         switch.undeafen(deaf)
-    await network.agreement(heights[-1])
+    await network.wait_for_agreement(heights[-1])

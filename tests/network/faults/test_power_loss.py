@@ -78,7 +78,7 @@ async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
             putting = asyncio.create_task(keep_putting(network, "hospital-b", records))
             for _ in range(3 + cut):
                 await progress(seen)
-            await asyncio.to_thread(network.pause_at_once, *NODES)
+            await asyncio.to_thread(network.pause, *NODES)
             put, written = list(records), seen.history.acknowledged
             copy = await asyncio.to_thread(mounted.copy)
             await asyncio.to_thread(network.kill_and_wait, *NODES)
@@ -87,10 +87,10 @@ async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
         mounted.replace(copy)
 
         for name in NODES:
-            said = medlock("inspect", "--dir", network.path / name, "--json").document
-            assert all(said[part]["whole"] for part in ("chain", "votes", "attachments")), name
+            output = medlock("inspect", "--dir", network.path / name, "--json").document
+            assert all(output[part]["whole"] for part in ("chain", "votes", "attachments")), name
             told = [each.place[0] for each in written if each.node == name and each.place]
-            assert said["chain"]["height"] >= max(told), name
+            assert output["chain"]["height"] >= max(told), name
         await asyncio.to_thread(network.up)
         await seen.check()
         assert put
@@ -114,7 +114,7 @@ async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path
 
         async with load(network, WITNESSES) as acknowledged:
             await until(busy)
-            await asyncio.to_thread(network.pause_at_once, *NODES)
+            await asyncio.to_thread(network.pause, *NODES)
             certain = list(acknowledged)
             copy = await asyncio.to_thread(mounted.copy)
             await asyncio.to_thread(network.kill_and_wait, *CUT)
@@ -125,17 +125,17 @@ async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path
         for name in CUT:
             kept = vote_record(network.path / name)
             for witness in heard:
-                said = next(each for each in witness["validators"] if each["member"] == name)
-                check(kept, witness["next_height"], said)
+                vote = next(each for each in witness["validators"] if each["member"] == name)
+                check(kept, witness["next_height"], vote)
         for name in CUT:
             network.testnet("restart", name)
 
         async def committed() -> bool:
-            return await network.is_on_all(certain)
+            return await network.is_committed_on_all(certain)
 
         await until(committed)
-        await network.agreement(await network.commit("hospital-b"))
-        assert [await network.proofs_of_equivocation(name) for name in NODES] == [0] * len(NODES)
+        await network.wait_for_agreement(await network.commit("hospital-b"))
+        assert [await network.equivocation_count(name) for name in NODES] == [0] * len(NODES)
 
 
 def move_to(mounted: Disk, network: Testnet) -> None:

@@ -57,7 +57,7 @@ async def test_a_node_with_64_descriptors_goes_on_voting_in_a_crowd(tmp_path: Pa
 
             await until(served)
         network.testnet("restart", others[0])
-        await network.agreement(await network.commit(CROWDED))
+        await network.wait_for_agreement(await network.commit(CROWDED))
 
 
 async def test_a_length_of_four_gigabytes_costs_nothing(network: Testnet) -> None:
@@ -75,11 +75,11 @@ async def test_a_length_of_four_gigabytes_costs_nothing(network: Testnet) -> Non
         call = Request(
             "POST", "/v1/transactions", {}, lies, body | {"Content-Length": str(1 << 32)}
         )
-        with pytest.raises(ApiError) as refused:
+        with pytest.raises(ApiError) as rejected:
             await api._transport.call(call)
-    assert refused.value.status == 413
+    assert rejected.value.status == 413
     assert peak_memory_kib(pid) - before_kib < MEMORY_GROWTH_KIB_MAX
-    await network.agreement(await network.commit(CROWDED))
+    await network.wait_for_agreement(await network.commit(CROWDED))
 
 
 @pytest.mark.parametrize("filled_by", FILLERS[: campaign.rounds(1)])
@@ -103,7 +103,7 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
     await network.commit(FULL)
 
     async def has_its_tables() -> bool:
-        heights = (await network.ask(FULL))["gateway"]["consumers"]
+        heights = (await network.get(FULL))["gateway"]["consumers"]
         return min(heights.values(), default=0) > 0
 
     await until(has_its_tables)  # Else the gateway takes room while the ballast is written.
@@ -123,30 +123,30 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
         putting.cancel()
         await asyncio.gather(putting, return_exceptions=True)
     assert "No space left on device" in network.testnet("logs", FULL).out.decode()
-    said = medlock("run", "--dir", network.path / FULL, exit_code=3).err
-    assert "error[E016]" in said
-    assert "No space left on device" in said
+    output = medlock("run", "--dir", network.path / FULL, exit_code=3).err
+    assert "error[E016]" in output
+    assert "No space left on device" in output
     height = await network.commit("hospital-a")
 
     ballast.unlink()
     network.testnet("restart", FULL)
-    await network.agreement(height)
+    await network.wait_for_agreement(height)
     network.testnet("kill", FULL)
     medlock("inspect", "--dir", network.path / FULL)
 
 
-async def test_two_of_four_lose_their_stores_and_learn_them_again(whole: Testnet) -> None:
+async def test_two_of_four_lose_their_stores_and_learn_them_again(faulty_network: Testnet) -> None:
     """Their vote records, which are kept apart, are what makes this safe."""
-    height = await whole.commit("hospital-a")
-    await whole.agreement(height)
+    height = await faulty_network.commit("hospital-a")
+    await faulty_network.wait_for_agreement(height)
     lost = ("hospital-b", "manufacturer")
-    whole.kill_and_wait(*lost)
+    faulty_network.kill_and_wait(*lost)
     for name in lost:
-        shutil.rmtree(whole.path / name / "data")
-        shutil.rmtree(whole.path / name / "attachments")
-    whole.up()
-    after = await whole.agreement(height)
-    committed = [await whole.commit(name) for name in NODES]
+        shutil.rmtree(faulty_network.path / name / "data")
+        shutil.rmtree(faulty_network.path / name / "attachments")
+    faulty_network.up()
+    after = await faulty_network.wait_for_agreement(height)
+    committed = [await faulty_network.commit(name) for name in NODES]
     assert committed[0] > after["height"]
-    await whole.agreement(committed[-1])
-    assert [await whole.proofs_of_equivocation(name) for name in NODES] == [0] * len(NODES)
+    await faulty_network.wait_for_agreement(committed[-1])
+    assert [await faulty_network.equivocation_count(name) for name in NODES] == [0] * len(NODES)

@@ -21,7 +21,7 @@ from client.errors import ApiError
 from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import stop, wait_until
-from tests.network.transcript import PATIENCE_S, ROOT, Shell, blocks_of
+from tests.network.transcript import ROOT, TIMEOUT_S, Shell, console_blocks
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
@@ -33,11 +33,11 @@ NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modu
 class OperatorShell(Shell):
     """Keeps its variables and its working directory from one command to the next."""
 
-    def type(self, command: str) -> str:
-        assert wait_until(self._has_settled, PATIENCE_S)
+    def run(self, command: str) -> str:
+        assert wait_until(self._has_settled, TIMEOUT_S)
         kept = self.folder / "shell"
-        keep = f"unset {' '.join(self.learnt)}; {{ export -p; echo cd $PWD; }} > {kept}"
-        return super().type(f"source {kept}\n{command}\n{keep}")
+        keep = f"unset {' '.join(self.variables)}; {{ export -p; echo cd $PWD; }} > {kept}"
+        return super().run(f"source {kept}\n{command}\n{keep}")
 
     def nodes(self) -> list[Directory]:
         found = (Directory(each.parent) for each in self.folder.glob("*/*/node.toml"))
@@ -84,9 +84,9 @@ def shell(tmp_path: Path) -> Iterator[OperatorShell]:
 
 
 def test_every_block_of_the_guide_prints_what_it_says(shell: OperatorShell) -> None:
-    assert "not found" in shell.type("medlock --version")
-    blocks = blocks_of(with_free_ports(GUIDE))
+    assert "not found" in shell.run("medlock --version")
+    blocks = console_blocks(with_free_ports(GUIDE))
     assert len(blocks) > 15
     for block in blocks:
-        shell.follow(block)
+        shell.check(block)
     assert shell.nodes() == []

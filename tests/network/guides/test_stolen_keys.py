@@ -4,17 +4,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.network.transcript import ROOT, blocks_of, reading
+from tests.network.transcript import ROOT, console_blocks, document_shell
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
 
 def test_every_block_prints_what_it_says_and_the_keys_outlast_a_restart(tmp_path: Path) -> None:
-    blocks = blocks_of((ROOT / "docs" / "keys.md").read_text("utf-8"))
-    with reading(blocks, tmp_path) as shell:
+    blocks = console_blocks((ROOT / "docs" / "keys.md").read_text("utf-8"))
+    with document_shell(blocks, tmp_path) as shell:
         for block in blocks[1:-1]:
-            shell.follow(block)
-        restarted = shell.type("medlock testnet restart hospital-a && echo done")
+            shell.check(block)
+        restarted = shell.run("medlock testnet restart hospital-a && echo done")
         assert restarted.endswith("done\n"), restarted
-        assert "valueQuantity" in shell.type("medlock record get $LATER --as doctor-again")
-        assert "key was replaced" in shell.type("medlock status --node hospital-a")
+        assert "valueQuantity" in shell.run("medlock record get $LATER --as doctor-again")
+        assert "key was replaced" in shell.run("medlock status --node hospital-a")

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 import pytest
 
 from tests.network.harness import medlock
-from tests.network.transcript import ROOT, Shell, blocks_of, reading
+from tests.network.transcript import ROOT, Shell, console_blocks, document_shell
 
 pytestmark = pytest.mark.network
-BLOCKS = blocks_of((ROOT / "docs" / "supply.md").read_text("utf-8"))
+BLOCKS = console_blocks((ROOT / "docs" / "supply.md").read_text("utf-8"))
 FRAUDS = {
     "supply.already_commissioned": "rejected.counterfeit",
     "supply.not_manufacturer": "rejected.counterfeit",
@@ -27,14 +27,14 @@ FRAUDS = {
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    with reading(BLOCKS, tmp_path_factory.mktemp("supply")) as reader:
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("supply")) as reader:
         yield reader
 
 
 def test_every_block_about_goods_prints_what_it_says(shell: Shell) -> None:
     assert len(BLOCKS) > 10
     for block in BLOCKS[1:-1]:
-        shell.follow(block)
+        shell.check(block)
 
 
 def test_the_story_of_goods_holds_and_every_fraud_is_kept_and_told(shell: Shell) -> None:

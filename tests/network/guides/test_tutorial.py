@@ -6,22 +6,29 @@ from collections.abc import Iterator
 import pytest
 
 from tests.network.harness import NODES, medlock
-from tests.network.transcript import ROOT, Shell, Typed, blocks_of, pattern_of, reading
+from tests.network.transcript import (
+    ROOT,
+    Command,
+    Shell,
+    console_blocks,
+    document_shell,
+    output_pattern,
+)
 
 pytestmark = pytest.mark.network
-BLOCKS = blocks_of((ROOT / "docs" / "tutorial.md").read_text("utf-8"))
+BLOCKS = console_blocks((ROOT / "docs" / "tutorial.md").read_text("utf-8"))
 
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    with reading(BLOCKS, tmp_path_factory.mktemp("tutorial")) as reader:
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("tutorial")) as reader:
         yield reader
 
 
 def test_every_block_of_the_tutorial_prints_what_it_says(shell: Shell) -> None:
     assert len(BLOCKS) > 15
     for block in BLOCKS[1:-1]:
-        shell.follow(block)
+        shell.check(block)
     directory = shell.folder / ".medlock" / "testnet"
     assert {path.name for path in directory.iterdir()} >= set(NODES)
 
@@ -48,9 +55,9 @@ def test_the_demo_tells_a_story_that_holds(shell: Shell) -> None:
 
 
 def test_a_transcript_that_is_not_so_is_found_out() -> None:
-    (block,) = blocks_of("x\n```console\n$ a\none  <ID> …\n…\nend\n$ b\n```\n")
-    assert block == [Typed("a", ("one  <ID> …", "…", "end")), Typed("b", ())]
-    pattern = pattern_of(block[0].prints)
+    (block,) = console_blocks("x\n```console\n$ a\none  <ID> …\n…\nend\n$ b\n```\n")
+    assert block == [Command("a", ("one  <ID> …", "…", "end")), Command("b", ())]
+    pattern = output_pattern(block[0].output)
     match = pattern.fullmatch("one   7f and more\nx\ny\nend\n")
     assert match is not None
     assert match["ID"] == "7f"

@@ -22,95 +22,93 @@ def error_of(err: str) -> Any:
 
 
 def test_every_node_tells_where_it_stands(network: Testnet) -> None:
-    status = network.member("status", "--node", "wholesaler", "--json").document
+    status = network.run("status", "--node", "wholesaler", "--json").document
     assert {
         *("chain_id", "node", "height", "block_hash", "state_root", "view", "primary"),
         *("validators", "quorum", "peers", "mempool", "syncing", "version"),
     } <= status.keys()
     assert (status["node"], status["quorum"]) == ("wholesaler", 3)
-    peers = network.member("peers", "--node", "hospital-b", "--json").document["peers"]
+    peers = network.run("peers", "--node", "hospital-b", "--json").document["peers"]
     assert {peer["member"] for peer in peers} == set(NODES) - {"hospital-b"}
-    stall = network.member("why-stalled", "--node", "hospital-b", "--json").document
+    stall = network.run("why-stalled", "--node", "hospital-b", "--json").document
     assert not stall["stalled"]
 
 
 def test_up_again_leaves_a_running_network_alone(network: Testnet) -> None:
     before = network.nodes()
-    said = medlock("testnet", "up", "--detach", "--json", "--dir", network.path)
-    assert "running already" in said.err
+    output = medlock("testnet", "up", "--detach", "--json", "--dir", network.path)
+    assert "running already" in output.err
     assert {name: node["pid"] for name, node in network.nodes().items()} == {
         name: node["pid"] for name, node in before.items()
     }
     for options in (("-n", "5"), ("--set", "workers=3")):
-        refused = medlock("testnet", "up", *options, "--json", "--dir", network.path, exit_code=2)
-        assert error_of(refused.err)["code"] == "E062"
+        rejected = medlock("testnet", "up", *options, "--json", "--dir", network.path, exit_code=2)
+        assert error_of(rejected.err)["code"] == "E062"
 
 
 def test_a_running_nodes_store_is_not_inspected(network: Testnet) -> None:
-    said = medlock("inspect", "--dir", network.path / "hospital-a", "--json", exit_code=3)
-    assert error_of(said.err)["code"] == "E014"
+    output = medlock("inspect", "--dir", network.path / "hospital-a", "--json", exit_code=3)
+    assert error_of(output.err)["code"] == "E014"
 
 
 def test_a_record_goes_in_and_comes_out_for_its_patient_only(network: Testnet) -> None:
-    put = network.member("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
+    put = network.run("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
     patient = put["records"][0]["patient"]
     record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
-    read = network.member(
+    read = network.run(
         "record", "get", record, "--as", f"patient-{patient}", "--node", "hospital-b"
     )
     assert b'"value":7.10' in read.out
-    denied = network.member("record", "get", record, "--as", "hospital-b", "--json", exit_code=5)
+    denied = network.run("record", "get", record, "--as", "hospital-b", "--json", exit_code=5)
     assert error_of(denied.err)["code"] == "E032"
 
-    listed = network.member(
+    listed = network.run(
         "record", "list", "--patient", patient, "--as", "hospital-b", "--json"
     ).document["records"]
     assert {each["id"] for each in put["records"]} <= {each["id"] for each in listed}
-    history = network.member("record", "history", record, "--as", "hospital-b", "--json")
+    history = network.run("record", "history", record, "--as", "hospital-b", "--json")
     assert [each["transaction"] for each in history.document["versions"]] == [put["transaction"]]
-    unknown = network.member(
-        "record", "get", "00" * 32, "--as", "hospital-a", "--json", exit_code=1
-    )
+    unknown = network.run("record", "get", "00" * 32, "--as", "hospital-a", "--json", exit_code=1)
     assert error_of(unknown.err)["code"] == "E034"
 
-    again = network.member("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
+    again = network.run("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
     assert {each["patient"] for each in again["records"]} == {patient}
 
 
 def test_an_exported_chain_verifies_and_no_byte_of_it_is_idle(
     network: Testnet, tmp_path: Path
 ) -> None:
-    network.member("record", "put", SAMPLE, "--as", "hospital-a")
+    network.run("record", "put", SAMPLE, "--as", "hospital-a")
     chain = tmp_path / "chain"
-    exported = network.member("chain", "export", "-o", chain, "--json").document
+    exported = network.run("chain", "export", "-o", chain, "--json").document
     check = ("chain", "verify", chain, "--genesis", network.path / "genesis.json", "--json")
     assert medlock(*check).document["height"] == exported["height"]
-    whole = chain.read_bytes()
-    for place in (0, 40, len(whole) // 2, len(whole) - 1):
-        chain.write_bytes(whole[:place] + bytes([whole[place] ^ 1]) + whole[place + 1 :])
-        said = medlock(*check, exit_code=7)
-        assert error_of(said.err)["code"] == "E050"
-    chain.write_bytes(whole[:-10])
+    intact = chain.read_bytes()
+    for place in (0, 40, len(intact) // 2, len(intact) - 1):
+        chain.write_bytes(intact[:place] + bytes([intact[place] ^ 1]) + intact[place + 1 :])
+        output = medlock(*check, exit_code=7)
+        assert error_of(output.err)["code"] == "E050"
+    chain.write_bytes(intact[:-10])
     medlock(*check, exit_code=7)
-    chain.write_bytes(whole)
+    chain.write_bytes(intact)
     medlock(*check, "--trusted", f"1:{'00' * 32}", exit_code=7)
 
 
-def test_a_node_is_killed_paused_and_brought_back(whole: Testnet) -> None:
-    whole.testnet("kill", "wholesaler")
-    whole.testnet("pause", "hospital-b")
-    assert {name: node["state"] for name, node in whole.nodes().items()} == {
+def test_a_node_is_killed_paused_and_brought_back(faulty_network: Testnet) -> None:
+    faulty_network.testnet("kill", "wholesaler")
+    faulty_network.testnet("pause", "hospital-b")
+    assert {name: node["state"] for name, node in faulty_network.nodes().items()} == {
         "hospital-a": "running",
         "hospital-b": "paused",
         "manufacturer": "running",
         "wholesaler": "stopped",
     }
-    refused = whole.testnet("kill", "wholesaler", "--json", exit_code=4)
-    assert error_of(refused.err)["code"] == "E021"
-    whole.testnet("resume", "hospital-b")
-    whole.testnet("restart", "wholesaler")
-    assert {node["state"] for node in whole.nodes().values()} == {"running"}
-    assert json.loads(whole.testnet("logs", "wholesaler", "--json").out)["lines"]
+    rejected = faulty_network.testnet("kill", "wholesaler", "--json", exit_code=4)
+    assert error_of(rejected.err)["code"] == "E021"
+    faulty_network.testnet("resume", "hospital-b")
+    faulty_network.testnet("restart", "wholesaler")
+    assert {node["state"] for node in faulty_network.nodes().values()} == {"running"}
+    assert json.loads(faulty_network.testnet("logs", "wholesaler", "--json").out)["lines"]
 
 
 def test_a_stopped_store_is_inspected_and_left_as_it_is(tmp_path: Path) -> None:

@@ -33,9 +33,9 @@ def test_a_switch_in_the_file_is_refused(node: Path, switch: str, tmp_path: Path
     config = tmp_path / "node.toml"
     table, _, key = switch.rpartition(".")
     config.write_text((f"[{table}]\n" if table else "") + f"{key} = {VALUES[switch]}\n")
-    said = medlock("config", "validate", "--file", config, exit_code=3)
-    assert "error[E005]" in said.err
-    assert switch in said.err
+    output = medlock("config", "validate", "--file", config, exit_code=3)
+    assert "error[E005]" in output.err
+    assert switch in output.err
     allowed = config.with_name("development.toml")
     allowed.write_text("development = true\n" + config.read_text())
     medlock("config", "validate", "--file", allowed)
@@ -44,6 +44,6 @@ def test_a_switch_in_the_file_is_refused(node: Path, switch: str, tmp_path: Path
 @pytest.mark.parametrize("switch", VALUES)
 def test_a_switch_in_the_environment_stops_the_node(node: Path, switch: str) -> None:
     given = {variable(SWITCHES[switch]): VALUES[switch]}
-    said = medlock("run", "--dir", node, exit_code=3, environ=given)
-    assert "error[E005]" in said.err
-    assert variable(SWITCHES[switch]) in said.err
+    output = medlock("run", "--dir", node, exit_code=3, environ=given)
+    assert "error[E005]" in output.err
+    assert variable(SWITCHES[switch]) in output.err

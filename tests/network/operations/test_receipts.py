@@ -44,21 +44,21 @@ class Kept:
 
 @pytest.fixture
 async def kept(network: Testnet, tmp_path: Path) -> Kept:
-    work = network.work()
+    signed = network.new_transaction()
     async with network.api("hospital-a", "hospital-a-administrator") as api:
-        await api.submit(work.raw)
+        await api.submit(signed.raw)
     path = tmp_path / "receipt"
-    network.member("receipt", "get", work.id.hex(), "-o", path)
+    network.run("receipt", "get", signed.id.hex(), "-o", path)
     return Kept(path, network.path / "genesis.json")
 
 
 def test_a_receipt_is_valid_without_a_network(kept: Kept) -> None:
     arguments = ("receipt", "verify", kept.path, "--genesis", kept.genesis_path)
-    said = run([sys.executable, "-P", "-c", WITHOUT_NETWORK, *map(str, arguments)])
-    assert said.exit_code == 0, said.err
+    output = run([sys.executable, "-P", "-c", WITHOUT_NETWORK, *map(str, arguments)])
+    assert output.exit_code == 0, output.err
     proven = verify(kept.raw, kept.genesis)
     assert proven.signatures in {3, 4}
-    assert said.out.decode() == (
+    assert output.out.decode() == (
         f"VALID height {proven.height}, {proven.signatures} of 4 signatures, result ok\n"
     )
     known = f"{proven.height}:{proven.block_hash.hex()}"
@@ -78,35 +78,35 @@ def test_no_byte_of_a_receipt_can_be_flipped(kept: Kept) -> None:
 def test_the_command_refuses_a_flipped_byte(kept: Kept, share: float) -> None:
     raw = kept.raw
     kept.path.write_bytes(flipped(raw, int(share * (len(raw) - 1)), 0x10))
-    said = medlock("receipt", "verify", kept.path, "--genesis", kept.genesis_path, exit_code=7)
-    assert b"VALID" not in said.out
-    assert "error[E050]" in said.err
+    output = medlock("receipt", "verify", kept.path, "--genesis", kept.genesis_path, exit_code=7)
+    assert b"VALID" not in output.out
+    assert "error[E050]" in output.err
 
 
 async def test_one_transaction_at_three_nodes_commits_once_with_one_receipt(
     network: Testnet,
 ) -> None:
-    before = (await network.agreement())["height"]
-    work = network.work()
+    before = (await network.wait_for_agreement())["height"]
+    signed = network.new_transaction()
 
     async def submit(node: str) -> tuple[int | None, int | None]:
         async with network.api(node, "hospital-a-administrator") as api:
-            submitted = await api.submit(work.raw)
+            submitted = await api.submit(signed.raw)
         return submitted.height, submitted.index
 
     places = await asyncio.gather(*map(submit, NODES[1:]))
     assert len(set(places)) == 1
-    after = (await network.agreement(await network.commit("hospital-a")))["height"]
+    after = (await network.wait_for_agreement(await network.commit("hospital-a")))["height"]
     committed: list[str] = []
     receipts = []
     for node in NODES:
         async with network.api(node) as api:
-            receipts.append(RECEIPT.decode(await api.receipt(work.id)))
+            receipts.append(RECEIPT.decode(await api.receipt(signed.id)))
             if node == "hospital-b":
                 for height in range(before + 1, after + 1):
                     block = await api.get_json(f"/v1/blocks/{height}")
                     committed += [each["id"] for each in block["transactions"]]
-    assert committed.count(work.id.hex()) == 1
+    assert committed.count(signed.id.hex()) == 1
     seals = receipts[0].certificate
     assert len({msgspec.structs.replace(each, certificate=seals) for each in receipts}) == 1
 

@@ -58,19 +58,19 @@ async def proxy(port: int, node: str) -> AsyncIterator[list[str]]:
             await runner.cleanup()
 
 
-async def test_sign_in_and_links_work_behind_a_proxy(whole: Testnet) -> None:
-    (port,), node = free_ports(1), whole.base(AT)
-    outside = Outside(whole.path)
+async def test_sign_in_and_links_work_behind_a_proxy(faulty_network: Testnet) -> None:
+    (port,), node = free_ports(1), faulty_network.base(AT)
+    outside = Outside(faulty_network.path)
     outside.public = f"http://localhost:{port}"
     lines = f'public_url = "{outside.public}"\ntrusted_proxies = ["127.0.0.1"]\n'
-    with reconfigured(whole, "api", lines) as directory:
+    with reconfigured(faulty_network, "api", lines) as directory:
         async with proxy(port, node) as asked:
             gateways = Gateways(outside)
             await fhir_pages(gateways)
             await epcis_links(gateways)
             assert "/auth/token" in asked
             wallet, passphrase = (
-                whole.path / "wallets" / each for each in (f"{AT}.wallet", "passphrase")
+                faulty_network.path / "wallets" / each for each in (f"{AT}.wallet", "passphrase")
             )
             command = ("status", "--json", "--api", outside.public, "--as", wallet)
             environ = {"MEDLOCK_PASSPHRASE_FILE": str(passphrase)}
@@ -78,8 +78,8 @@ async def test_sign_in_and_links_work_behind_a_proxy(whole: Testnet) -> None:
             assert outcome.document["node"] == AT
         # On the node's own machine, without the proxy, its directory tells the public name.
         assert medlock("status", "--json", "--dir", directory.path).document["node"] == AT
-        refused = medlock("status", "--api", node, "--as", wallet, environ=environ, exit_code=2)
-        assert "api.public_url" in refused.err
+        rejected = medlock("status", "--api", node, "--as", wallet, environ=environ, exit_code=2)
+        assert "api.public_url" in rejected.err
 
 
 async def fhir_pages(gateways: Gateways) -> None:
@@ -88,7 +88,7 @@ async def fhir_pages(gateways: Gateways) -> None:
     for _ in range(3):
         family = os.urandom(8).hex()
         resource = {"resourceType": "Patient", "name": [{"family": family}]}
-        made.add((await gateways.created(AT, resource)).hex())
+        made.add((await gateways.create(AT, resource)).hex())
     found: set[str] = set()
     link: str | None = "/Patient?_count=1"
     while link is not None:
@@ -108,7 +108,7 @@ async def epcis_links(gateways: Gateways) -> None:
     name = os.urandom(4).hex()
     body = json.dumps({"name": name, "query": {"eventType": ["ObjectEvent"]}}).encode()
     headers = {"Content-Type": "application/json"}
-    made = await gateways.ask(AT, "POST", f"{base}/epcis/queries", data=body, headers=headers)
+    made = await gateways.request(AT, "POST", f"{base}/epcis/queries", data=body, headers=headers)
     assert made.status == 201, made.body
     assert made.headers["Location"].startswith(base)
     assert (await gateways.get(AT, made.headers["Location"])).document["name"] == name

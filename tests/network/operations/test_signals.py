@@ -75,17 +75,20 @@ async def view_changes(network: Testnet) -> list[bytes]:
 
 @pytest.mark.timed  # On a busy machine, views change by themselves.
 async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_change(
-    whole: Testnet, tmp_path: Path
+    faulty_network: Testnet, tmp_path: Path
 ) -> None:
     (tmp_path / "next").mkdir()
     files, renewed = (certificate_for(each, "127.0.0.1") for each in (tmp_path, tmp_path / "next"))
     both = files.certificate.read_text() + renewed.certificate.read_text()
     lines = f'\ntls_certificate = "{files.certificate}"\ntls_key = "{files.key}"\n'
-    base = whole.base(AT).replace("http:", "https:")
-    with reconfigured(whole, "api", lines) as directory:
-        async with client(whole, base, both) as watched, load(whole, OTHERS[:1]) as acknowledged:
+    base = faulty_network.base(AT).replace("http:", "https:")
+    with reconfigured(faulty_network, "api", lines) as directory:
+        async with (
+            client(faulty_network, base, both) as watched,
+            load(faulty_network, OTHERS[:1]) as acknowledged,
+        ):
             await until(lambda: answered(watched, acknowledged, 5))
-            before = await view_changes(whole)
+            before = await view_changes(faulty_network)
             first = await asyncio.to_thread(shown, base)
             renewed.certificate.replace(files.certificate)
             renewed.key.replace(files.key)
@@ -96,7 +99,7 @@ async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_cha
             more = len(acknowledged) + 5
             await until(lambda: answered(watched, acknowledged, more))
             assert watched.attempts_max == 1, "a request had to be made again"
-            assert await view_changes(whole) == before
+            assert await view_changes(faulty_network) == before
     assert first != second
     assert second.strip() in both
 
@@ -107,8 +110,8 @@ async def answered(watched: Watched, acknowledged: list[bytes], count: int) -> b
     return len(acknowledged) >= count
 
 
-def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(whole: Testnet) -> None:
-    with reconfigured(whole) as directory:
+def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(faulty_network: Testnet) -> None:
+    with reconfigured(faulty_network) as directory:
         process = directory.running()
         log_path = directory.log_path / "node.log"
         log_path.rename(directory.log_path / "rotated.log")
@@ -125,16 +128,16 @@ def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(whole: Testnet)
         assert "error[E025]" in medlock("node", "reload", "--dir", directory.path, exit_code=3).err
         (directory.path / "clients" / "odd").unlink()
         write(directory, "log", 'levle = "info"\n')
-        refused = medlock("node", "reload", "--dir", directory.path, exit_code=3).err
-        assert "log.levle" in refused
+        rejected = medlock("node", "reload", "--dir", directory.path, exit_code=3).err
+        assert "log.levle" in rejected
         last = log(directory).splitlines()[-1]
         assert json.loads(last)["code"] == "E003", "in the format of before, and at the end"
         assert directory.running() == process
 
 
-def test_a_reload_changes_the_address_of_a_peer(whole: Testnet) -> None:
-    peer = Directory(whole.path / OTHERS[0])
-    with reconfigured(whole) as directory, socket.create_server(("127.0.0.1", 0)) as moved:
+def test_a_reload_changes_the_address_of_a_peer(faulty_network: Testnet) -> None:
+    peer = Directory(faulty_network.path / OTHERS[0])
+    with reconfigured(faulty_network) as directory, socket.create_server(("127.0.0.1", 0)) as moved:
         with directory.config_path.open("a") as file:
             file.write(f'\n[p2p.peers]\n{OTHERS[0]} = "127.0.0.1:{moved.getsockname()[1]}"\n')
         outcome = medlock("node", "reload", "--dir", directory.path, "--json").document
@@ -146,8 +149,10 @@ def test_a_reload_changes_the_address_of_a_peer(whole: Testnet) -> None:
 
 
 @pytest.mark.parametrize("name", RELOADING)
-def test_signals_of_log_rotation_and_closed_terminals_reload(whole: Testnet, name: str) -> None:
-    directory = Directory(whole.path / AT)
+def test_signals_of_log_rotation_and_closed_terminals_reload(
+    faulty_network: Testnet, name: str
+) -> None:
+    directory = Directory(faulty_network.path / AT)
     process = directory.running()
     assert process is not None
     before = log(directory).count("configuration was reloaded")
@@ -157,8 +162,8 @@ def test_signals_of_log_rotation_and_closed_terminals_reload(whole: Testnet, nam
 
 
 @pytest.mark.parametrize("name", STOPPING)
-def test_signals_that_end_a_node_stop_it_in_order(whole: Testnet, name: str) -> None:
-    directory = Directory(whole.path / AT)
+def test_signals_that_end_a_node_stop_it_in_order(faulty_network: Testnet, name: str) -> None:
+    directory = Directory(faulty_network.path / AT)
     process = directory.running()
     assert process is not None
     before = log(directory).count('"stopping"')

@@ -36,24 +36,24 @@ async def until_closed(reader: asyncio.StreamReader) -> None:
         pass
 
 
-def saying(said: bytes) -> Act:
+def saying(data: bytes) -> Act:
     """Says something that is no whole request, and then nothing."""
 
     async def act(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(said)
+        writer.write(data)
         await until_closed(reader)
 
     return act
 
 
-def dripping(head: bytes, piece: bytes) -> Act:
+def dripping(head: bytes, chunk: bytes) -> Act:
     """Always goes on, one piece at a time."""
 
     async def act(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(head)
         closed = asyncio.ensure_future(until_closed(reader))
         while not closed.done():
-            writer.write(piece)
+            writer.write(chunk)
             await asyncio.wait([closed], timeout=DRIP_S)
         await closed
 

@@ -64,12 +64,12 @@ class Callers:
         for first in range(0, PATIENTS, APPROVALS_MAX):
             numbers = range(first, first + APPROVALS_MAX)
             made = transaction(*(patient("Liz", str(each)) for each in numbers))
-            places = await self.gateways.loaded(AT, made)
+            places = await self.gateways.load(AT, made)
             self.patients += [each.partition("/")[2] for each in places]
 
-    async def ask(self, method: str, path: str, status: int, **request: Any) -> None:
+    async def request(self, method: str, path: str, status: int, **request: Any) -> None:
         """As the node's service, who is not greedy."""
-        reply = await self.gateways.ask(AT, method, self.network.base(AT) + path, **request)
+        reply = await self.gateways.request(AT, method, self.network.base(AT) + path, **request)
         assert reply.status == status, reply.body
 
     async def token(self, who: str) -> str:
@@ -84,7 +84,9 @@ class Connection:
         self._reader = reader
         self._writer = writer
 
-    async def ask(self, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> int:
+    async def request(
+        self, method: str, path: str, headers: dict[str, str], body: bytes = b""
+    ) -> int:
         """The status of the answer, which is read to its end."""
         headers = {"Host": "localhost", "Content-Length": str(len(body))} | headers
         lines = [
@@ -174,7 +176,7 @@ async def connections(callers: Callers, table: Table) -> None:
     headers = {"Authorization": await callers.token(GREEDY)}
     async with connected(callers, table.share) as held:
         for each in held:
-            await each.ask("GET", f"/v1/transactions/{bytes(32).hex()}", headers)
+            await each.request("GET", f"/v1/transactions/{bytes(32).hex()}", headers)
         await for_ever()
 
 
@@ -195,7 +197,7 @@ async def sign_ins(callers: Callers, _: Table) -> None:
     path = audience.removeprefix(callers.network.base(AT))
 
     async def sign_in(connection: Connection) -> None:
-        assert await connection.ask("GET", "/v1/status", {"Authorization": token}) == 200
+        assert await connection.request("GET", "/v1/status", {"Authorization": token}) == 200
         status = 200
         while status == 200:
             assertion = make_assertion(
@@ -207,7 +209,7 @@ async def sign_ins(callers: Callers, _: Table) -> None:
                 "client_assertion": assertion,
             }
             headers = {"Content-Type": "application/x-www-form-urlencoded"}
-            status = await connection.ask("POST", path, headers, urlencode(form).encode())
+            status = await connection.request("POST", path, headers, urlencode(form).encode())
         assert status == 503
 
     async with connected(callers, AT_ONCE) as held:
@@ -219,7 +221,7 @@ async def transactions(callers: Callers, table: Table) -> None:
     for _ in range(table.limit // INLINE_BYTES + MORE):
         body = SUBMISSION.encode(Submission(*opened_category(callers, SIGNS_IN, INLINE_BYTES)))
         headers = {"Content-Type": CONTENT_TYPE}
-        await callers.gateways.ask(AT, "POST", url, SIGNS_IN, data=body, headers=headers)
+        await callers.gateways.request(AT, "POST", url, SIGNS_IN, data=body, headers=headers)
 
 
 async def posts(callers: Callers, path: str, made: Callable[[int], Any], count: int) -> None:
@@ -229,7 +231,7 @@ async def posts(callers: Callers, path: str, made: Callable[[int], Any], count: 
     async def post(number: int) -> None:
         async with places:
             url = callers.network.base(AT) + path
-            await callers.gateways.ask(AT, "POST", url, GREEDY, json=made(number))
+            await callers.gateways.request(AT, "POST", url, GREEDY, json=made(number))
 
     await asyncio.gather(*(post(number) for number in range(count)))
 
@@ -247,7 +249,7 @@ async def cosignings(callers: Callers, table: Table) -> None:
 
 
 async def subscriptions(callers: Callers, table: Table) -> None:
-    await callers.ask("POST", "/epcis/queries", 201, json={"name": "all", "query": {}})
+    await callers.request("POST", "/epcis/queries", 201, json={"name": "all", "query": {}})
     path = "/epcis/queries/all/subscriptions"
     await posts(callers, path, lambda _: SUBSCRIPTION, table.limit + MORE)
 
@@ -260,26 +262,26 @@ async def searches(callers: Callers, _: Table) -> None:
     while True:
         async with asyncio.TaskGroup() as burst:
             for _search in range(WAITING_MAX // PATIENTS):
-                burst.create_task(callers.gateways.ask(AT, "POST", url, GREEDY, data=form))
+                burst.create_task(callers.gateways.request(AT, "POST", url, GREEDY, data=form))
 
 
 # What others ask for: `number` is another one each time.
 
 
 async def asks_for_status(callers: Callers, _: int) -> None:
-    await callers.ask("GET", "/v1/status", 200)
+    await callers.request("GET", "/v1/status", 200)
 
 
 async def sends_a_document(callers: Callers, _: int) -> None:
     batch = {"resourceType": "Bundle", "type": "batch"}
-    await callers.ask("POST", "/fhir/R4", 200, resource=batch)
+    await callers.request("POST", "/fhir/R4", 200, resource=batch)
 
 
 async def uploads_something(callers: Callers, number: int) -> None:
     content = b"%d" % number
     headers = {"Content-Type": OCTETS}
     path = f"/v1/attachments/{sha256(content).hexdigest()}"
-    await callers.ask("PUT", path, 201, data=content, headers=headers)
+    await callers.request("PUT", path, 201, data=content, headers=headers)
 
 
 async def listens(callers: Callers, _: int) -> None:
@@ -294,7 +296,7 @@ async def asks_for_health(callers: Callers, number: int) -> None:
 
 
 async def signs_in(callers: Callers, _: int) -> None:
-    await callers.network.ask(AT)
+    await callers.network.get(AT)
 
 
 async def submits(callers: Callers, _: int) -> None:
@@ -303,26 +305,26 @@ async def submits(callers: Callers, _: int) -> None:
 
 
 async def captures_an_event(callers: Callers, number: int) -> None:
-    await callers.ask("POST", "/epcis/capture", 202, json=captured(500 + number))
+    await callers.request("POST", "/epcis/capture", 202, json=captured(500 + number))
 
 
 async def names_a_query(callers: Callers, number: int) -> None:
-    await callers.ask("POST", "/epcis/queries", 201, json=query(1_000 + number))
+    await callers.request("POST", "/epcis/queries", 201, json=query(1_000 + number))
 
 
 async def invites(callers: Callers, _: int) -> None:
-    await callers.ask("POST", "/v1/cosignings", 201, json=invitation(callers))
+    await callers.request("POST", "/v1/cosignings", 201, json=invitation(callers))
 
 
 async def subscribes(callers: Callers, number: int) -> None:
     name = f"subscribed-{number}"
-    await callers.ask("POST", "/epcis/queries", 201, json={"name": name, "query": {}})
+    await callers.request("POST", "/epcis/queries", 201, json={"name": name, "query": {}})
     path = f"/epcis/queries/{name}/subscriptions"
-    await callers.ask("POST", path, 201, json=SUBSCRIPTION)
+    await callers.request("POST", path, 201, json=SUBSCRIPTION)
 
 
 async def reads(callers: Callers, _: int) -> None:
-    await callers.ask("GET", f"/fhir/R4/Patient/{callers.patients[0]}", 200)
+    await callers.request("GET", f"/fhir/R4/Patient/{callers.patients[0]}", 200)
 
 
 # What they send.
@@ -356,7 +358,7 @@ class Filler(NamedTuple):
     a quorum where blocks would empty the table."""
 
     fill: Callable[[Callers, Table], Coroutine[Any, Any, None]]
-    ask: Callable[[Callers, int], Awaitable[None]]
+    request: Callable[[Callers, int], Awaitable[None]]
     needs_quorum: bool = True
 
 

@@ -72,9 +72,9 @@ async def test_a_crowd_keeps_nobody_with_a_token_waiting(network: Testnet, state
         with crowd(network.base(AT), state):
             await newcomer(network)
             for number in range(ROUNDS):
-                for who, work in (("health", health(network, number)), ("caller", call(api))):
+                for who, signed in (("health", health(network, number)), ("caller", call(api))):
                     began_s = time.monotonic()
-                    await work
+                    await signed
                     waited_s[who].append(time.monotonic() - began_s)
                 await asyncio.sleep(PAUSE_S)
     assert_prompt(waited_s)
@@ -96,7 +96,7 @@ async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContex
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("state", FORWARDED)
 async def test_nor_does_a_crowd_behind_the_same_proxy(
-    whole: Testnet, tmp_path: Path, state: str, scheme: str
+    faulty_network: Testnet, tmp_path: Path, state: str, scheme: str
 ) -> None:
     """Each request comes on a new connection, from the same address as those of the crowd."""
     waited_s: dict[str, list[float]] = {"/healthz": [], "/v1/status": []}
@@ -106,8 +106,8 @@ async def test_nor_does_a_crowd_behind_the_same_proxy(
         settings += f'\ntls_certificate = "{files.certificate}"\ntls_key = "{files.key}"'
         arguments.append(str(files.certificate))
         context = ssl.create_default_context(cafile=files.certificate)
-    base, wallet = whole.base(AT), whole.wallet(AT)
-    with reconfigured(whole, "api", settings):
+    base, wallet = faulty_network.base(AT), faulty_network.wallet(AT)
+    with reconfigured(faulty_network, "api", settings):
         identity = (wallet.principal, wallet.signing_key)
         async with connect(base.replace("http", scheme), identity, tls=context) as api:
             token = await api._transport._authorization(time.monotonic() + 10)

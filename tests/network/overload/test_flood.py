@@ -49,7 +49,7 @@ async def commit_s(network: Testnet) -> float:
     took_s = []
     async with network.api("hospital-a", "hospital-a-administrator") as api:
         for _ in range(COMMITS):
-            raw, begun_s = network.work().raw, time.monotonic()
+            raw, begun_s = network.new_transaction().raw, time.monotonic()
             submitted = await api.submit(raw)
             assert submitted.height is not None
             took_s.append(time.monotonic() - begun_s)

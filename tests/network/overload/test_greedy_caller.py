@@ -97,7 +97,7 @@ async def commit_s(network: Testnet, api: Client) -> float:
     """How long a commit takes, typically."""
     took_s = []
     for _ in range(COMMITS):
-        raw, began_s = network.work().raw, time.monotonic()
+        raw, began_s = network.new_transaction().raw, time.monotonic()
         assert (await api.submit(raw)).height is not None
         took_s.append(time.monotonic() - began_s)
     return sorted(took_s)[COMMITS // 2]
@@ -132,7 +132,7 @@ def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
     gateways = Gateways(network)
     made = Callers(gateways)
     try:
-        asyncio.run(gateways.enrol_staff())
+        asyncio.run(gateways.enroll_staff())
         asyncio.run(made.register())
         yield made
     finally:
@@ -156,7 +156,7 @@ async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
     callers: Callers, name: str
 ) -> None:
     filler, network = FILLERS[name], callers.network
-    await filler.ask(callers, 0)
+    await filler.request(callers, 0)
     if not filler.needs_quorum:
         await network.isolate(AT)
     async with network.api(AT) as api:
@@ -176,9 +176,9 @@ async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
             await until(is_full, FILL_S)
             took_s = []
             for number in range(1, ROUNDS + 1):
-                for ask in (filler.ask, asks_for_health):
+                for request in (filler.request, asks_for_health):
                     began_s = time.monotonic()
-                    await ask(callers, number)
+                    await request(callers, number)
                     took_s.append(time.monotonic() - began_s)
             assert max(median(took_s[::2]), median(took_s[1::2])) < ANSWER_S_MAX, took_s
         finally:

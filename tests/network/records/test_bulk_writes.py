@@ -42,7 +42,7 @@ async def in_one_block(gateways: Gateways, bundle: Any) -> None:
     responses = [each["response"] for each in reply.document["entry"]]
     assert [each["status"][:3] for each in responses] == ["201"] * ENTRIES_MAX
     assert len({each["lastModified"] for each in responses}) == 1
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
 
 
 async def test_each_entry_may_be_a_new_patient_with_a_condition(gateways: Gateways) -> None:
@@ -60,7 +60,7 @@ async def test_a_long_history_is_written_whole_or_not_at_all(
     gateways: Gateways, fhir: Path
 ) -> None:
     for shared in ("hospitalInformation.json", "practitionerInformation.json"):
-        await gateways.loaded(A, synthea(shared) | {"type": "transaction"})
+        await gateways.load(A, synthea(shared) | {"type": "transaction"})
     bundle = json.loads((fhir / "Liz_Conn.json").read_bytes())
     copies = [
         {
@@ -72,8 +72,8 @@ async def test_a_long_history_is_written_whole_or_not_at_all(
     entries = (bundle["entry"] + copies * 20)[:ENTRIES_MAX]
     (wrong,) = transaction(observation(f"Patient/{'0' * 32}"))["entry"]
     before = await count(gateways, "Observation")
-    refused = await gateways.post(A, "", bundle | {"entry": [*entries[:-1], wrong]})
-    assert (refused.status, refused.reason) == (422, "reference.unknown")
+    rejected = await gateways.post(A, "", bundle | {"entry": [*entries[:-1], wrong]})
+    assert (rejected.status, rejected.reason) == (422, "reference.unknown")
     assert await count(gateways, "Observation") == before
     await in_one_block(gateways, bundle | {"entry": entries})
 
@@ -82,15 +82,15 @@ async def test_there_is_no_step_where_attachments_stop_travelling_inline(
     gateways: Gateways,
 ) -> None:
     pids = [each["pid"] for each in gateways.network.nodes().values()]
-    subject = f"Patient/{(await gateways.created(A, patient('Notes'))).hex()}"
+    subject = f"Patient/{(await gateways.create(A, patient('Notes'))).hex()}"
     count = 200
     limit = NEW_NETWORK.inline_attachment_bytes_max // count
 
     async def cost_s(characters: int) -> float:
         before_s = sum(map(cpu_time_s, pids))
         noted = observation(subject, note=[{"text": "x" * characters}])
-        await gateways.loaded(A, transaction(*[noted] * count))
-        await gateways.network.agreement()
+        await gateways.load(A, transaction(*[noted] * count))
+        await gateways.network.wait_for_agreement()
         return sum(map(cpu_time_s, pids)) - before_s
 
     rounds = [(await cost_s(limit // 3), await cost_s(limit)) for _ in range(3)]
@@ -105,7 +105,7 @@ async def test_a_subscriber_hears_every_event_although_the_node_is_killed(
 
     async def post(path: str, body: Any) -> None:
         url, headers = f"{network.base(A)}/epcis{path}", {"Content-Type": "application/json"}
-        reply = await gateways.ask(A, "POST", url, data=json.dumps(body), headers=headers)
+        reply = await gateways.request(A, "POST", url, data=json.dumps(body), headers=headers)
         assert reply.status in {201, 202}, reply.body
 
     async with receiving() as receiver:

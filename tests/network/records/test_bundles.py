@@ -36,7 +36,7 @@ def uncompressed(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 def put(uncompressed: Testnet, fhir: Path) -> dict[str, Any]:
     """What `record put` printed for every bundle."""
     return {
-        name: uncompressed.member(
+        name: uncompressed.run(
             "record", "put", fhir / f"{name}.json", "--as", "hospital-a", "--json"
         ).document
         for name in (*OF_A_PATIENT, *OF_AN_ORGANIZATION)
@@ -53,7 +53,7 @@ def test_a_bundle_is_one_transaction_and_every_resource_a_record(
 
 
 async def test_every_node_has_every_record(uncompressed: Testnet, put: dict[str, Any]) -> None:
-    await uncompressed.agreement(max(each["height"] for each in put.values()))
+    await uncompressed.wait_for_agreement(max(each["height"] for each in put.values()))
     for node in NODES:
         async with uncompressed.api(node) as api:
             for printed in put.values():
@@ -78,8 +78,8 @@ async def test_the_patient_opens_all_of_it_at_another_hospital(
     assert contents == [spelled(each) for each in resources(fhir / f"{name}.json")]
 
     first = printed["records"][0]["id"]
-    said = uncompressed.member("record", "get", first, "--as", wallet, "--node", "hospital-b")
-    assert said.out == contents[0]
+    output = uncompressed.run("record", "get", first, "--as", wallet, "--node", "hospital-b")
+    assert output.out == contents[0]
 
 
 @pytest.mark.parametrize("stranger", ["hospital-b", "wholesaler"])
@@ -93,8 +93,8 @@ async def test_other_members_hold_it_and_cannot_open_it(
                 with pytest.raises(NotARecipient):
                     await reader.open(bytes.fromhex(record["id"]))
     first = put[OF_A_PATIENT[0]]["records"][0]["id"]
-    said = uncompressed.member("record", "get", first, "--as", stranger, exit_code=5)
-    assert said.out == b""
+    output = uncompressed.run("record", "get", first, "--as", stranger, exit_code=5)
+    assert output.out == b""
 
 
 @pytest.mark.parametrize("name", OF_AN_ORGANIZATION)
@@ -191,13 +191,13 @@ def walk(value: Any, *, everything: bool) -> Iterator[str]:
 
 def bytes_below(directory: Path) -> bytes:
     """All files below `directory`, one after the other."""
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     for path in sorted(directory.rglob("*")):
         try:
-            pieces.append(path.read_bytes() if path.is_file() else b"")
+            chunks.append(path.read_bytes() if path.is_file() else b"")
         except FileNotFoundError:
             continue  # LevelDB has merged it into another
-    return b"\n".join(pieces)
+    return b"\n".join(chunks)
 
 
 def found_in(directory: Path, words: set[bytes]) -> list[bytes]:

@@ -50,7 +50,7 @@ class Case:
         assert done.result is not None
         assert done.result.ok, done.result
         assert done.height is not None
-        await self.network.agreement(done.height)
+        await self.network.wait_for_agreement(done.height)
         return done.height
 
     async def register(self) -> bytes:
@@ -93,7 +93,7 @@ class Case:
             answer = await api.state(key, load_genesis(self.network.path / "genesis.json"))
         return None if answer.value is None else codec.decode(answer.value)
 
-    async def stands(self, node: str, key: bytes, codec: Codec[T]) -> T:
+    async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
         """The entry, as soon as there is one."""
         found = await until(lambda: self.entry(node, key, codec))
         assert found is not None
@@ -118,17 +118,17 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
     place = RELEASE.key(*_key(case.name(0)), organization_owner(B))
     assert await case.entry(B, place, RELEASE) is None
     access = await case.log(consent, record)
-    released = await case.stands(B, place, RELEASE)
+    released = await case.wait_for_entry(B, place, RELEASE)
     assert released.access == access
     old = await case.opened(B, released.sealed, 0)
     builder = case.builder(case.patient)
     builder.add(ConsentRevoke(consent))
     await case.commit(B, builder)
-    rotated = await case.stands(B, EPOCH.key(*_key(case.name(1))), EPOCH)
+    rotated = await case.wait_for_entry(B, EPOCH.key(*_key(case.name(1))), EPOCH)
     # What is written from now on is under a key that B has no seal of, and opens with none it has.
     with pytest.raises(NotARecipient):
         await case.opened(B, rotated.seals, 1)
-    await network.agreement()
+    await network.wait_for_agreement()
     fresh = await case.opened(A, rotated.seals, 1)
     builder = case.builder(network.wallet(A))
     later = builder.put(CANARY, fresh)
@@ -149,10 +149,10 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     record = await case.register()
     await case.log(await case.grant(), record)
     released = RELEASE.key(*_key(case.name(0)), organization_owner(B))
-    entry = await case.stands(A, released, RELEASE)
+    entry = await case.wait_for_entry(A, released, RELEASE)
     async with network.api(A) as api:
         case.attachments.append(await api.attachment(entry.sealed))
-    await network.agreement()
+    await network.wait_for_agreement()
     for name in NODES:
         held = everything_of(network.path / name)
         assert all(each in held for each in case.attachments), name
@@ -165,7 +165,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     await case.commit(A, builder, f"{A}-administrator")
     for name in NODES:
         place = ATTESTATION.key(erasure, organization_owner(name))
-        attestation = await case.stands(A, place, ATTESTATION)
+        attestation = await case.wait_for_entry(A, place, ATTESTATION)
         assert attestation.organization == name
         disk = everything_of(network.path / name)
         for each in case.attachments:
@@ -174,7 +174,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
             with pytest.raises(ApiError) as gone:
                 await api.attachment(entry.sealed)
         assert gone.value.status == HTTPStatus.NOT_FOUND
-    gateway = (await network.ask(A))["gateway"]
+    gateway = (await network.get(A))["gateway"]
     assert gateway["deferred"] == {"waiting": 0, "problem": None}
     assert {"release", "rotation", "erasure"} <= set(gateway["consumers"])
 

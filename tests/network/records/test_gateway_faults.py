@@ -17,7 +17,7 @@ from client.crypto.category import CategoryName
 from client.wallets.wallet import card, new_wallet
 from ledger.ids import organization_owner
 from tests.gateway.http.harness import Reply, observation, patient, transaction
-from tests.network.gateways import DAY_MS, A, B, Gateways, Stolen
+from tests.network.gateways import DAY_MS, A, B, Gateways, StolenNode
 from tests.network.harness import Testnet, medlock, until
 from tests.support.databases import server
 
@@ -33,7 +33,7 @@ def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
     network.up()
     made = Gateways(network)
     try:
-        asyncio.run(made.enrol_staff())
+        asyncio.run(made.enroll_staff())
         yield made
     finally:
         network.down()
@@ -50,9 +50,9 @@ class Case:
 
 
 async def registered(gateways: Gateways, number: str) -> Case:
-    places = await gateways.loaded(A, transaction(patient("Liz", number), observation()))
+    places = await gateways.load(A, transaction(patient("Liz", number), observation()))
     owner, record = (bytes.fromhex(each.partition("/")[2]) for each in places)
-    return Case(owner[:16], record, await gateways.general(owner[:16]))
+    return Case(owner[:16], record, await gateways.general_key(owner[:16]))
 
 
 async def test_a_gateway_that_never_logged_opens_nothing(
@@ -61,16 +61,16 @@ async def test_a_gateway_that_never_logged_opens_nothing(
     case = await registered(gateways, "never-logged")
     # It may read by a consent, and still has no key before it says on the chain that it does.
     await gateways.grant(case.pseudonym, Provision())
-    await gateways.network.agreement()
-    stolen = Stolen(gateways.network, B, tmp_path)
+    await gateways.network.wait_for_agreement()
+    stolen = StolenNode(gateways.network, B, tmp_path)
     assert stolen.keys_of([case.general]) == set()
-    own = Stolen(gateways.network, A, tmp_path)
+    own = StolenNode(gateways.network, A, tmp_path)
     keys = own.keys_of([case.general])
     async with gateways.network.api(B) as api:
         entry = (await api.record(case.record)).entry
     assert own.opens(case.record, entry, keys), "else this test would find nothing anywhere"
     assert stolen.opens(case.record, entry, keys), "it has the ciphertext, and only lacks the key"
-    assert await gateways.releases(case.pseudonym) == []
+    assert await gateways.key_grants(case.pseudonym) == []
 
 
 async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways: Gateways) -> None:
@@ -96,9 +96,9 @@ async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways:
         for node in (B, A, "wholesaler"):
             builder = gateways.builder(service)
             builder.log_access(claim)
-            code = await gateways.refusal(node, builder, B)
+            code = await gateways.rejection_code(node, builder, B)
             assert code.startswith("access."), code
-    assert await gateways.releases(case.pseudonym) == []
+    assert await gateways.key_grants(case.pseudonym) == []
     assert [each for each in await gateways.accesses(case.pseudonym) if each.entry.cited] == []
     assert (await gateways.get(B, case.path, "doctor-b")).status == 403
     allowed = await gateways.get(B, case.path, "doctor-b", purpose="HRESCH")
@@ -127,15 +127,15 @@ async def test_the_more_specific_consent_decides_and_where_none_is_it_is_a_denia
     owner = organization_owner(B)
     builder = gateways.builder(patient_wallet)
     builder.grant_consent(case.pseudonym, owner, Provision(valid_from_ms=yesterday_ms))
-    assert await gateways.refusal(A, builder) == "validity.retroactive"
+    assert await gateways.rejection_code(A, builder) == "validity.retroactive"
     for stranger in (gateways.network.wallet(A), gateways.staff["doctor-b"]):
         builder = gateways.builder(stranger)
         builder.grant_consent(case.pseudonym, owner, Provision())
-        assert await gateways.refusal(B, builder) == "patient.not_sender"
+        assert await gateways.rejection_code(B, builder) == "patient.not_sender"
     builder = gateways.builder(patient_wallet)
     scope = ProxyScope(("consent",))
     builder.appoint_proxy(card(patient_wallet), patient_wallet.signing_key, scope, new=False)
-    assert await gateways.refusal(A, builder) == "proxy.self_appointed"
+    assert await gateways.rejection_code(A, builder) == "proxy.self_appointed"
 
 
 async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gateways) -> None:
@@ -145,7 +145,7 @@ async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gat
     builder = gateways.builder(patient_wallet)
     scope = ProxyScope(("consent",), (case.general.category,))
     builder.appoint_proxy(card(daughter), daughter.signing_key, scope, new=True)
-    await gateways.network.reached(B, await gateways.commit(A, builder))
+    await gateways.network.wait_for_height(B, await gateways.commit(A, builder))
     owner = organization_owner(B)
 
     def granting(provision: Provision) -> TransactionBuilder:
@@ -154,13 +154,13 @@ async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gat
         return made
 
     everything = granting(Provision())
-    assert await gateways.refusal(A, everything) == "proxy.beyond_scope"
+    assert await gateways.rejection_code(A, everything) == "proxy.beyond_scope"
     asking = gateways.builder(daughter)
     asking.request_erasure(case.pseudonym, None, None)
-    assert await gateways.refusal(B, asking) == "proxy.beyond_scope"
+    assert await gateways.rejection_code(B, asking) == "proxy.beyond_scope"
     assert (await gateways.get(B, case.path, "doctor-b")).status == 403
     await gateways.commit(A, granting(Provision(categories=(case.general.category,))))
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
     assert (await gateways.get(B, case.path, "doctor-b")).status == 200
 
 
@@ -172,7 +172,7 @@ async def test_an_index_made_anew_finds_what_the_old_one_found(gateways: Gateway
         return int((await gateways.get(A, question)).document["total"])
 
     assert await found() == 1
-    gateways.network.member("gateway", "reindex", "--node", A, "--as", A)
+    gateways.network.run("gateway", "reindex", "--node", A, "--as", A)
 
     async def again() -> bool:
         return await found() == 1
@@ -184,10 +184,10 @@ async def test_without_the_authors_node_a_standing_consent_serves_and_another_sa
     gateways: Gateways, tmp_path: Path
 ) -> None:
     standing, ordinary = [await registered(gateways, number) for number in ("standing", "ordinary")]
-    keys = Stolen(gateways.network, A, tmp_path).keys_of([standing.general])
+    keys = StolenNode(gateways.network, A, tmp_path).keys_of([standing.general])
     await gateways.grant(standing.pseudonym, Provision(), tuple(keys))
     await gateways.grant(ordinary.pseudonym, Provision())
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
     gateways.network.kill_and_wait(A)
     try:
         served = await gateways.get(B, standing.path, "doctor-b")
@@ -195,15 +195,15 @@ async def test_without_the_authors_node_a_standing_consent_serves_and_another_sa
         assert served.document["code"] == observation()["code"]
         last = (await gateways.accesses(standing.pseudonym, B))[-1]
         assert last.entry.records == (standing.record,)
-        refused = await gateways.get(B, ordinary.path, "doctor-b")
-        assert (refused.status, refused.reason) == (503, "key.not_released")
+        rejected = await gateways.get(B, ordinary.path, "doctor-b")
+        assert (rejected.status, rejected.reason) == (503, "key.not_released")
         assert (
-            refused.issue["details"]["text"] == "waiting for hospital-a's node to release the key"
+            rejected.issue["details"]["text"] == "waiting for hospital-a's node to release the key"
         )
-        assert refused.headers["Retry-After"]
+        assert rejected.headers["Retry-After"]
     finally:
         gateways.network.up()
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
 
     # Its node answers the entry that was committed meanwhile, as soon as it is back.
     async def is_served() -> bool:
@@ -217,17 +217,17 @@ async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later
 ) -> None:
     case = await registered(gateways, "alone")
     before = len(await gateways.accesses(case.pseudonym))
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
     await gateways.network.isolate(A)
     try:
         for _ in range(2):
             read = await gateways.get(A, case.path, "doctor-a")
             assert read.status == 200, read.body
         written = observation(f"Patient/{case.pseudonym.hex()}")
-        refused = await gateways.post(A, "/Observation", written, "doctor-a")
-        assert refused.status == 503
-        assert refused.issue["expression"]
-        assert (await gateways.network.ask(A))["gateway"]["deferred"]["problem"] is None
+        rejected = await gateways.post(A, "/Observation", written, "doctor-a")
+        assert rejected.status == 503
+        assert rejected.issue["expression"]
+        assert (await gateways.network.get(A))["gateway"]["deferred"]["problem"] is None
     finally:
         gateways.network.testnet("heal")
 
@@ -239,7 +239,7 @@ async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later
             return marks if len(marks) == before + 2 else []
 
         assert (await until(deferred))[before:] == [True, True]
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
     found = await gateways.get(A, f"/AuditEvent?patient={case.pseudonym.hex()}&_sort=date")
     urls = [{one["url"] for one in each.get("extension", ())} for each in found.resources]
     assert sum("urn:medlock:extension:deferred" in each for each in urls) == 2
@@ -250,7 +250,7 @@ async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
 ) -> None:
     case = await registered(gateways, "changed")
     before = len(await gateways.accesses(case.pseudonym))
-    await gateways.network.agreement()
+    await gateways.network.wait_for_agreement()
     await gateways.network.isolate(A)
     path = gateways.network.path / A / LOCAL_LOG
     try:
@@ -263,11 +263,11 @@ async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
         gateways.network.testnet("heal")
 
     async def problem() -> str:
-        return str((await gateways.network.ask(A))["gateway"]["local_log"] or "")
+        return str((await gateways.network.get(A))["gateway"]["local_log"] or "")
 
-    said = await until(problem)
-    assert "line" in said
-    status = (await gateways.network.ask(A))["gateway"]["deferred"]
+    output = await until(problem)
+    assert "line" in output
+    status = (await gateways.network.get(A))["gateway"]["deferred"]
     assert "changed" in status["problem"]
     log = b"".join(each.read_bytes() for each in (gateways.network.path / A / "log").iterdir())
     assert b"local log" in log
@@ -287,7 +287,7 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
     async def write() -> None:
         with suppress(aiohttp.ClientError, ConnectionError):
             while len(acknowledged) < 10:
-                acknowledged.add((await gateways.created(A, observation(subject))).hex())
+                acknowledged.add((await gateways.create(A, observation(subject))).hex())
                 if len(acknowledged) == 10:
                     network.kill_and_wait(A)
 

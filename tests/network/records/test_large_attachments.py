@@ -31,7 +31,7 @@ async def imaging(network: Testnet) -> BuiltTransaction:
 def held_by_all(network: Testnet, digests: list[bytes]) -> Callable[[], Awaitable[bool]]:
     async def held() -> bool:
         for name in NODES:
-            if (await network.ask(name))["attachments_missing"]:
+            if (await network.get(name))["attachments_missing"]:
                 return False
             async with network.api(name) as api:
                 for each in digests:
@@ -45,7 +45,7 @@ async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: T
     built = await imaging(network)
     large = max(built.attachments, key=len)
     assert len(large) > CONTENT_BYTES
-    height = (await network.ask(AT))["height"]
+    height = (await network.get(AT))["height"]
     async with network.api(AT) as api:
         digest = await api.put_attachment(large)
 
@@ -57,33 +57,35 @@ async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: T
         )
 
     await until(copied)
-    assert (await network.ask(AT))["height"] == height, "no transaction has named it yet"
+    assert (await network.get(AT))["height"] == height, "no transaction has named it yet"
     async with network.api(AT) as api:
         done = await api.submit(built.raw, built.attachments)
     assert done.result is not None
     assert done.result.ok
     assert done.height is not None
-    await network.agreement(done.height)
+    await network.wait_for_agreement(done.height)
     digests = [ref.hash for ref in _refs(built)]
     await until(held_by_all(network, digests))
 
 
-async def test_it_is_committed_while_a_member_is_away_who_gets_it_later(whole: Testnet) -> None:
-    built = await imaging(whole)
-    whole.testnet("kill", "wholesaler")
-    async with whole.api(AT) as api:
+async def test_it_is_committed_while_a_member_is_away_who_gets_it_later(
+    faulty_network: Testnet,
+) -> None:
+    built = await imaging(faulty_network)
+    faulty_network.testnet("kill", "wholesaler")
+    async with faulty_network.api(AT) as api:
         done = await api.submit(built.raw, built.attachments)
     assert done.result is not None
     assert done.result.ok
     assert done.height is not None
-    whole.testnet("restart", "wholesaler")
-    await whole.agreement(done.height)
+    faulty_network.testnet("restart", "wholesaler")
+    await faulty_network.wait_for_agreement(done.height)
 
     async def fetched() -> bool:
-        return not (await whole.ask("wholesaler"))["attachments_missing"]
+        return not (await faulty_network.get("wholesaler"))["attachments_missing"]
 
     await until(fetched)
-    async with whole.api("wholesaler") as api:
+    async with faulty_network.api("wholesaler") as api:
         for ref in _refs(built):
             assert len(await api.attachment(ref.hash)) == ref.size
 

@@ -27,7 +27,7 @@ from ledger.schema.record import EPOCH
 from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.fhir.http.test_transactions import bare
 from tests.gateway.http.harness import Reply, observation
-from tests.network.gateways import A, B, Gateways, Stolen
+from tests.network.gateways import A, B, Gateways, StolenNode
 from tests.network.harness import NODES, Testnet, medlock, until
 from tests.network.records.test_bundles import found_in, personal_words
 
@@ -94,12 +94,12 @@ def story(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stor
 
 
 async def told(gateways: Gateways, fhir: Path) -> Story:
-    await gateways.enrol_staff()
+    await gateways.enroll_staff()
     loaded = {}
     for name in (*OF_AN_ORGANIZATION, *OF_A_PATIENT):
         bundle = json.loads((fhir / f"{name}.json").read_bytes())
-        loaded[name] = Loaded(bundle, await gateways.loaded(A, bundle))
-    await gateways.network.agreement()
+        loaded[name] = Loaded(bundle, await gateways.load(A, bundle))
+    await gateways.network.wait_for_agreement()
     return Story(gateways, loaded)
 
 
@@ -122,25 +122,25 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
 ) -> None:
     gateways, network, liz = story.gateways, story.network, story.liz
     wallet = f"patient-{liz.pseudonym.hex()}"
-    shown = network.member("wallet", "show", wallet, "--card", "--json").document
+    shown = network.run("wallet", "show", wallet, "--card", "--json").document
     everything = f"/Patient/{shown['id']}/$everything"
-    general = await gateways.general(liz.pseudonym)
+    general = await gateways.general_key(liz.pseudonym)
 
     denied = await gateways.get(B, everything, "doctor-b")
     assert (denied.status, denied.reason) == (403, "access.denied.nothing_permits")
     assert denied.issue["diagnostics"]
     asked = await gateways.post(B, "/Consent", proposed(liz.pseudonym), "doctor-b")
     assert asked.status == 201, asked.body
-    seen = network.member("access", "requests", "--as", wallet, "--json").document["requests"]
+    seen = network.run("access", "requests", "--as", wallet, "--json").document["requests"]
     assert [(each["organization"], each["purposes"]) for each in seen] == [(B, ["TREAT"])]
-    decided = network.member(
+    decided = network.run(
         *("access", "decide", seen[0]["id"], "--permit", "--category", "general"),
         *("--days", "30", "--as", wallet, "--json"),
     ).document
     consent = bytes.fromhex(decided["consent"])
-    assert await gateways.releases(liz.pseudonym) == [], "a consent carries no key"
+    assert await gateways.key_grants(liz.pseudonym) == [], "a consent carries no key"
 
-    await network.agreement()
+    await network.wait_for_agreement()
     before_ms = await tip_ms(network, B)
     read = await gateways.get(B, everything, "doctor-b")
     after_ms = await tip_ms(network, B)
@@ -149,7 +149,7 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     assert (last.entry.organization, last.entry.cited) == (B, consent)
     assert last.entry.actor == gateways.staff["doctor-b"].principal
     assert last.entry.contents == (AccessedContent(general.category, general.author),)
-    (release,) = await gateways.releases(liz.pseudonym)
+    (release,) = await gateways.key_grants(liz.pseudonym)
     assert (release.entry.access, release.reader) == (last.id, organization_owner(B))
     # Hospital B had no key before: what it showed comes from this release, and that from the entry.
     assert before_ms < logged_ms(last.id) < release.entry.released_ms <= after_ms
@@ -158,11 +158,11 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     again = await gateways.get(B, everything, "doctor-b")
     assert (again.status, again.reason) == (403, "access.denied.nothing_permits")
     written = observation(f"Patient/{liz.pseudonym.hex()}")
-    record = await gateways.created(A, written, "doctor-a")
-    fresh = await gateways.general(liz.pseudonym)
+    record = await gateways.create(A, written, "doctor-a")
+    fresh = await gateways.general_key(liz.pseudonym)
     assert fresh.epoch == general.epoch + 1
-    await network.agreement()
-    stolen = Stolen(network, B, tmp_path)
+    await network.wait_for_agreement()
+    stolen = StolenNode(network, B, tmp_path)
     names = [replace_epoch(general, epoch) for epoch in range(fresh.epoch + 1)]
     keys = stolen.keys_of(names)
     assert {each.name for each in keys} == {general}, "what it was given, it keeps"
@@ -186,15 +186,15 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
         "clinicalStatus": concept("allergyintolerance-clinical", "active"),
         "verificationStatus": concept("allergyintolerance-verification", "confirmed"),
     }
-    summary = await gateways.created(A, allergy, "doctor-a")
-    await network.agreement()
+    summary = await gateways.create(A, allergy, "doctor-a")
+    await network.wait_for_agreement()
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b", purpose="ETREAT")).status == 403
 
-    height = (await network.ask(A))["height"]
+    height = (await network.get(A))["height"]
     reason = tmp_path / "reason"
     reason.write_text("unconscious after an accident", "utf-8")
-    opened = network.member(
+    opened = network.run(
         *("emergency", "open", "--patient", pseudonym.hex(), "--note-file", reason),
         *("--as", "doctor-b", "--json"),
     ).document
@@ -219,7 +219,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     assert observation_read.status == 403
     logged = [each for each in await gateways.accesses(pseudonym, B) if each.entry.cited]
     assert {(each.entry.basis, each.entry.cited) for each in logged} == {("emergency", emergency)}
-    (release,) = await gateways.releases(pseudonym)
+    (release,) = await gateways.key_grants(pseudonym)
     assert (release.category, release.entry.access) == (emergency_summary(pseudonym), logged[0].id)
 
     doctor = gateways.staff["doctor-b"]
@@ -228,19 +228,19 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     await gateways.commit(B, builder)
     builder = gateways.builder(doctor)
     builder.add(EmergencyReview(emergency, "justified", None))
-    assert await gateways.refusal(B, builder) == "emergency.not_reviewer"
+    assert await gateways.rejection_code(B, builder) == "emergency.not_reviewer"
     builder = gateways.builder(gateways.staff["auditor-a"])
     builder.add(EmergencyReview(emergency, "justified", None))
     await gateways.commit(B, builder)
     assert (await gateways.get(B, everything, "doctor-b", purpose="ETREAT")).status == 403
     place = (pseudonym, emergency_summary(pseudonym), organization_owner(A), 1)
-    await gateways.stands(B, EPOCH.key(*place), EPOCH)
+    await gateways.wait_for_entry(B, EPOCH.key(*place), EPOCH)
 
 
 async def test_a_care_plan_shows_what_the_patient_answered(story: Story) -> None:
     gateways, network = story.gateways, story.network
     pseudonym = story.loaded["Buster_Hoeger"].pseudonym.hex()
-    proposed_plan = network.member(
+    proposed_plan = network.run(
         *("careplan", "propose", SAMPLES / "care-plan.json", "--patient", pseudonym),
         *("--as", "doctor-a", "--json"),
     ).document
@@ -311,38 +311,38 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     await gateways.grant(pseudonym, Provision())
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b")).status == 200
-    await network.agreement()
+    await network.wait_for_agreement()
     random_bytes = await sealed_about(gateways, pseudonym)
     for name in NODES:
         assert blocks_below(network.path / name) & random_bytes, name
 
-    steward = network.wallet(f"{A}-administrator")
-    builder = gateways.builder(steward)
+    controller = network.wallet(f"{A}-administrator")
+    builder = gateways.builder(controller)
     hold = builder.place_hold(pseudonym)
     await gateways.commit(A, builder, f"{A}-administrator")
     builder = gateways.builder(gateways.patient(pseudonym))
     builder.request_erasure(pseudonym)
-    assert await gateways.refusal(A, builder) == "erasure.on_hold"
+    assert await gateways.rejection_code(A, builder) == "erasure.on_hold"
     assert (await gateways.get(A, everything, "doctor-a")).status == 200
-    builder = gateways.builder(steward)
+    builder = gateways.builder(controller)
     builder.add(HoldRelease(hold))
     await gateways.commit(A, builder, f"{A}-administrator")
     erasure = await gateways.erase(pseudonym)
     for name in NODES:
         place = ATTESTATION.key(erasure, organization_owner(name))
-        assert (await gateways.stands(A, place, ATTESTATION)).organization == name
-    await network.agreement()
+        assert (await gateways.wait_for_entry(A, place, ATTESTATION)).organization == name
+    await network.wait_for_agreement()
     for name in NODES:
         assert not blocks_below(network.path / name) & random_bytes, name
     for node in (A, B):
         assert (await gateways.get(node, everything)).status in {404, 410}
     exported = tmp_path / "chain"
-    network.member("chain", "export", "-o", exported)
+    network.run("chain", "export", "-o", exported)
     verified = medlock(
         *("chain", "verify", exported, "--genesis", network.path / "genesis.json", "--json")
     ).document
     assert verified["valid"]
-    assert verified["height"] >= (await network.ask(A))["height"] - 1
+    assert verified["height"] >= (await network.get(A))["height"] - 1
 
 
 async def test_nothing_of_it_is_readable_anywhere(story: Story) -> None:
@@ -367,8 +367,8 @@ async def test_nothing_of_it_is_readable_anywhere(story: Story) -> None:
             await gateways.get(node, f"/Patient?birthdate={name}"),
         ):
             assert 400 <= reply.status < 500
-    assert len(gateways.refused) >= 12
-    for reply in gateways.refused:
+    assert len(gateways.errors) >= 12
+    for reply in gateways.errors:
         assert [word for word in words if word in reply.body] == [], reply.body
     for node in NODES:
         async with network.api(node) as api:
@@ -426,19 +426,19 @@ SAMPLED: dict[str, Callable[[Any], list[str]]] = {
 async def sealed_about(gateways: Gateways, pseudonym: bytes) -> set[bytes]:
     """All runs of 16 bytes in the ciphertexts and seals about a patient, without the parts that
     others' have as well (formats, names of recipients)."""
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     async with gateways.network.api(B) as api:
         async for each in api.records_of(pseudonym):
             assert each.entry.content is not None
-            pieces.append((await api.attachment(each.entry.content.ciphertext))[HEADER_BYTES_MAX:])
+            chunks.append((await api.attachment(each.entry.content.ciphertext))[HEADER_BYTES_MAX:])
         sealed = [each.entry.seals async for each in api.categories_of(pseudonym)]
         sealed += [each.entry.sealed async for each in api.releases_of(pseudonym)]
         assert len(sealed) > 1
         for digest in sealed:
             seals = SEALS.decode(await api.attachment(digest)).seals
-            pieces += [each.sealed[SEAL_FORMAT_BYTES_MAX:] for each in seals]
-    assert all(len(each) > 2 * RUN_BYTES for each in pieces)
-    return {each[at : at + RUN_BYTES] for each in pieces for at in range(len(each) - RUN_BYTES + 1)}
+            chunks += [each.sealed[SEAL_FORMAT_BYTES_MAX:] for each in seals]
+    assert all(len(each) > 2 * RUN_BYTES for each in chunks)
+    return {each[at : at + RUN_BYTES] for each in chunks for at in range(len(each) - RUN_BYTES + 1)}
 
 
 def blocks_below(directory: Path) -> set[bytes]:
@@ -455,7 +455,7 @@ def blocks_below(directory: Path) -> set[bytes]:
 
 async def tip_ms(network: Testnet, node: str) -> int:
     """The time of the last block."""
-    return int((await network.ask(node, "/v1/blocks/latest"))["header"]["timestamp_ms"])
+    return int((await network.get(node, "/v1/blocks/latest"))["header"]["timestamp_ms"])
 
 
 def logged_ms(access: bytes) -> int:

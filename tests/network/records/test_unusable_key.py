@@ -33,11 +33,11 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
     network = gateways.network
 
     async def registered(number: str) -> bytes:
-        places = await gateways.loaded(A, transaction(patient("Liz", number), observation()))
+        places = await gateways.load(A, transaction(patient("Liz", number), observation()))
         return bytes.fromhex(places[0].partition("/")[2])[:16]
 
     async def failures() -> Any:
-        found = (await network.ask(A))["gateway"]["failures"]
+        found = (await network.get(A))["gateway"]["failures"]
         return found["first"] if found["count"] else None
 
     odd, usual = [await registered(number) for number in ("odd", "usual")]
@@ -49,14 +49,14 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
 
     async def rotated() -> bool:
         # The new key ends an epoch, and so does the revocation: one rotation may serve both.
-        epochs = [(await gateways.general(each)).epoch for each in (odd, usual)]
+        epochs = [(await gateways.general_key(each)).epoch for each in (odd, usual)]
         return epochs in ([1, 1], [2, 1])
 
     await until(rotated)
     for shown in await until(failures):
         assert shown["consumer"] in {"rotation", "reseal"}
         assert shown["error"] == "InvalidMessage key.invalid_point"
-    await network.agreement()
+    await network.wait_for_agreement()
     network.kill_and_wait(A)
     network.up()
 
@@ -64,4 +64,4 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
         return any(each["attempts"] > 1 for each in await failures() or ())
 
     await until(retried)
-    await network.agreement(await network.commit(A))
+    await network.wait_for_agreement(await network.commit(A))

@@ -34,20 +34,20 @@ class Warehouse:
         self._node = node
         self.base = gateways.network.base(node) + "/epcis"
 
-    async def ask(self, method: str, path: str, **request: Any) -> Reply:
+    async def request(self, method: str, path: str, **request: Any) -> Reply:
         if "data" in request:
             sent = {"Content-Type": "application/ld+json", **request.pop("headers", {})}
             request["headers"] = sent
         url = path if path.startswith("http") else self.base + path
-        return await self._gateways.ask(self._node, method, url, **request)
+        return await self._gateways.request(self._node, method, url, **request)
 
     async def captured(self, raw: bytes, **headers: str) -> Any:
         """The finished job."""
-        reply = await self.ask("POST", "/capture", data=raw, headers=headers)
+        reply = await self.request("POST", "/capture", data=raw, headers=headers)
         assert reply.status == 202, reply.body
 
         async def finished() -> Any:
-            job = (await self.ask("GET", reply.headers["Location"])).document
+            job = (await self.request("GET", reply.headers["Location"])).document
             return None if job["running"] else job
 
         return await until(finished)
@@ -57,7 +57,7 @@ class Warehouse:
         found: list[Any] = []
         link: str | None = path
         while link is not None:
-            reply = await self.ask("GET", link, headers=AS_SENT)
+            reply = await self.request("GET", link, headers=AS_SENT)
             assert reply.status == 200, (link, reply.body)
             found += reply.document["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
             header = reply.headers.get("Link")
@@ -93,7 +93,7 @@ def events_of(path: Path) -> list[Any]:
     return found
 
 
-def said(event: Any) -> Any:
+def without_ours(event: Any) -> Any:
     return {name: value for name, value in event.items() if name not in OURS}
 
 
@@ -106,13 +106,13 @@ async def test_the_standards_documents(gateways: Gateways) -> None:
         assert job["success"], (path.name, job["errors"])
         assert job["eventsCaptured"] == len(events_of(path)), path.name
         sent += events_of(path)
-    distinct = {json.dumps(said(each), sort_keys=True) for each in sent}
+    distinct = {json.dumps(without_ours(each), sort_keys=True) for each in sent}
     assert len(distinct) < len(sent), "two documents have one event in common, captured once"
     found = await here.events("/events")
     assert len(found) == len(distinct)
-    everything = [said(each) for each in found]
+    everything = [without_ours(each) for each in found]
     for event in sent:
-        assert said(event) in everything
+        assert without_ours(event) in everything
 
     async def arrived() -> bool:
         return len(await there.events("/events")) == len(distinct)
@@ -121,7 +121,9 @@ async def test_the_standards_documents(gateways: Gateways) -> None:
     for warehouse in (here, there):
         for event in sent:
             for path in _ways_to(event):
-                assert said(event) in [said(each) for each in await warehouse.events(path)], path
+                assert without_ours(event) in [
+                    without_ours(each) for each in await warehouse.events(path)
+                ], path
     again = await here.captured(documents()[0].read_bytes())
     assert again["success"]
     assert len(await here.events("/events")) == len(distinct)
@@ -154,7 +156,7 @@ async def test_what_the_standard_forbids(gateways: Gateways) -> None:
     here = Warehouse(gateways, A)
     before = len(await here.events("/events"))
     for path in sorted((EPCIS / "invalid").glob("*.json")):
-        reply = await here.ask("POST", "/capture", data=path.read_bytes())
+        reply = await here.request("POST", "/capture", data=path.read_bytes())
         assert reply.status == 400, path.name
         problem = reply.document
         assert problem["type"] == "epcisException:ValidationException"
@@ -174,7 +176,7 @@ ONLY_PARTIES = {"Medlock-Visibility": "parties"}
 def hidden(gateways: Gateways) -> Testnet:
     """The parties have their numbers, and a product's serial numbers are hidden but from its maker
     and the wholesaler."""
-    member = gateways.network.member
+    member = gateways.network.run
     for each in (MAKER, "wholesaler", A):
         number = names.gln(each)
         member("supply", "party", "register", number, "--as", f"{each}-administrator")
@@ -199,18 +201,18 @@ async def test_a_hidden_pack_is_followed_by_its_parties_and_its_serial_number_is
     file = tmp_path / "event.json"
     for member, event in steps:
         file.write_bytes(written(event))
-        done = hidden.member(
+        done = hidden.run(
             *("supply", "capture", file, "--visibility", "parties"),
             *("--node", member, "--as", member, "--json"),
         ).document
-        await hidden.agreement(done["height"])
-    found = hidden.member(
+        await hidden.wait_for_agreement(done["height"])
+    found = hidden.run(
         "supply", "locate", PACK, "--node", "wholesaler", "--as", "wholesaler", "--json"
     ).document
     assert (found["id"], found["custodian"]) == (PACK, "wholesaler")
     for words in (("locate", PACK), ("verify", f"(01){HIDDEN}(21){SERIAL}")):
-        refused = hidden.member("supply", *words, "--node", B, "--as", B, exit_code=5)
-        assert "product.key_not_shared" in refused.err
+        rejected = hidden.run("supply", *words, "--node", B, "--as", B, exit_code=5)
+        assert "product.key_not_shared" in rejected.err
 
     async def indexed() -> bool:
         return len(await Warehouse(gateways, "wholesaler").events(_way_to(PACK))) == 2

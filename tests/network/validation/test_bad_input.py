@@ -30,7 +30,7 @@ from tests.network.harness import Testnet, in_half_an_hour_ms
 pytestmark = pytest.mark.network
 AT = "hospital-a"
 JSON = "application/json"
-PIECE_BYTES = 1 << 16
+CHUNK_BYTES = 1 << 16
 
 
 @dataclass(frozen=True)
@@ -86,7 +86,7 @@ def submission(raw: bytes, *attachments: bytes) -> bytes:
 
 
 def of_senders(forge: Forger) -> list[Case]:
-    honest = SIGNED.decode(forge.network.work().raw)
+    honest = SIGNED.decode(forge.network.new_transaction().raw)
     stranger = new_wallet("clinician", AT, os.urandom, suite=Suite.X25519)
     other_chain = forge.bare(genesis_hash=sha256(b"another chain").digest())
     return [
@@ -195,12 +195,12 @@ def of_attachments(forge: Forger) -> list[Case]:
 
 
 def of_encodings(forge: Forger) -> list[Case]:
-    work = forge.network.work()
-    text = to_base64url(work.raw).encode()
+    signed = forge.network.new_transaction()
+    text = to_base64url(signed.raw).encode()
     long_form = b"\x01\x93\xcd\x00\x01" + ACTION.encode(RecordRetract(bytes(32), 2))[2:]
     return [
         Case("noise", b"\xc1" * 64, 400, "codec.malformed", ""),
-        Case("bytes behind the end", submission(work.raw + b"\0"), 400, "codec.malformed", ""),
+        Case("bytes behind the end", submission(signed.raw + b"\0"), 400, "codec.malformed", ""),
         Case(
             "a longer encoding of the same",
             b"\x01\x92\xc5\x00\x00\x90",
@@ -251,18 +251,18 @@ def of_encodings(forge: Forger) -> list[Case]:
 async def test_a_refusal_names_code_and_field_and_changes_nothing(
     network: Testnet, cases: Callable[[Forger], list[Case]]
 ) -> None:
-    before = await network.agreement()
+    before = await network.wait_for_agreement()
     for case in cases(Forger(network)):
-        refusal = await post(network, case.body, case.content_type)
-        assert refusal.status == case.status, (case.name, refusal)
-        assert refusal.code.startswith(case.code), (case.name, refusal)
-        assert refusal.field.startswith(case.field), (case.name, refusal)
-        assert refusal.field, case.name
-        assert (await network.ask(AT, "/healthz"))["status"] == "ok", case.name
-    after = await network.agreement()
+        rejection = await post(network, case.body, case.content_type)
+        assert rejection.status == case.status, (case.name, rejection)
+        assert rejection.code.startswith(case.code), (case.name, rejection)
+        assert rejection.field.startswith(case.field), (case.name, rejection)
+        assert rejection.field, case.name
+        assert (await network.get(AT, "/healthz"))["status"] == "ok", case.name
+    after = await network.wait_for_agreement()
     assert (after["height"], after["state_root"]) == (before["height"], before["state_root"])
     assert after["mempool"]["transactions"] == 0
-    await network.agreement(await network.commit(AT))
+    await network.wait_for_agreement(await network.commit(AT))
 
 
 async def test_a_version_out_of_order_is_refused(network: Testnet) -> None:
@@ -276,32 +276,32 @@ async def test_a_version_out_of_order_is_refused(network: Testnet) -> None:
     built = builder.sign(in_half_an_hour_ms())
     async with network.api(AT) as api:
         await api.submit(built.raw, built.attachments)
-        before = await network.agreement()
+        before = await network.wait_for_agreement()
         for version in (1, 3, 2**32 - 1):
             amending = forge.builder()
             amending.amend(record, version, b"{}", key)
             late = amending.sign(in_half_an_hour_ms())
-            with pytest.raises(ApiError) as refused:
+            with pytest.raises(ApiError) as rejected:
                 await api.submit(late.raw, late.attachments)
-            assert refused.value.status == 422
-            assert refused.value.code == "record.version_out_of_order"
-            assert refused.value.field == "actions[0].version"
-    after = await network.agreement()
+            assert rejected.value.status == 422
+            assert rejected.value.code == "record.version_out_of_order"
+            assert rejected.value.field == "actions[0].version"
+    after = await network.wait_for_agreement()
     assert after["state_root"] == before["state_root"]
 
 
 async def post(network: Testnet, body: bytes, content_type: str) -> ApiError:
     """The refusal of a body at `AT`, which must come."""
 
-    async def pieces() -> AsyncIterator[bytes]:
-        for start in range(0, len(body), PIECE_BYTES):
-            yield body[start : start + PIECE_BYTES]
+    async def chunks() -> AsyncIterator[bytes]:
+        for start in range(0, len(body), CHUNK_BYTES):
+            yield body[start : start + CHUNK_BYTES]
 
     async with network.api(AT) as api:
-        call = Request("POST", "/v1/transactions", {}, pieces, {"Content-Type": content_type})
-        with pytest.raises(ApiError) as refused:
+        call = Request("POST", "/v1/transactions", {}, chunks, {"Content-Type": content_type})
+        with pytest.raises(ApiError) as rejected:
             await transport_of(api).call(call)
-    return refused.value
+    return rejected.value
 
 
 def transport_of(api: Client) -> Transport:

@@ -92,7 +92,7 @@ class Teller:
         """One access at a time: each names the one before in the local log."""
         self._places = asyncio.Semaphore(UNDER_WAY_MAX)
 
-    async def enrol_staff(self) -> None:
+    async def enroll_staff(self) -> None:
         """The people of the stories join the members of the network."""
         for organization in ROLES:
             administrator = self._network.wallet(f"{organization}-administrator")
@@ -187,8 +187,8 @@ class Teller:
             contents = [self.harness.contents.get(each.hash, b"?") for each in named]
         try:
             done = await api.submit(raw, contents)
-        except ApiError as refusal:
-            return refusal.code, 0
+        except ApiError as rejection:
+            return rejection.code, 0
         assert done.result is not None
         assert done.receipt is not None
         match ACTION.decode(BODY.decode(SIGNED.decode(raw).body).actions[-1]):
@@ -200,12 +200,12 @@ class Teller:
 async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet) -> None:
     accepted = [each for each in try_all() if each.outcome == "ok"]
     codes = await submit_all(network, accepted)
-    refused = {
+    rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
         for each, code in zip(accepted, codes, strict=True)
         if code != "ok" and code not in OVERTAKEN
     }
-    assert refused == set()
+    assert rejected == set()
     assert await unreadable(network, len(accepted)) == set()
     await everybody_answers(network)
     network.down()
@@ -214,11 +214,11 @@ async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet
 
 
 async def test_nodes_refuse_the_odd_values_that_the_ledger_refuses(network: Testnet) -> None:
-    refused = [each for each in try_all() if each.outcome != "ok"]
-    codes = await submit_all(network, refused)
+    rejected = [each for each in try_all() if each.outcome != "ok"]
+    codes = await submit_all(network, rejected)
     differing = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}, not {each.outcome}"
-        for each, code in zip(refused, codes, strict=True)
+        for each, code in zip(rejected, codes, strict=True)
         if code != each.outcome and code not in OVERTAKEN
     }
     assert not differing, "\n".join(sorted(differing))
@@ -233,10 +233,10 @@ async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
     async with AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
         teller = Teller(network, apis)
-        await teller.enrol_staff()
-        await network.agreement(await network.commit(NODES[0]))
+        await teller.enroll_staff()
+        await network.wait_for_agreement(await network.commit(NODES[0]))
         await teller.found()
-        await network.agreement(await network.commit(NODES[0]))
+        await network.wait_for_agreement(await network.commit(NODES[0]))
         # A new key of a member ends the epochs of all other stories, so these come last.
         last = [each.case for each in tried if each.case.story is rekey and each.outcome == "ok"]
         first = [each.case for each in tried if each.case not in last]
@@ -271,10 +271,10 @@ async def unreadable(network: Testnet, runs: int) -> set[str]:
 async def everybody_answers(network: Testnet) -> None:
     """All nodes commit, and their gateways have dealt with every block."""
     heights = [await network.commit(name) for name in NODES]
-    await network.agreement(max(heights))
+    await network.wait_for_agreement(max(heights))
 
     async def followed() -> bool:
-        documents = [await network.ask(name) for name in NODES]
+        documents = [await network.get(name) for name in NODES]
         return all(
             height >= max(heights)
             for document in documents
