@@ -8,7 +8,7 @@ form and points at the field.
 import base64
 import binascii
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast, get_args
 
 import msgspec
 from msgspec import inspect
@@ -25,9 +25,14 @@ def to_document(value: Any) -> Any:
     return _to(value, _type_info(type(value)))
 
 
-def from_document(shape: type[T], document: Any, field: str = "") -> T:
-    """The `shape` that `document` describes; `InvalidMessage` with a pointer where it does not."""
-    plain = _from(document, _type_info(shape), field)
+def from_document(
+    shape: type[T], document: Any, field: str = "", *, ignore_unknown: bool = False
+) -> T:
+    """Converts JSON data to `shape`. Raises `InvalidMessage` with a pointer to the first bad field.
+
+    Unknown fields are errors unless `ignore_unknown` is set, which is only for API responses.
+    """
+    plain = _from(document, _type_info(shape), field, ignore_unknown)
     try:
         return msgspec.convert(plain, shape)
     except msgspec.ValidationError as error:
@@ -37,9 +42,12 @@ def from_document(shape: type[T], document: Any, field: str = "") -> T:
         ) from None
 
 
-def schema(shape: Any) -> dict[str, Any]:
-    """The JSON Schema (2020-12) of the documents of `shape`, self-contained."""
-    return _schema(_type_info(shape))
+def schema(shape: Any, components: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Returns the JSON Schema (2020-12) of `shape`, which by default is self-contained.
+
+    Given an OpenAPI document's schema `components`, adds each struct there and refers to it.
+    """
+    return _schema(_type_info(shape), components)
 
 
 _TYPES: Final[dict[Any, inspect.Type]] = {}
@@ -91,23 +99,23 @@ def _to(value: Any, kind: inspect.Type) -> Any:
 def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any]:
     document = {} if kind.tag is None else {TYPE_FIELD: kind.tag}
     for each in kind.fields:
-        document[each.name] = _to(getattr(value, each.name), each.type)
+        document[each.encode_name] = _to(getattr(value, each.name), each.type)
     return document
 
 
-def _from(document: Any, kind: inspect.Type, field: str) -> Any:
+def _from(document: Any, kind: inspect.Type, field: str, lenient: bool) -> Any:
     """Rebuilds the nested plain form that `msgspec.convert` takes for array-like structs."""
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType():
-            return _struct_from(document, bare, field)
+            return _struct_from(document, bare, field, lenient)
         case inspect.UnionType():
-            return _union_from(document, bare, field)
+            return _union_from(document, bare, field, lenient)
         case inspect.VarTupleType() | inspect.ListType():
             if not isinstance(document, list):
                 raise InvalidMessage("document.wrong_type", field, "an array expected")
             return [
-                _from(each, bare.item_type, f"{field}[{index}]")
+                _from(each, bare.item_type, f"{field}[{index}]", lenient)
                 for index, each in enumerate(document)
             ]
         case inspect.BytesType():
@@ -116,14 +124,14 @@ def _from(document: Any, kind: inspect.Type, field: str) -> Any:
             return document
 
 
-def _struct_from(document: Any, kind: inspect.StructType, field: str) -> list[Any]:
+def _struct_from(document: Any, kind: inspect.StructType, field: str, lenient: bool) -> list[Any]:
     if not isinstance(document, Mapping):
         raise InvalidMessage("document.wrong_type", field, "an object expected")
-    known = {each.name for each in kind.fields}
+    known = {each.encode_name for each in kind.fields}
     if kind.tag is not None:
         known.add(TYPE_FIELD)
     for number, name in enumerate(document, start=1):
-        if name not in known:
+        if name not in known and not lenient:
             # The sender's own word is never repeated, so the place has to say which one it is.
             raise InvalidMessage(
                 "document.unknown_field",
@@ -132,9 +140,9 @@ def _struct_from(document: Any, kind: inspect.StructType, field: str) -> list[An
             )
     values: list[Any] = [] if kind.tag is None else [kind.tag]
     for each in kind.fields:
-        pointer = f"{field}.{each.name}" if field else each.name
-        if each.name in document:
-            values.append(_from(document[each.name], each.type, pointer))
+        pointer = f"{field}.{each.encode_name}" if field else each.encode_name
+        if each.encode_name in document:
+            values.append(_from(document[each.encode_name], each.type, pointer, lenient))
         elif not each.required:
             values.append(_default(each))
         else:
@@ -147,20 +155,20 @@ def _default(field: inspect.Field) -> Any:
     return msgspec.to_builtins(value, builtin_types=(bytes,))
 
 
-def _union_from(document: Any, kind: inspect.UnionType, field: str) -> Any:
+def _union_from(document: Any, kind: inspect.UnionType, field: str, lenient: bool) -> Any:
     if document is None and kind.includes_none:
         return None
     structs = [each for each in map(_unwrap, kind.types) if isinstance(each, inspect.StructType)]
     if len(structs) == 1 and structs[0].tag is None:
-        return _struct_from(document, structs[0], field)
+        return _struct_from(document, structs[0], field, lenient)
     if structs and isinstance(document, Mapping):
         for struct in structs:
             if struct.tag == document.get(TYPE_FIELD):
-                return _struct_from(document, struct, field)
+                return _struct_from(document, struct, field, lenient)
         raise InvalidMessage("document.unknown_type", f"{field}.{TYPE_FIELD}".lstrip("."))
     for each in kind.types:
         if not isinstance(_unwrap(each), inspect.NoneType):
-            return _from(document, each, field)
+            return _from(document, each, field, lenient)
     return document
 
 
@@ -185,16 +193,18 @@ def _unbase64url(text: str) -> bytes:
     return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
 
 
-def _schema(kind: inspect.Type) -> dict[str, Any]:  # noqa: C901, PLR0911 - one visible match
+def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, Any]:  # noqa: C901, PLR0911, PLR0912 - one visible match
     bare = _unwrap(kind)
     match bare:
-        case inspect.StructType():
-            return _struct_schema(bare)
+        case inspect.StructType() | inspect.TypedDictType():
+            return _struct_schema(bare, components)
         case inspect.UnionType():
-            return {"anyOf": [_schema(each) for each in bare.types]}
+            return {"anyOf": [_schema(each, components) for each in bare.types]}
         case inspect.VarTupleType() | inspect.ListType():
             bounds = {"minItems": bare.min_length, "maxItems": bare.max_length}
-            return {"type": "array", "items": _schema(bare.item_type)} | _without_none(bounds)
+            return {"type": "array", "items": _schema(bare.item_type, components)} | _without_none(
+                bounds
+            )
         case inspect.BytesType():
             return _bytes_schema(bare, hexadecimal=_is_hex(kind))
         case inspect.IntType():
@@ -205,29 +215,38 @@ def _schema(kind: inspect.Type) -> dict[str, Any]:  # noqa: C901, PLR0911 - one 
             return {"type": "string"} | _without_none(bounds | {"pattern": pattern})
         case inspect.LiteralType():
             return {"enum": list(bare.values)}
+        case inspect.FloatType():
+            return {"type": "number"}
         case inspect.BoolType():
             return {"type": "boolean"}
         case inspect.NoneType():
             return {"type": "null"}
         case inspect.DictType():
-            return {"type": "object", "additionalProperties": _schema(bare.value_type)}
+            return {"type": "object", "additionalProperties": _schema(bare.value_type, components)}
         case _:
             return {}
 
 
-def _struct_schema(kind: inspect.StructType) -> dict[str, Any]:
-    properties = {each.name: _schema(each.type) for each in kind.fields}
-    required = [each.name for each in kind.fields if each.required]
-    if kind.tag is not None:
+def _struct_schema(
+    kind: inspect.StructType | inspect.TypedDictType, components: dict[str, Any] | None
+) -> dict[str, Any]:
+    properties = {each.encode_name: _schema(each.type, components) for each in kind.fields}
+    required = [each.encode_name for each in kind.fields if each.required]
+    if isinstance(kind, inspect.StructType) and kind.tag is not None:
         properties = {TYPE_FIELD: {"const": kind.tag}} | properties
         required = [TYPE_FIELD, *required]
-    return {
+    title = "".join(each.__name__ for each in (*get_args(kind.cls), kind.cls))
+    described = {
         "type": "object",
-        "title": kind.cls.__name__,
+        "title": title,
         "properties": properties,
         "required": required,
         "additionalProperties": False,
     }
+    # A second type with the same name stays inline.
+    if components is None or components.setdefault(title, described) != described:
+        return described
+    return {"$ref": f"#/components/schemas/{title}"}
 
 
 def _bytes_schema(kind: inspect.BytesType, *, hexadecimal: bool) -> dict[str, Any]:

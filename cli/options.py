@@ -18,7 +18,6 @@ from cli.session import Session
 from client.crypto.note import NOTE_BYTES_MAX, open_note
 from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
-from client.privacy_api import PrivacyApi
 from client.wallets.wallet import Wallet
 from ledger.schema.fields import Outcome, Purpose
 from node.operator.errors import InvalidArgument
@@ -188,7 +187,7 @@ async def opened_note(session: Session, patient: bytes, note: bytes | None) -> s
         return None
     try:
         if session.wallet.kind == "auditor":
-            return await PrivacyApi(session.api).opened_note(patient, note)
+            return await session.api.note_text(patient, note)
         raw = await session.api.attachment(note)
         return open_note(raw, session.network.chain_id, patient, session.wallet.keyring())
     except (NotARecipient, Tampered):

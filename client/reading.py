@@ -7,10 +7,12 @@ hash, be sealed as this record version, and match the author's key commitment.
 from dataclasses import dataclass
 from hashlib import sha256
 
-from client.api import Client, ListedRecord
+from client import endpoints
+from client.api import Client
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
 from client.errors import ClientError, NotARecipient, Tampered
+from client.models.patients import ListedRecord
 from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordContent, RecordEntry
@@ -50,8 +52,11 @@ class RecordReader:
     async def listed(self, record: bytes, version: int | None = None) -> ListedRecord:
         """The entry of a version of `record`; of the current one for None."""
         if version is None:
-            return await self._api.record(record)
-        for listed in await self._api.record_versions(record):
+            return await self._api.get(endpoints.RECORD, record)
+        for listed in [
+            ListedRecord(record, it)
+            async for it in self._api.items(endpoints.RECORD_VERSIONS, record)
+        ]:
             if listed.entry.version == version:
                 return listed
         raise NotARecipient(
@@ -78,7 +83,9 @@ class RecordReader:
         kept = self.wallet.category_key(name)
         if kept is not None:
             return kept
-        epoch = await self._api.epoch(name.owner, name.category, name.author, name.epoch)
+        epoch = await self._api.get(
+            endpoints.CATEGORY, name.owner, name.category, name.author, epoch=name.epoch
+        )
         try:
             key = await self._unsealed(epoch.entry.seals, name)
         except (NotARecipient, Tampered):
@@ -93,7 +100,7 @@ class RecordReader:
     async def _released(self, name: CategoryName) -> bytes | None:
         """The attachment that seals K to this reader, for an access, a consent or new keys."""
         ours = {self.wallet.principal, self.wallet.author}
-        async for each in self._api.releases_of(name.owner):
+        async for each in self._api.items(endpoints.KEY_GRANTS, name.owner):
             if (each.category, each.author, each.epoch) == (
                 name.category,
                 name.author,

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 
+from client import endpoints
 from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, Recipient
@@ -97,14 +98,16 @@ async def event_target(
 
 
 async def _is_sealed_to(api: Client, name: CategoryName, recipients: Sequence[Recipient]) -> bool:
-    epoch = await api.epoch(name.owner, name.category, name.author, name.epoch)
+    epoch = await api.get(
+        endpoints.CATEGORY, name.owner, name.category, name.author, epoch=name.epoch
+    )
     seals = SEALS.decode(await api.attachment(epoch.entry.seals))
     return {each.id for each in recipients} <= {each.recipient for each in seals.seals}
 
 
 async def _current(api: Client, name: CategoryName) -> CategoryName | None:
     try:
-        found = await api.category(name.owner, name.category, name.author)
+        found = await api.get(endpoints.CATEGORY, name.owner, name.category, name.author)
     except ApiError as error:
         if error.status == HTTPStatus.NOT_FOUND:
             return None
@@ -139,12 +142,12 @@ async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
     at_ms = await api.time_ms()
     in_force = {
         each.id
-        async for each in api.consents_of(name.owner)
+        async for each in api.items(endpoints.CONSENTS, name.owner)
         if each.entry.effect == "permit" and each.entry.in_force(at_ms)
     }
     return [
         each.reader
-        async for each in api.releases_of(name.owner)
+        async for each in api.items(endpoints.KEY_GRANTS, name.owner)
         if (each.category, each.author) == (name.category, name.author)
         and each.entry.consent in in_force
     ]

@@ -13,7 +13,8 @@ from cli.keys.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.node.genesis import member_document
 from cli.output import json_option, lines, print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command, member_command
-from client.governance_api import Consortium, GovernanceApi
+from client import endpoints
+from client.models.consortium import Consortium
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationReinstate,
@@ -37,7 +38,7 @@ def list_command(invocation: Invocation) -> None:
     """List the members with their role and node, and whether they are validators or suspended;
     then the former members."""
 
-    consortium = invocation.run(lambda session: GovernanceApi(session.api).consortium())
+    consortium = invocation.run(lambda session: session.api.get(endpoints.MEMBERS))
     found = [_document(consortium, each) for each in consortium.members]
     rows = [
         (
@@ -147,7 +148,7 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
 
     async def act(session: Session) -> dict[str, Any]:
         wallet = session.wallet
-        subject = (await GovernanceApi(session.api).proposal(wanted)).entry.subject
+        subject = (await session.api.get(endpoints.PROPOSAL, wanted)).entry.subject
         if wallet.organization is None or subject != OrganizationRelease(
             wallet.organization, successor, ""
         ):

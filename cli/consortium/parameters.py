@@ -11,7 +11,6 @@ from chain.genesis import PARAMETER_RANGES, check_parameters
 from cli.consortium.proposal import open_proposal, print_opened
 from cli.output import print_document, table
 from cli.session import Invocation, Session, administrator_command, member_command
-from client.governance_api import GovernanceApi
 from ledger.governance.amendments import changed
 from ledger.schema.consortium import ParametersChange, ParameterValue
 from node.operator.errors import InvalidArgument
@@ -28,7 +27,7 @@ def parameters() -> None:
 @member_command
 def show(invocation: Invocation) -> None:
     """Show the value of each parameter, and the values that a vote can give it."""
-    values = asdict(invocation.run(lambda session: GovernanceApi(session.api).parameters()))
+    values = asdict(invocation.run(lambda session: session.api.parameters()))
     rows: list[tuple[object, ...]] = [
         (name, values[name], *each) for name, each in PARAMETER_RANGES.items()
     ]
@@ -50,7 +49,7 @@ def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
     subject = _subject(settings)
 
     async def act(session: Session) -> dict[str, object]:
-        present = await GovernanceApi(session.api).parameters()
+        present = await session.api.parameters()
         try:
             check_parameters(changed(present, subject))
         except InvalidMessage as refusal:

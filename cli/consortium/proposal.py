@@ -18,10 +18,13 @@ from cli.error_mapping import explain
 from cli.options import moment
 from cli.output import lines, print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command, member_command
-from client.api import Listed
+from client import endpoints
+from client.api import decode
 from client.errors import ClientError
 from client.files import read_bounded
-from client.governance_api import Counted, GovernanceApi, readiness_in
+from client.models.consortium import CountedProposal
+from client.models.node import ReadinessStatements
+from client.models.paging import Listed
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationRelease,
@@ -52,7 +55,7 @@ def list_command(invocation: Invocation) -> None:
     """List all proposals, including decided and expired ones."""
 
     async def act(session: Session) -> list[Listed[ProposalEntry]]:
-        return [each async for each in GovernanceApi(session.api).proposals()]
+        return [each async for each in session.api.items(endpoints.PROPOSALS)]
 
     found = sorted(invocation.run(act), key=lambda each: (each.entry.opened_ms, each.id))
     rows = [
@@ -79,7 +82,7 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     """Show a proposal, its votes, and how many it needs."""
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
 
-    counted = invocation.run(lambda session: GovernanceApi(session.api).proposal(wanted))
+    counted = invocation.run(lambda session: session.api.get(endpoints.PROPOSAL, wanted))
     found = _counted(counted)
     head = {name: value for name, value in found.items() if name != "votes"}
     head["subject"] = _shown(counted.entry.subject)
@@ -126,9 +129,8 @@ def vote(
     given = [each for path in files for each in _read_readiness(path)]
 
     async def act(session: Session) -> dict[str, Any]:
-        governance = GovernanceApi(session.api)
-        subject = (await governance.proposal(wanted)).entry.subject
-        required_keys = (await governance.consortium()).asked(subject)
+        subject = (await session.api.get(endpoints.PROPOSAL, wanted)).entry.subject
+        required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
         shown = _fitting(
             session, required_keys, [*given, *await _gathered(session, required_keys, nodes, files)]
         )
@@ -136,7 +138,7 @@ def vote(
         builder.vote(wanted, side, shown)
         ready = [each.readiness.member for each in shown]
         made = await session.enact(builder, {"proposal": proposal_id, "side": side, "ready": ready})
-        return {**made, "status": (await governance.proposal(wanted)).entry.status}
+        return {**made, "status": (await session.api.get(endpoints.PROPOSAL, wanted)).entry.status}
 
     made = invocation.run(act)
     print_document(
@@ -245,7 +247,7 @@ async def _shown_by(session: Session, base: str) -> tuple[SignedReadiness, ...]:
     there = dataclasses.replace(address, timeout_s=min(address.timeout_s, ASK_S_MAX))
     try:
         async with there.connect(session.wallet) as (api, _):
-            return await GovernanceApi(api).readiness()
+            return (await api.get(endpoints.READINESS)).readiness
     except ClientError as error:
         print_progress(f"{base} did not prove readiness: {explain(error).cause}")
         return ()
@@ -284,7 +286,7 @@ def _fitting(
 def _read_readiness(path: Path) -> tuple[SignedReadiness, ...]:
     raw = read_bounded(path, READINESS_BYTES_MAX)
     try:
-        return readiness_in(json.loads(raw[:READINESS_BYTES_MAX]))
+        return decode(ReadinessStatements, json.loads(raw[:READINESS_BYTES_MAX])).readiness
     except ClientError as refusal:
         raise MalformedFile(f"{path}: {refusal.cause}") from None
     except (ValueError, RecursionError):
@@ -295,7 +297,7 @@ def _document(each: Listed[ProposalEntry]) -> dict[str, Any]:
     return {"id": each.id.hex(), **to_document(each.entry)}
 
 
-def _counted(found: Counted) -> dict[str, Any]:
+def _counted(found: CountedProposal) -> dict[str, Any]:
     return {
         **_document(Listed(found.id, found.entry)),
         "voters": found.voters,

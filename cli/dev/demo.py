@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from cli.dev.demo_runner import DemoRunner, StepFailed, StepResult
 from cli.session import Session
+from client import endpoints
 from client.errors import NotARecipient
 from node.operator.errors import Exit
 from testnet.state import Testnet
@@ -302,7 +303,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     record = bytes.fromhex(patient.record)
 
     async def ciphertext(session: Session) -> bytes:
-        content = (await session.api.record(record)).entry.content
+        content = (await session.api.get(endpoints.RECORD, record)).entry.content
         assert content is not None, "it was never retracted"
         return await session.api.attachment(content.ciphertext)
 

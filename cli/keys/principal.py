@@ -24,6 +24,7 @@ from cli.keys.key_replacement import (
 )
 from cli.output import print_document, print_progress, table
 from cli.session import Invocation, Session, administrator_command, member_command
+from client import endpoints
 from client.errors import ApiError
 from client.files import read_bounded
 from ledger.identity.principals import STAFF_KINDS
@@ -94,8 +95,8 @@ def list_command(invocation: Invocation) -> None:
                 raise
             known = []
         names = {each["id"]: each["name"] for each in known}
-        staff = session.api.pages(f"/v1/organizations/{session.wallet.organization}/staff", "staff")
-        return [{**each, "name": names.get(each["id"])} async for each in staff]
+        staff = session.api.items(endpoints.STAFF, session.wallet.organization)
+        return [{**to_document(each), "name": names.get(each.id.hex())} async for each in staff]
 
     found = sorted(invocation.run(act), key=lambda each: (each["kind"], each["name"] or ""))
     rows = [

@@ -19,7 +19,7 @@ from cli.keys.wallet import directory_option, passphrase_option
 from cli.options import moment, patient_option
 from cli.output import json_option, print_document, print_progress
 from cli.session import Invocation, Session, member_command, personal_command
-from client.responses import part, shaped
+from client import endpoints
 from client.wallets.cosigning import Invitation, fingerprint
 from client.wallets.passphrase import read_passphrase
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
@@ -159,10 +159,7 @@ def _decide(
 
 
 async def _latest(session: Session, patient: bytes) -> RecoveryEntry | None:
-    document = await session.api.get_json(f"/v1/patients/{patient.hex()}/recovery")
-    found = part(document, "recovery")
-    entry: RecoveryEntry | None = found and shaped(RecoveryEntry, found, "recovery")
-    return entry
+    return (await session.api.get(endpoints.RECOVERY, patient)).recovery
 
 
 def _in_words(patient: bytes, entry: RecoveryEntry | None) -> str:

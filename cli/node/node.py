@@ -29,10 +29,11 @@ from cli.node.status import evidence
 from cli.output import json_option, print_document
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Session
+from client import endpoints
 from client.builder import Network
 from client.errors import ApiError
 from client.genesis_file import MemberList, write_document
-from client.governance_api import Consortium, GovernanceApi
+from client.models.consortium import Consortium
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationEntry
@@ -71,7 +72,7 @@ def find_peers(options: ConnectionOptions) -> None:
             status = await api.get_json("/v1/status")
             if status["genesis_hash"] != genesis.hash.hex():
                 raise InvalidGenesis(f"the node at {options.api} has another genesis")
-            return MemberList(status["height"], (await GovernanceApi(api).consortium()).members)
+            return MemberList(status["height"], (await api.get(endpoints.MEMBERS)).members)
 
     found = asyncio.run(ask())
     write_document(directory.members_path, to_document(found))
@@ -204,7 +205,7 @@ class _Announcer:
                 if error.code == "auth.not_verified" and via == self.own:
                     raise _not_connected() from None
                 raise
-            consortium = await GovernanceApi(api).consortium()
+            consortium = await api.get(endpoints.MEMBERS)
             member = next(each for each in consortium.members if each.id == keys.member)
             if member.node is None and via == self.own:
                 raise _not_connected()
@@ -249,7 +250,7 @@ class _Announcer:
             word = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
             return sign_readiness(word, key, session.network.genesis_hash)
         async with self.own.connect() as (api, _):
-            shown = await GovernanceApi(api).readiness()
+            shown = (await api.get(endpoints.READINESS)).readiness
         for each in shown:
             if each.readiness.consensus_key == key.public:
                 return each

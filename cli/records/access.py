@@ -31,10 +31,10 @@ from cli.records.bundle_submission import ledger_ms
 from cli.records.category import category_word
 from cli.records.consent import add_grant
 from cli.session import Invocation, Session, member_command, personal_command
-from client.accesses import ListedAccess
-from client.api import Listed
+from client import endpoints
 from client.builder import Provision
-from client.privacy_api import PrivacyApi
+from client.models.paging import Listed
+from client.models.patients import ListedAccess
 from client.wallets.wallet import Wallet
 from ledger.ids import logged_ms, organization_owner, owner_of
 from ledger.schema.consent import (
@@ -112,7 +112,7 @@ def requests_command(invocation: Invocation, patient: str | None) -> None:
         owner = session.patient(patient)
         return [
             _request(session, each, await opened_note(session, owner, each.entry.note))
-            async for each in session.api.requests_of(owner)
+            async for each in session.api.items(endpoints.REQUESTS, owner)
         ]
 
     found = invocation.run(act)
@@ -230,11 +230,13 @@ def log(
         organization = session.wallet.organization
         if patient is None and session.wallet.kind == "auditor" and organization is not None:
             since_ms = await _week_ago_ms(session) if from_ms is None else from_ms
-            staff = PrivacyApi(session.api).staff_accesses(organization, reader, since_ms, until_ms)
+            staff = session.api.items(
+                endpoints.STAFF_ACCESSES, organization, actor=reader, from_=since_ms, until=until_ms
+            )
             return [await _access(session, each, names) async for each in staff]
         return [
             await _access(session, each, names)
-            async for each in session.api.accesses_of(session.patient(patient))
+            async for each in session.api.items(endpoints.ACCESSES, session.patient(patient))
             if reader in {None, each.entry.actor}
             and (from_ms or 0) <= logged_ms(each.id)
             and (until_ms is None or logged_ms(each.id) < until_ms)
@@ -259,7 +261,7 @@ def disputes(invocation: Invocation) -> None:
             raise InvalidArgument("disputes are for auditors of an organization")
         return [
             await _access(session, each, names)
-            async for each in PrivacyApi(session.api).disputes_open(organization)
+            async for each in session.api.items(endpoints.OPEN_DISPUTES, organization)
         ]
 
     _print_accesses(invocation.run(act), "no open disputes")
@@ -334,7 +336,7 @@ def resolve(
 
 
 async def _asked(session: Session, request_id: bytes) -> RequestEntry:
-    async for each in session.api.requests_of(owner_of(request_id)):
+    async for each in session.api.items(endpoints.REQUESTS, owner_of(request_id)):
         if each.id == request_id:
             return each.entry
     raise NotFound("no request has this id")

@@ -27,13 +27,15 @@ from cli.output import print_document, table
 from cli.records.bundle_submission import EPOCH_CODES
 from cli.records.record_opening import RELEASE_S, Claim, open_record
 from cli.session import Invocation, Session, member_command, personal_command
-from client.api import Listed, ListedRecord
+from client import endpoints
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
 from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
+from client.models.paging import Listed
+from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
 from client.wallets.wallet import update_wallet
 from client.writing import category_target
@@ -127,7 +129,7 @@ def show(invocation: Invocation, plan_id: str) -> None:
     wanted = identifier(plan_id, 32, "PLAN")
 
     async def act(session: Session) -> dict[str, Any]:
-        versions = await session.api.care_plan_versions(wanted)
+        versions = [it async for it in session.api.items(endpoints.PLAN_VERSIONS, wanted)]
         patient = owner_of(wanted)
         record, content = await _content(session, patient, versions[-1])
         return {
@@ -153,7 +155,7 @@ def show(invocation: Invocation, plan_id: str) -> None:
                     "reported_by": each.entry.reported_by.hex(),
                     "reported_ms": each.entry.reported_ms,
                 }
-                async for each in session.api.goal_reports_of(wanted)
+                async for each in session.api.items(endpoints.GOAL_REPORTS, wanted)
             ],
             "record": None if record is None else record.hex(),
             "document": None if content is None else json.loads(content),
@@ -231,7 +233,7 @@ def list_command(invocation: Invocation, patient: str | None) -> None:
 
     async def act(session: Session) -> list[Listed[CarePlanEntry]]:
         owner = session.patient(patient)
-        return [each async for each in session.api.care_plans_of(owner)]
+        return [each async for each in session.api.items(endpoints.CARE_PLANS, owner)]
 
     found = invocation.run(act)
     document = {
@@ -325,7 +327,7 @@ async def _content(
     """The record that the plan refers to and its content, if the wallet's owner may read it."""
     found = [
         each
-        async for each in session.api.records_of(patient)
+        async for each in session.api.items(endpoints.RECORDS, patient)
         if each.entry.organization == plan.organization
         and each.entry.content is not None
         and each.entry.timestamp_ms <= plan.proposed_ms
@@ -363,7 +365,7 @@ async def _is_referred_to(
 
 
 async def _find(session: Session, plan_id: bytes) -> Listed[CarePlanEntry]:
-    async for each in session.api.care_plans_of(owner_of(plan_id)):
+    async for each in session.api.items(endpoints.CARE_PLANS, owner_of(plan_id)):
         if each.id == plan_id:
             return each
     raise NotFound("no care plan has this id")

@@ -5,6 +5,7 @@ general category."""
 from typing import Final
 
 from cli.arguments import identifier
+from client import endpoints
 from client.api import Client
 from client.wallets.wallet import Wallet
 from ledger.ids import emergency_summary, organization_owner
@@ -29,7 +30,7 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, word: str) 
     home = (await api.principal(patient)).organization
     found = {
         each.category
-        async for each in api.categories_of(patient)
+        async for each in api.items(endpoints.CATEGORIES, patient)
         if each.author == organization_owner(home)
     } - {emergency_summary(patient)}
     if len(found) == 1:

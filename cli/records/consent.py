@@ -24,9 +24,10 @@ from cli.output import print_document, table
 from cli.records.bundle_submission import ledger_ms
 from cli.records.category import GENERAL
 from cli.session import Invocation, Session, member_command, personal_command
-from client.api import ExplainedDecision, Listed
+from client import endpoints
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
+from client.models.patients import ExplainedDecision, ListedConsent
 from client.submission import organization_recipient
 from client.wallets.wallet import Wallet
 from ledger.access.decision import Considered
@@ -113,7 +114,13 @@ def grant(  # noqa: PLR0913 - one a flag, called by click
                 "standing": standing,
             },
         )
-        return {**made, "exemptions": list(await session.api.exemptions_from(granted))}
+        return {
+            **made,
+            "exemptions": [
+                it.explanation
+                for it in (await session.api.get(endpoints.CONSENT, granted)).exemptions
+            ],
+        }
 
     made = invocation.run(act)
     verb = "permits" if made["effect"] == "permit" else "denies"
@@ -145,9 +152,9 @@ def list_command(invocation: Invocation, patient: str | None, everything: bool) 
 
     async def act(
         session: Session,
-    ) -> tuple[list[Listed[ConsentEntry]], dict[bytes, str], Wallet, int]:
+    ) -> tuple[list[ListedConsent], dict[bytes, str], Wallet, int]:
         owner = session.patient(patient)
-        found = [each async for each in session.api.consents_of(owner)]
+        found = [each async for each in session.api.items(endpoints.CONSENTS, owner)]
         return found, await session.names(), session.wallet, await ledger_ms(session.api)
 
     found, names, wallet, at_ms = invocation.run(act)
@@ -200,23 +207,30 @@ def explain(
         who = reader or session.wallet.principal
         names = await session.names()
         if record is not None:
-            return who, await session.api.record_decision(record, who, wanted), names
+            return (
+                who,
+                await session.api.get(endpoints.RECORD_DECISION, record, actor=who, purpose=wanted),
+                names,
+            )
         owner = session.patient(patient)
         category = await named_category(session, owner, category_name)
         writer = author or (await session.api.principal(owner)).organization
         place = (owner, category, organization_owner(writer))
-        return who, await session.api.category_decision(*place, who, wanted), names
+        return (
+            who,
+            await session.api.get(endpoints.CATEGORY_DECISION, *place, actor=who, purpose=wanted),
+            names,
+        )
 
     who, found, names = invocation.run(act)
-    decision = found.decision
     document = {
         "at_ms": found.at_ms,
         "actor": who.hex(),
         "purpose": wanted,
-        "permit": decision.permit,
-        "basis": decision.basis,
-        "cited": None if decision.cited is None else decision.cited.hex(),
-        "why": decision.why,
+        "permit": found.permit,
+        "basis": found.basis,
+        "cited": None if found.cited is None else found.cited.hex(),
+        "why": found.why,
         "explanation": found.explanation,
         "considered": [
             {
@@ -225,7 +239,7 @@ def explain(
                 "grantee": _grantee(each.consent, names),
                 "names": _named_parts(each),
             }
-            for each in decision.considered
+            for each in found.considered
         ],
     }
     print_document(document, sentences(who, wanted, found, names))
@@ -235,17 +249,16 @@ def sentences(
     who: bytes, purpose: Purpose, found: ExplainedDecision, names: dict[bytes, str]
 ) -> str:
     """The decision as text, with each consent that was considered."""
-    decision = found.decision
-    may = "may" if decision.permit else "may not"
+    may = "may" if found.permit else "may not"
     lines = [
         f"{who.hex()} {may} read this for {purpose_words([purpose])}, as of {moment(found.at_ms)}.",
         found.explanation,
     ]
-    if decision.cited is not None:
-        lines.append(f"Based on {decision.basis} {decision.cited.hex()}.")
-    if decision.considered:
+    if found.cited is not None:
+        lines.append(f"Based on {found.basis} {found.cited.hex()}.")
+    if found.considered:
         lines.append("Applicable consents in force, most specific first:")
-    for each in decision.considered:
+    for each in found.considered:
         verb = "permits" if each.effect == "permit" else "denies"
         parts = ", ".join(_named_parts(each)) or "neither category, purpose nor data period"
         lines.append(
@@ -289,11 +302,11 @@ async def _standing_keys(
     """The current keys of what is permitted, without those that the reader has already."""
     given = {
         (each.category, each.author, each.epoch)
-        async for each in session.api.releases_of(patient)
+        async for each in session.api.items(endpoints.KEY_GRANTS, patient)
         if each.reader == reader
     }
     opener, keys = session.reader(), []
-    async for each in session.api.categories_of(patient):
+    async for each in session.api.items(endpoints.CATEGORIES, patient):
         place = (each.category, each.author, each.entry.epoch)
         wanted = not provision.categories or each.category in provision.categories
         if wanted and each.author != reader and place not in given:
@@ -331,7 +344,7 @@ def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:
     return names.get(grantee, grantee.hex())
 
 
-def _document(each: Listed[ConsentEntry], names: dict[bytes, str], at_ms: int) -> dict[str, Any]:
+def _document(each: ListedConsent, names: dict[bytes, str], at_ms: int) -> dict[str, Any]:
     entry = each.entry
     return {
         "id": each.id.hex(),
@@ -352,7 +365,7 @@ def _document(each: Listed[ConsentEntry], names: dict[bytes, str], at_ms: int) -
 
 
 def _row(
-    each: Listed[ConsentEntry], names: dict[bytes, str], at_ms: int, wallet: Wallet
+    each: ListedConsent, names: dict[bytes, str], at_ms: int, wallet: Wallet
 ) -> tuple[str, ...]:
     entry = each.entry
     return (

@@ -21,8 +21,8 @@ from cli.options import (
 from cli.output import print_document, table
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Invocation, Session, member_command, personal_command
-from client.api import Listed
-from client.privacy_api import PrivacyApi
+from client import endpoints
+from client.models.paging import Listed
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyEntry, EmergencyReview
 from ledger.schema.fields import Outcome
@@ -123,12 +123,15 @@ def list_command(invocation: Invocation, patient: str | None, opened: bool) -> N
         at_ms = await ledger_ms(session.api)
         organization = session.wallet.organization
         if patient is None and session.wallet.kind == "auditor" and organization is not None:
-            api = PrivacyApi(session.api)
-            listed = api.unreviewed_of(organization) if opened else api.reviews_due(organization)
+            listed = (
+                session.api.items(endpoints.UNREVIEWED, organization)
+                if opened
+                else session.api.items(endpoints.REVIEWS_DUE, organization)
+            )
             return [await _document(session, each, at_ms) async for each in listed]
         found = [
             await _document(session, each, at_ms)
-            async for each in session.api.emergencies_of(session.patient(patient))
+            async for each in session.api.items(endpoints.EMERGENCIES, session.patient(patient))
         ]
         return sorted(found, key=lambda each: int(each["opened_ms"]))
 
@@ -158,7 +161,7 @@ def _review_words(emergency: dict[str, Any]) -> str:
 
 
 async def _find(session: Session, emergency_id: bytes) -> Listed[EmergencyEntry]:
-    async for each in session.api.emergencies_of(owner_of(emergency_id)):
+    async for each in session.api.items(endpoints.EMERGENCIES, owner_of(emergency_id)):
         if each.id == emergency_id:
             return each
     raise NotFound("no emergency has this id")

@@ -4,13 +4,15 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec.structs import astuple
 
 from cli.arguments import identifier
 from cli.options import moment, named_category, patient_option
 from cli.output import print_document, table
 from cli.records.category import category_word
 from cli.session import Invocation, Session, administrator_command, member_command, personal_command
-from client.api import ListedErasure
+from client import endpoints
+from client.models.patients import ListedErasure
 from client.wallets.wallet import Wallet
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove
@@ -124,7 +126,9 @@ def list_command(invocation: Invocation, patient: str | None) -> None:
 
     async def act(session: Session) -> list[dict[str, Any]]:
         owner = session.patient(patient)
-        return [_document(session, each) async for each in session.api.erasures_of(owner)]
+        return [
+            _document(session, each) async for each in session.api.items(endpoints.ERASURES, owner)
+        ]
 
     found = invocation.run(act)
     rows = [
@@ -162,7 +166,7 @@ def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
 
 
 async def _find(session: Session, erasure_id: bytes) -> ListedErasure:
-    async for each in session.api.erasures_of(owner_of(erasure_id)):
+    async for each in session.api.items(endpoints.ERASURES, owner_of(erasure_id)):
         if each.id == erasure_id:
             return each
     raise NotFound("no erasure has this id")
@@ -193,6 +197,6 @@ def _document(session: Session, each: ListedErasure) -> dict[str, Any]:
                 "organization": organization,
                 "attested_ms": None if attestation is None else attestation.attested_ms,
             }
-            for organization, attestation in each.attestations
+            for organization, attestation in map(astuple, each.attestations)
         ],
     }

@@ -18,7 +18,8 @@ from cli.options import (
 from cli.output import print_document, table
 from cli.records.category import category_word
 from cli.session import Invocation, Session, administrator_command, member_command
-from client.api import Listed
+from client import endpoints
+from client.models.paging import Listed
 from ledger.ids import owner_of
 from ledger.schema.care import HoldEntry, HoldRelease
 
@@ -78,7 +79,10 @@ def list_command(invocation: Invocation, patient: str | None) -> None:
 
     async def act(session: Session) -> list[dict[str, Any]]:
         owner = session.patient(patient)
-        return [await _document(session, each) async for each in session.api.holds_of(owner)]
+        return [
+            await _document(session, each)
+            async for each in session.api.items(endpoints.HOLDS, owner)
+        ]
 
     found = invocation.run(act)
     rows = [

@@ -18,8 +18,9 @@ from cli.options import (
 from cli.output import print_document, table
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Invocation, Session, member_command, personal_command
-from client.api import Listed
+from client import endpoints
 from client.builder import ProxyScope
+from client.models.paging import Listed
 from client.wallets.cosigning import Invitation
 from client.wallets.wallet import Wallet
 from ledger.schema.consent import AppointmentEntry, ProxyRevoke
@@ -102,7 +103,7 @@ def list_command(invocation: Invocation, patient: str | None) -> None:
 
     async def act(session: Session) -> tuple[bytes, Wallet, list[Listed[AppointmentEntry]], int]:
         owner = session.patient(patient)
-        found = [each async for each in session.api.proxies_of(owner)]
+        found = [each async for each in session.api.items(endpoints.PROXIES, owner)]
         return owner, session.wallet, found, await ledger_ms(session.api)
 
     owner, wallet, found, at_ms = invocation.run(act)

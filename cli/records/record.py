@@ -14,9 +14,10 @@ from cli.records.bundle_submission import Destination, put_bundle
 from cli.records.category import GENERAL
 from cli.records.record_opening import RELEASE_S, Claim, open_record
 from cli.session import Invocation, Session, member_command
-from client.api import ListedRecord
+from client import endpoints
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
+from client.models.patients import ListedRecord
 from ledger.schema.fields import Purpose
 
 record = click.Group("record")
@@ -113,7 +114,7 @@ def list_command(options: ConnectionOptions, patient: str | None) -> None:
 
     async def read() -> list[ListedRecord]:
         async with endpoint.connect() as (api, _):
-            return [each async for each in api.records_of(owner)]
+            return [each async for each in api.items(endpoints.RECORDS, owner)]
 
     found = asyncio.run(read())
     print_document({"records": [_document(each) for each in found]}, _listing(found))
@@ -129,7 +130,10 @@ def history(options: ConnectionOptions, record_id: str) -> None:
 
     async def read() -> list[ListedRecord]:
         async with resolve_member(options).connect() as (api, _):
-            return list(await api.record_versions(wanted))
+            return [
+                ListedRecord(wanted, it)
+                async for it in api.items(endpoints.RECORD_VERSIONS, wanted)
+            ]
 
     found = asyncio.run(read())
     print_document(

@@ -13,9 +13,10 @@ from typing import Final
 
 from cli.output import print_progress
 from cli.session import Session
-from client.api import ExplainedDecision, ListedRecord
+from client import endpoints
 from client.builder import AccessClaim
 from client.errors import ApiError, NotARecipient
+from client.models.patients import ExplainedDecision, ListedRecord
 from client.reading import RecordReader, category_name
 from ledger.access.decision import Considered
 from ledger.ids import owner_of
@@ -57,9 +58,11 @@ async def open_record(session: Session, record: bytes, version: int | None, clai
     listed = await reader.listed(record, version)
     if not await _is_logged(session, listed):
         return (await reader.open_listed(listed)).content
-    found = await session.api.record_decision(record, claim.actor, claim.purpose)
-    if not found.decision.permit:
-        raise _denied(record, found.explanation, found.decision.considered)
+    found = await session.api.get(
+        endpoints.RECORD_DECISION, record, actor=claim.actor, purpose=claim.purpose
+    )
+    if not found.permit:
+        raise _denied(record, found.explanation, found.considered)
     await _log(session, record, claim, found)
     await _await_key(reader, listed, claim.wait_s)
     return (await reader.open_listed(listed)).content
@@ -109,16 +112,15 @@ def _denied(
 
 
 async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDecision) -> None:
-    decision = found.decision
-    assert decision.basis is not None, "what is permitted has a basis"
+    assert found.basis is not None, "what is permitted has a basis"
     builder = session.builder()
     builder.log_access(
         AccessClaim(
             owner_of(record),
             claim.actor,
             claim.purpose,
-            decision.basis,
-            decision.cited,
+            found.basis,
+            found.cited,
             records=(record,),
         )
     )

@@ -22,6 +22,7 @@ from chain.errors import InvalidMessage
 from cli.connection import ConnectionOptions, Endpoint, connection_options, resolve_member
 from cli.output import json_option, print_document, table
 from cli.records.bundle_submission import EPOCH_CODES, BundleSubmitter, validity_end_ms
+from client import endpoints
 from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.committed_events import Recapture, difference, find_corrected, find_event
@@ -49,7 +50,6 @@ from client.event_capture import (
 from client.files import read_bounded
 from client.intent import IntentFile, capture_intent
 from client.reading import RecordReader
-from client.supply_api import SupplyApi
 from client.wallets.wallet import Wallet, load_wallet
 from client.writing import event_target
 from ledger.schema.goods import EventContent, SupplyCapture
@@ -427,18 +427,17 @@ class EventKeys:
 async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
     """The parties and products that `events` refer to, as far as the ledger knows them; without
     keys."""
-    supply = SupplyApi(api)
     parties: dict[str, str] = {}
     makers: dict[str, str] = {}
     for gln in sorted({each for event in events for each in parties_named(event)}):
         try:
-            parties[gln] = await supply.party(gln)
+            parties[gln] = (await api.get(endpoints.PARTY, gln)).organization
         except ApiError as error:
             if error.code not in _NOBODY:
                 raise
     for gtin in sorted({each for event in events for each in products_named(event)}):
         try:
-            makers[gtin] = str((await supply.product(gtin))["product"]["manufacturer"])
+            makers[gtin] = (await api.get(endpoints.PRODUCT, gtin)).product.manufacturer
         except ApiError as error:
             if error.code not in _NOBODY:
                 raise

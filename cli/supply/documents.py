@@ -6,6 +6,7 @@ from chain.document import from_document
 from chain.errors import InvalidMessage
 from cli.options import one_line
 from cli.session import Session
+from client import endpoints
 from client.crypto.hidden_serials import ProductKeys
 from client.epcis.document import parse_document
 from client.epcis.events import Event, SensorReport
@@ -31,7 +32,7 @@ class Parties:
     """The owners of Global Location Numbers, looked up once each."""
 
     def __init__(self, session: Session) -> None:
-        self._supply = session.supply
+        self._api = session.api
         self._known: dict[str, str | None] = {}
 
     async def of(self, event: Event) -> dict[str, str]:
@@ -39,7 +40,7 @@ class Parties:
         for gln in parties_named(event):
             if gln not in self._known:
                 try:
-                    self._known[gln] = await self._supply.party(gln)
+                    self._known[gln] = (await self._api.get(endpoints.PARTY, gln)).organization
                 except ApiError as error:
                     if error.code != "party.unknown":
                         raise

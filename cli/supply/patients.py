@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import click
 
-from chain.document import from_document
+from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from cli.arguments import EXISTING_FILE, identifier
 from cli.options import moment, one_line
@@ -23,6 +23,7 @@ from cli.output import print_document, table
 from cli.session import Invocation, Session, member_command
 from cli.supply.formatting import amount_words, totals_words
 from cli.supply.quality import ID_BYTES
+from client import endpoints
 from client.crypto.hidden_serials import ProductKeys
 from client.dispensing import patient_of, tag_keys
 from client.epcis.document import parse_document
@@ -66,9 +67,10 @@ def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
             )
         search = _Search(session, session.reader(), keys, names, session.products())
         given = [
-            await search.result(each) async for each in session.supply.dispensings(wanted, member)
+            await search.result(to_document(each))
+            async for each in session.api.items(endpoints.DISPENSINGS, wanted, organization=member)
         ]
-        progress = (await session.supply.recall(wanted))["progress"]
+        progress = (to_document(await session.api.get(endpoints.RECALL, wanted)))["progress"]
         own = [each for each in progress if each["organization"] == member]
         counts = {
             "held": own[0]["held"] if own else [],

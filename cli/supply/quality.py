@@ -8,6 +8,7 @@ from typing import Any, Final, get_args
 import click
 from msgspec.structs import replace
 
+from chain.document import to_document
 from cli.arguments import identifier
 from cli.options import moment, note_option, one_line, read_note
 from cli.output import print_document, print_progress, table, wants_json
@@ -24,6 +25,7 @@ from cli.supply.formatting import (
     sealed_words,
     totals_words,
 )
+from client import endpoints
 from client.errors import ApiError
 from ledger.ids import RANDOM_BYTES
 from ledger.schema.quality import (
@@ -101,7 +103,7 @@ def open_command(
         builder.add(action)
         done = await session.enact(builder, made)
         # One transaction covers a bounded number of lots; the same action goes on with the rest.
-        while (await session.supply.recall(opened))["recall"]["ahead"] is not None:
+        while (await session.api.get(endpoints.RECALL, opened)).recall.ahead is not None:
             builder = session.builder()
             builder.add(replace(action, note=None))
             await session.enact(builder, made)
@@ -117,7 +119,7 @@ async def _made_from(session: Session, scope: tuple[str, ...]) -> tuple[list[dic
     cut = False
     for each in scope:
         try:
-            told = await session.supply.outcomes(each)
+            told = to_document(await session.api.get(endpoints.OUTCOMES, each))
         except ApiError as error:
             if error.status != 404:
                 raise
@@ -204,7 +206,7 @@ def show(invocation: Invocation, recall_id: str) -> None:
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
 
     async def act(session: Session) -> dict[str, Any]:
-        found = await session.supply.recall(wanted)
+        found = to_document(await session.api.get(endpoints.RECALL, wanted))
         return found | {"words": await opened_words(session, found["recall"])}
 
     found = invocation.run(act)
@@ -230,7 +232,7 @@ def list_command(invocation: Invocation) -> None:
     """List all recalls."""
 
     async def act(session: Session) -> list[dict[str, Any]]:
-        return [each async for each in session.supply.recalls()]
+        return [to_document(each) async for each in session.api.items(endpoints.RECALLS)]
 
     found = invocation.run(act)
     rows = [
@@ -444,7 +446,7 @@ def verifications_command(invocation: Invocation) -> None:
     """List the requests and their answers."""
 
     async def act(session: Session) -> list[dict[str, Any]]:
-        return [each async for each in session.supply.verifications()]
+        return [to_document(each) async for each in session.api.items(endpoints.VERIFICATIONS)]
 
     found = invocation.run(act)
     rows = [

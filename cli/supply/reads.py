@@ -5,11 +5,14 @@ from typing import Any, Final
 
 import click
 
+from chain.codec import Record
+from chain.document import to_document
 from cli.options import moment
 from cli.output import print_document, table
 from cli.session import Invocation, Session, member_command
 from cli.supply.documents import opened_steps
 from cli.supply.formatting import amount_words, ledger_name, revealed, scanned
+from client import endpoints
 from client.errors import ApiError
 from client.supply_text import HOLDS, format_expiry
 from node.operator.errors import NotFound
@@ -48,9 +51,11 @@ def locate(invocation: Invocation, item_or_lot: str) -> None:
 
     async def act(session: Session) -> dict[str, Any]:
         if found.identifier.is_class:
-            return await known(session.supply.lot(found.name), found.name)
+            return await known(session.api.lot(found.name), found.name)
         name = await ledger_name(session, found)
-        return revealed(await known(session.supply.item(name), found.name), name, found.name)
+        return revealed(
+            await known(session.api.get(endpoints.ITEM, name), found.name), name, found.name
+        )
 
     result = invocation.run(act)
     print_document(result, _lot_text(result) if found.identifier.is_class else _item_text(result))
@@ -75,7 +80,7 @@ def trace(invocation: Invocation, item_or_lot: str, documents: bool, after: int)
 
     async def act(session: Session) -> dict[str, Any]:
         name = await ledger_name(session, thing)
-        found = await known(session.supply.trace(name, after), thing.name)
+        found = await known(session.api.get(endpoints.TRACE, name, after=after), thing.name)
         if documents:
             await opened_steps(session, found["trace"])
         return revealed(found, name, thing.name)
@@ -97,16 +102,16 @@ def alerts(invocation: Invocation, since: int | None, organization: str | None) 
     async def act(session: Session) -> dict[str, Any]:
         if organization is not None:
             await session.organization(organization, former_too=True)
-        return await session.supply.alerts(since, organization)
+        return to_document(await session.api.supply_alerts(since, organization))
 
     result = invocation.run(act)
     print_document(result, "\n".join(_alert_lines(result)))
 
 
-async def known(query: Awaitable[dict[str, Any]], name: str) -> dict[str, Any]:
+async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
     """The result of `query`; E034 if the ledger does not know `name`."""
     try:
-        return await query
+        return dict(to_document(await query))
     except ApiError as error:
         if error.code not in NOT_THERE:
             raise

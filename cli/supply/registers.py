@@ -4,10 +4,12 @@ from typing import Any, Final
 
 import click
 
+from chain.document import to_document
 from chain.errors import InvalidMessage
 from cli.output import print_document
 from cli.session import Invocation, Session, administrator_command, member_command
 from cli.supply.formatting import scanned
+from client import endpoints
 from client.crypto.category import Recipient
 from client.scanned import scan
 from client.submission import organization_recipient
@@ -123,7 +125,7 @@ def share(invocation: Invocation, gtin: str, member: str) -> None:
 
     async def act(session: Session) -> dict[str, Any]:
         await session.organization(member)
-        registered = await session.supply.product(wanted)
+        registered = to_document(await session.api.get(endpoints.PRODUCT, wanted))
         maker = registered["product"]["manufacturer"]
         if maker != session.wallet.organization:
             raise InvalidArgument(
@@ -155,7 +157,7 @@ def show_product(invocation: Invocation, gtin: str) -> None:
     wanted = _gtin(gtin)
 
     async def act(session: Session) -> dict[str, Any]:
-        return await session.supply.product(wanted)
+        return to_document(await session.api.get(endpoints.PRODUCT, wanted))
 
     print_document(invocation.run(act))
 
@@ -193,7 +195,10 @@ def show_party(invocation: Invocation, gln: str) -> None:
     wanted = _gln(gln)
 
     async def act(session: Session) -> dict[str, Any]:
-        return {"party": wanted, "organization": await session.supply.party(wanted)}
+        return {
+            "party": wanted,
+            "organization": (await session.api.get(endpoints.PARTY, wanted)).organization,
+        }
 
     print_document(invocation.run(act))
 

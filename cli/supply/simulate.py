@@ -18,12 +18,12 @@ from cli.error_mapping import refused
 from cli.output import Bar, json_option, print_document
 from cli.records.bundle_submission import now_ms, validity_end_ms
 from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, load_context
+from client import endpoints
 from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.errors import ApiError
-from client.supply_api import SupplyApi
 from client.wallets.wallet import Wallet, update_wallet
 from ledger.schema.goods import PartyRegister, ProductRegister
 from node.operator.errors import CommitTimeout
@@ -226,12 +226,13 @@ async def _registered(
     for member in members:
         endpoint = _endpoint(testnet, member + ADMINISTRATOR)
         api, _ = await stack.enter_async_context(endpoint.connect())
-        supply = SupplyApi(api)
         builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
-        if not await _is_known(supply.party(names.gln(member))):
+        if not await _is_known(api.get(endpoints.PARTY, names.gln(member))):
             builder.add(PartyRegister(names.gln(member)))
             await _commit(api, builder)
-        if member == route.manufacturer and not await _is_known(supply.product(product)):
+        if member == route.manufacturer and not await _is_known(
+            api.get(endpoints.PRODUCT, product)
+        ):
             builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
             builder.add(ProductRegister(product, None, 0, None, True, None, None))
             await _commit(api, builder)

@@ -5,9 +5,11 @@ from typing import Any
 
 import click
 
+from chain.document import to_document
 from cli.output import print_document
 from cli.session import Invocation, Session, member_command
 from cli.supply.formatting import ledger_name, revealed, scanned
+from client import endpoints
 from node.operator.errors import Exit
 
 
@@ -21,7 +23,11 @@ def verify(invocation: Invocation, item: str) -> None:
 
     async def act(session: Session) -> dict[str, Any]:
         name = await ledger_name(session, label)
-        verdict = await session.supply.verdict(name, label.lot, label.expires_ms)
+        verdict = to_document(
+            await session.api.get(
+                endpoints.VERDICT, code=name, lot=label.lot, expires_ms=label.expires_ms
+            )
+        )
         return revealed(verdict, name, label.name)
 
     result = invocation.run(act)

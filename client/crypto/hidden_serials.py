@@ -2,13 +2,13 @@
 on the chain. The node is asked by tag; it never sees a hidden serial number."""
 
 from chain.errors import InvalidMessage
+from client import endpoints
 from client.api import Client
 from client.crypto.product_key import open_product_key, sealed_to
 from client.epcis.events import Event
 from client.epcis.facts import hidden_name, serials_named
 from client.errors import ApiError, NotARecipient, Tampered
 from client.scanned import Scanned
-from client.supply_api import SupplyApi
 from client.wallets.wallet import Wallet
 
 
@@ -18,7 +18,6 @@ class ProductKeys:
 
     def __init__(self, api: Client, wallet: Wallet, chain_id: str) -> None:
         self._api = api
-        self._supply = SupplyApi(api)
         self._wallet = wallet
         self._chain_id = chain_id
         self._found: dict[str, bytes | None] = {}
@@ -34,7 +33,7 @@ class ProductKeys:
 
     async def _look(self, gtin: str) -> bytes | None:
         try:
-            product = await self._supply.product(gtin)
+            product = await self._api.get(endpoints.PRODUCT, gtin)
         except ApiError as error:
             if error.code != "product.unknown":
                 raise
@@ -42,7 +41,7 @@ class ProductKeys:
         digest = sealed_to(product, self._wallet.organization)
         if digest is None:
             return None
-        attachment = await self._api.attachment(bytes.fromhex(digest))
+        attachment = await self._api.attachment(digest)
         return open_product_key(attachment, gtin, self._chain_id, self._wallet.keyring())
 
     async def of(self, event: Event) -> dict[str, bytes]:

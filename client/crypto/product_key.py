@@ -6,8 +6,8 @@ numbers on its packs (`client.epcis.facts.hidden_serial`). The chain has only th
 attachment.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
@@ -23,6 +23,7 @@ from client.crypto.category import (
 )
 from client.crypto.sealing import PrivateKey, open_sealed
 from client.errors import NotARecipient, Tampered
+from client.models.supply import ProductDetails
 from ledger.schema.supply_fields import Gtin
 
 KEY_BYTES: Final = 32
@@ -89,22 +90,16 @@ def open_product_key(
     )
 
 
-def sealed_to(product: Mapping[str, Any], organization: str | None) -> str | None:
-    """The hash (hex) of the attachment with the key for `organization`, from a node's
-    `ProductDocument`.
-
-    None if the product's serial numbers are not hidden. Raises `NotARecipient` if the key is shared with
-    others only.
-    """
-    entry = product["product"]
-    if entry["seals"] is None:
-        return None
-    if entry["manufacturer"] == organization:
-        return str(entry["seals"])
-    for share in product["shares"]:
-        if share["organization"] == organization:
-            return str(share["sealed"])
-    raise not_shared(product["id"], entry["manufacturer"])
+def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None:
+    """Returns the hash of the attachment that contains the product's key for `organization`, or
+    None if its serial numbers are not hidden. Raises `NotARecipient` if the key was not shared."""
+    product = details.product
+    if product.seals is None or product.manufacturer == organization:
+        return product.seals
+    for share in details.shares:
+        if share.organization == organization:
+            return share.sealed
+    raise not_shared(details.id, product.manufacturer)
 
 
 def not_shared(gtin: str, manufacturer: str = "the manufacturer") -> NotARecipient:

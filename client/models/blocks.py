@@ -1,19 +1,14 @@
 """Responses about transactions, blocks, attachments and state entries."""
 
-from typing import Annotated
-
-from msgspec import Meta
-
 from chain.block import Header, Result
 from chain.certificate import Certificate
 from chain.codec import Record
 from chain.lineage import Lineage
 from chain.state_proof import StateProof
 from chain.transaction import SignedTransaction
-from chain.types import HEX, Hash, Height, MemberId, PrincipalId, TransactionId, Unsigned
+from chain.types import Hash, Height, MemberId, PrincipalId, TransactionId, Unsigned
+from client.models.paging import HexBytes
 from client.models.patients import ExplainedExemption
-
-HexBytes = Annotated[bytes, Meta(extra=HEX)]
 
 
 class AcceptedTransaction(Record, frozen=True):

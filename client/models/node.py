@@ -12,7 +12,7 @@ from chain.types import (
     Signature,
     Unsigned,
 )
-from client.models.blocks import HexBytes
+from client.models.paging import HexBytes
 
 
 class NetworkInfo(Record, frozen=True):

@@ -1,13 +1,15 @@
 """Generic response types for paginated lists."""
 
-from typing import Any, Generic, TypeVar, cast
+from typing import Annotated, Any, Generic, TypeVar, cast
 
-from msgspec import defstruct
+from msgspec import Meta, defstruct
 
 from chain.codec import Record
+from chain.types import HEX
 from ledger.schema.fields import CaseId
 
 T = TypeVar("T")
+HexBytes = Annotated[bytes, Meta(extra=HEX)]
 
 
 class Page(Record, Generic[T], frozen=True):
@@ -20,7 +22,7 @@ class Page(Record, Generic[T], frozen=True):
 class Listed(Record, Generic[T], frozen=True):
     """A ledger entry with its ID."""
 
-    id: bytes
+    id: HexBytes
     entry: T
 
 

@@ -17,8 +17,7 @@ from chain.document import to_document
 from chain.genesis import GenesisPrincipal
 from chain.transaction import approval_payload
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
-from client.api import Client
-from client.responses import shaped
+from client.api import Client, decode
 from ledger.actions import ACTION
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
@@ -112,8 +111,7 @@ class CosigningApi:
 
     async def read(self) -> Cosigning:
         """Where it stands."""
-        found: Cosigning = shaped(Cosigning, await self._api.get_json(self._path), "cosigning")
-        return found
+        return decode(Cosigning, await self._api.get_json(self._path))
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
         """`part` of it, as soon as there is one."""
@@ -133,7 +131,4 @@ class CosigningApi:
 
 async def invite(api: Client, invitation: Invitation) -> Cosigning:
     """Opens a co-signing, as its sender."""
-    opened: Cosigning = shaped(
-        Cosigning, await api.post_json(PATH, to_document(invitation)), "cosigning"
-    )
-    return opened
+    return decode(Cosigning, await api.post_json(PATH, to_document(invitation)))

@@ -10,12 +10,12 @@ from typing import Final
 
 import msgspec
 
+from client import endpoints
 from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.event_capture import EventToCapture, add_event, standalone
-from client.supply_api import SupplyApi
 from client.wallets.wallet import Wallet, load_wallet
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
@@ -160,13 +160,13 @@ async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
     """How long a node takes to tell the whole way of `pack`, asked `count` times; sorted."""
     taken: list[float] = []
     async with operating(goods.testnet, MANUFACTURER, WAIT_S) as transport:
-        supply = SupplyApi(Client(transport))
-        steps = len((await supply.trace(pack))["trace"]["legs"][0]["steps"])
+        api = Client(transport)
+        steps = len((await api.get(endpoints.TRACE, pack)).trace.legs[0].steps)
         if steps != 1 + LEVELS + 2 * len(ROUTE):
             raise RequestRejected(f"the trace of the measurement has {steps} steps")
         for _ in range(count):
             started = time.perf_counter()
-            await supply.trace(pack)
+            await api.get(endpoints.TRACE, pack)
             taken.append((time.perf_counter() - started) * 1_000)
     return sorted(taken)
 
@@ -193,9 +193,9 @@ async def recall_s(goods: Goods) -> float:
     started = time.perf_counter()
     await goods.commit(MANUFACTURER, built)
     async with operating(goods.testnet, MANUFACTURER, WAIT_S) as transport:
-        found = await SupplyApi(Client(transport)).lot(lot)
+        found = await Client(transport).lot(lot)
     elapsed_s = time.perf_counter() - started
-    if not found["holders"]:
+    if not found.holders:
         raise RequestRejected("the recall of the measurement names nobody")
     return elapsed_s
 

@@ -4,14 +4,13 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 import pytest
 
+from client import endpoints
 from client.api import Client, connect
 from client.errors import ApiError
-from client.supply_api import SupplyApi
 from client.wallets.wallet import load_wallet
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
@@ -81,8 +80,9 @@ def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyComman
 
     async def look(api: Client) -> None:
         places = [
-            (each["organization"], each["receiver"], each["pieces"])
-            async for each in pages(api, f"/v1/lots/{quote(lot, safe='')}/holders", "holders")
+            (each.organization, each.receiver, each.pieces)
+            async for page in api.pages(endpoints.HOLDERS, "after", lot, limit=1)
+            for each in page.holders
         ]
         assert sorted(places, key=str) == [
             ("manufacturer", "hospital-a", 1),
@@ -90,24 +90,19 @@ def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyComman
             ("manufacturer", "wholesaler", 1),
             ("manufacturer", None, 1),
         ]
-        sent = [each async for each in pages(api, "/v1/shipments", "shipments")]
-        assert [each["shipment"]["receiver"] for each in sent] == [
+        sent = [each async for each in api.items(endpoints.SHIPMENTS, limit=1)]
+        assert [each.shipment.receiver for each in sent] == [
             "wholesaler",
             "hospital-a",
             "hospital-b",
         ]
-        recalls = [each["id"] async for each in pages(api, "/v1/recalls", "recalls")]
+        recalls = [each.id async for each in api.items(endpoints.RECALLS, limit=1)]
         assert len(recalls) == 3
         assert recalls == sorted(recalls)
         page = await api.get_json("/v1/shipments", {"state": "overdue"})
         assert page == {"shipments": [], "next": None}
 
     ask(cli, "regulator", look)
-
-
-async def pages(api: Client, path: str, name: str) -> Any:
-    async for each in api.pages(path, name, {"limit": "1"}):
-        yield each
 
 
 def test_what_a_device_asks_is_denied(cli: tuple[SupplyCommands, str]) -> None:
@@ -122,7 +117,7 @@ def test_what_a_device_asks_is_denied(cli: tuple[SupplyCommands, str]) -> None:
 
     async def look(api: Client) -> None:
         with pytest.raises(ApiError) as refusal:
-            await anext(SupplyApi(api).recalls())
+            await anext(api.items(endpoints.RECALLS))
         assert refusal.value.code == "auth.scope"
 
     ask(cli, "logger", look)

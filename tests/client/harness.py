@@ -15,7 +15,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
-from chain.block import Result
+from chain.block import Header, Result
 from chain.codec import Record
 from chain.document import to_document
 from chain.genesis import Genesis, Member, NodeEntry, Parameters
@@ -24,6 +24,8 @@ from chain.transaction import signing_payload
 from chain.transport import transport_certificate
 from client.builder import Network
 from client.crypto.sealing import PrivateKey, Random, new_private_key
+from client.models.blocks import StateEntry
+from client.models.patients import Grantee, ListedConsent, RecordPreview
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import DISCOVERY_PATH, SUBMISSION, to_base64url
@@ -38,6 +40,8 @@ from tests.ledger.harness import DictState
 FAST = KdfLimits(1, 8_192)
 NOW_MS = 1_800_000_000_000
 VALID_UNTIL_MS = NOW_MS + 60_000
+HEADER = Header("net", 1, bytes(32), NOW_MS, "hospital-a", *[bytes(32)] * 5)
+GRANTEE = Grantee("hospital-b", "Hospital B", None, None)
 ROLES = (("hospital-a", "hospital"), ("hospital-b", "hospital"), ("wholesaler", "wholesaler"))
 
 
@@ -232,21 +236,23 @@ class Node:
             case "GET", ["patients", text, "categories"]:
                 found = queries.categories_of(self.ledger, bytes.fromhex(text), 200)
                 names = ("category", "author", "entry")
-                return listing(
-                    "categories", [{"owner": text} | named(names, each) for each in found]
-                )
+                return listing([{"owner": text} | named(names, each) for each in found])
             case "GET", ["patients", text, "consents"]:
                 found = patient_queries.consents_of(self.ledger, bytes.fromhex(text), 200)
-                return listing("consents", [named(("id", "consent"), each) for each in found])
+                return listing(
+                    [to_document(ListedConsent(key, GRANTEE, it, ())) for key, it in found]
+                )
             case "GET", ["patients", text, "releases"]:
                 found = patient_queries.releases_of(self.ledger, bytes.fromhex(text), 200)
                 names = ("category", "author", "epoch", "reader", "release")
-                return listing("releases", [named(names, each) for each in found])
+                return listing([named(names, each) for each in found])
             case "GET", ["state", text]:
                 raw = self.ledger.entries.get(bytes.fromhex(text))
                 if raw is None:
                     return problem(404, "key.unknown")
-                return web.json_response({"key": text, "value": to_base64url(raw)})
+                return web.json_response(
+                    to_document(StateEntry(bytes.fromhex(text), raw, HEADER, None, None, None))
+                )
             case "GET", ["records", text]:
                 entry = queries.record(self.ledger, bytes.fromhex(text))
                 return documented(entry, "record", {"id": text})
@@ -254,10 +260,10 @@ class Node:
                 return self._versions(text, request)
             case "GET", ["members"]:
                 entries = [to_document(each) for each in queries.members(self.ledger)]
-                return web.json_response({"members": entries})
+                return web.json_response({"members": entries, "suspended": [], "validators": []})
             case "GET", ["principals", text]:
                 entry = queries.principal(self.ledger, bytes.fromhex(text))
-                return documented(entry, "principal", {"id": text})
+                return documented(entry, "principal", {"id": text, "card_code": None})
             case _:
                 return problem(404, "http.no_such_path")
 
@@ -288,9 +294,9 @@ class Node:
         limit = min(int(request.query["limit"]), self.page_max)
         after = bytes.fromhex(request.query.get("after", ""))
         found = queries.records_of(self.ledger, owner, limit + 1, after)
-        page = [{"id": each.hex(), "record": to_document(entry)} for each, entry in found[:limit]]
+        page = [to_document(RecordPreview(*each, False, None, None)) for each in found[:limit]]
         following = page[-1]["id"] if len(found) > limit else None
-        return web.json_response({"records": page, "next": following})
+        return web.json_response({"items": page, "next": following})
 
     def _versions(self, text: str, request: web.Request) -> web.StreamResponse:
         limit = min(int(request.query["limit"]), self.page_max)
@@ -298,7 +304,7 @@ class Node:
         found = queries.record_versions(self.ledger, bytes.fromhex(text), limit + 1, after)
         following = found[limit - 1].version if len(found) > limit else None
         versions = [to_document(each) for each in found[:limit]]
-        return web.json_response({"id": text, "versions": versions, "next": following})
+        return web.json_response({"items": versions, "next": following})
 
 
 def named(names: tuple[str, ...], values: Any) -> dict[str, Any]:
@@ -309,12 +315,12 @@ def named(names: tuple[str, ...], values: Any) -> dict[str, Any]:
     }
 
 
-def listing(name: str, items: list[dict[str, Any]]) -> web.StreamResponse:
+def listing(items: list[dict[str, Any]]) -> web.StreamResponse:
     """A listing that fits on one page."""
-    return web.json_response({name: items, "next": None})
+    return web.json_response({"items": items, "next": None})
 
 
-def documented(entry: Record | None, name: str, place: dict[str, str]) -> web.StreamResponse:
+def documented(entry: Record | None, name: str, place: dict[str, Any]) -> web.StreamResponse:
     if entry is None:
         return problem(404, f"{name}.unknown")
     return web.json_response(place | {name: to_document(entry)})

@@ -13,6 +13,7 @@ import pytest
 from aiohttp import web
 
 from chain.keys import SigningKey
+from client import endpoints
 from client.api import AHEAD_MS_MAX, Client, connect
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
@@ -331,7 +332,7 @@ async def test_an_attachment_with_other_bytes_is_refused(api: Client, node: Node
     with pytest.raises(Tampered):
         await api.attachment(digest)
     with pytest.raises(Tampered):
-        [piece async for piece in api.attachment_pieces(digest)]
+        [piece async for piece in api.attachment_chunks(digest)]
     assert (await refused(api.attachment(bytes(32)))).code == "attachment.unknown"
 
 
@@ -343,7 +344,7 @@ async def test_large_attachments_are_streamed_both_ways(
     path.write_bytes(raw)
     node.interruptions += [answering(503)]
     await api.put_attachment_file(path, sha256(raw).digest())
-    pieces = [piece async for piece in api.attachment_pieces(sha256(raw).digest())]
+    pieces = [piece async for piece in api.attachment_chunks(sha256(raw).digest())]
     assert b"".join(pieces) == raw
     assert len(pieces) > 1
 
@@ -413,17 +414,17 @@ async def test_listings_go_through_all_pages(
     ids = {builder.put(b"content", key) for _ in range(6)}
     more = builder.sign(VALID_UNTIL_MS)
     await api.submit(more.raw, more.attachments)
-    listed = [each.id async for each in api.records_of(owner)]
+    listed = [each.id async for each in api.items(endpoints.RECORDS, owner)]
     assert len(listed) == 7
     assert ids < set(listed)
-    assert [each async for each in api.records_of(bytes(16))] == []
+    assert [each async for each in api.items(endpoints.RECORDS, bytes(16))] == []
 
 
 async def test_a_listing_that_leads_in_circles_ends(api: Client, node: Node) -> None:
-    page = {"records": [], "next": "00" * 32}
+    page = {"items": [], "next": "00" * 32}
     node.interruptions += [lambda request: web.json_response(page)] * 3
     with pytest.raises(ApiError):
-        [each async for each in api.records_of(bytes(16))]
+        [each async for each in api.items(endpoints.RECORDS, bytes(16))]
 
 
 async def test_members_and_principals_are_typed(

@@ -19,6 +19,7 @@ import pytest
 from chain.codec import Codec
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
+from client import endpoints
 from client.accesses import ListedAccess
 from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
@@ -31,7 +32,6 @@ from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.fhir.http.context import BASE
 from gateway.keys.vault import open_vault
-from ledger.access.patient_queries import Release
 from ledger.ids import emergency_summary, organization_owner
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ConsentRevoke
@@ -213,7 +213,9 @@ class Gateways:
                 builder = self.builder(self.network.wallet(controller))
                 builder.add(ErasureApprove(erasure))
                 await self.commit(A, builder, controller)
-                entries = {each.id: each.entry async for each in api.erasures_of(pseudonym)}
+                entries = {
+                    each.id: each.entry async for each in api.items(endpoints.ERASURES, pseudonym)
+                }
                 if entries[erasure].status == "erased":
                     return erasure
 
@@ -224,18 +226,18 @@ class Gateways:
         async with self.network.api(node) as api:
             found = [
                 CategoryName(each.owner, each.category, each.author, each.entry.epoch)
-                async for each in api.categories_of(pseudonym)
+                async for each in api.items(endpoints.CATEGORIES, pseudonym)
                 if each.category != emergency_summary(pseudonym)
             ]
         return found[0]
 
     async def accesses(self, pseudonym: bytes, node: str = A) -> list[ListedAccess]:
         async with self.network.api(node) as api:
-            return [each async for each in api.accesses_of(pseudonym)]
+            return [each async for each in api.items(endpoints.ACCESSES, pseudonym)]
 
     async def key_grants(self, pseudonym: bytes, node: str = A) -> list[Release]:
         async with self.network.api(node) as api:
-            return [each async for each in api.releases_of(pseudonym)]
+            return [each async for each in api.items(endpoints.KEY_GRANTS, pseudonym)]
 
     async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
         """What stands under a key of the state, proven, as soon as something does."""

@@ -2,9 +2,9 @@
 chain."""
 
 import os
-from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from chain.keys import Suite
@@ -12,7 +12,9 @@ from client.crypto.category import Recipient
 from client.crypto.product_key import KEY_BYTES, open_product_key, seal_product_key, sealed_to
 from client.crypto.sealing import new_private_key
 from client.errors import NotARecipient, Tampered
+from client.models.supply import ProductDetails, SerialKeyShare
 from ledger.ids import organization_owner
+from ledger.schema.goods import ProductEntry
 
 CHAIN = "net"
 GTIN = "09521141012345"
@@ -68,16 +70,16 @@ def test_readers_come_once_and_there_is_one() -> None:
         sealed()
 
 
-def product(**more: Any) -> dict[str, Any]:
-    shares = [{"organization": "pharmacy", "sealed": "bb", "shared_ms": 1}]
-    entry = {"manufacturer": "maker", "seals": "aa"}
-    return {"id": GTIN, "product": entry, "shares": shares, **more}
+def product(seals: bytes | None = b"aa") -> ProductDetails:
+    shares = (SerialKeyShare("pharmacy", b"bb", 1),) if seals else ()
+    entry = ProductEntry(*[None] * len(ProductEntry.__struct_fields__))  # type: ignore[arg-type]
+    return ProductDetails(GTIN, replace(entry, manufacturer="maker", seals=seals), shares)
 
 
 def test_a_product_says_which_attachment_is_whose() -> None:
-    assert sealed_to(product(), "maker") == "aa"
-    assert sealed_to(product(), "pharmacy") == "bb"
-    open_one = product(product={"manufacturer": "maker", "seals": None}, shares=[])
+    assert sealed_to(product(), "maker") == b"aa"
+    assert sealed_to(product(), "pharmacy") == b"bb"
+    open_one = product(seals=None)
     assert sealed_to(open_one, "stranger") is None
     for outsider in ("stranger", None):
         with pytest.raises(NotARecipient) as refusal:

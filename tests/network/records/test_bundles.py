@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from client import endpoints
 from client.errors import NotARecipient
 from client.reading import RecordReader
 from ledger.ids import organization_owner
@@ -58,7 +59,9 @@ async def test_every_node_has_every_record(uncompressed: Testnet, put: dict[str,
         async with uncompressed.api(node) as api:
             for printed in put.values():
                 owner = bytes.fromhex(printed["records"][0]["id"])[:16]
-                found = {each.id.hex(): each.entry async for each in api.records_of(owner)}
+                found = {
+                    each.id.hex(): each.entry async for each in api.items(endpoints.RECORDS, owner)
+                }
                 for record in printed["records"]:
                     entry = found[record["id"]]
                     assert entry.transaction.hex() == printed["transaction"]

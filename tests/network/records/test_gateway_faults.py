@@ -12,6 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from client import endpoints
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.category import CategoryName
 from client.wallets.wallet import card, new_wallet
@@ -67,7 +68,7 @@ async def test_a_gateway_that_never_logged_opens_nothing(
     own = StolenNode(gateways.network, A, tmp_path)
     keys = own.keys_of([case.general])
     async with gateways.network.api(B) as api:
-        entry = (await api.record(case.record)).entry
+        entry = (await api.get(endpoints.RECORD, case.record)).entry
     assert own.opens(case.record, entry, keys), "else this test would find nothing anywhere"
     assert stolen.opens(case.record, entry, keys), "it has the ciphertext, and only lacks the key"
     assert await gateways.key_grants(case.pseudonym) == []
@@ -85,7 +86,9 @@ async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways:
     async with gateways.network.api(B) as api:
 
         async def is_over() -> bool:
-            found = await api.record_decision(case.record, service.principal, "TREAT")
+            found = await api.get(
+                endpoints.RECORD_DECISION, case.record, actor=service.principal, purpose="TREAT"
+            )
             return found.at_ms >= soon_ms
 
         await until(is_over)
@@ -234,7 +237,7 @@ async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later
     async with gateways.network.api(B) as api:
 
         async def deferred() -> list[bool]:
-            found = [each async for each in api.accesses_of(case.pseudonym)]
+            found = [each async for each in api.items(endpoints.ACCESSES, case.pseudonym)]
             marks = [each.entry.deferred is not None for each in found]
             return marks if len(marks) == before + 2 else []
 

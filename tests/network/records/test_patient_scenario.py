@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from client import endpoints
 from client.builder import Provision
 from client.crypto.category import SEALS, CategoryName
 from client.transport import Request
@@ -167,9 +168,11 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     keys = stolen.keys_of(names)
     assert {each.name for each in keys} == {general}, "what it was given, it keeps"
     async with network.api(B) as api:
-        assert not stolen.opens(record, (await api.record(record)).entry, keys)
+        assert not stolen.opens(record, (await api.get(endpoints.RECORD, record)).entry, keys)
         earlier = bytes.fromhex(liz.first("Condition").partition("/")[2])
-        assert stolen.opens(earlier, (await api.record(earlier)).entry, keys), "as was said"
+        assert stolen.opens(earlier, (await api.get(endpoints.RECORD, earlier)).entry, keys), (
+            "as was said"
+        )
 
 
 async def test_an_emergency_opens_the_summary_and_nothing_else(
@@ -428,11 +431,11 @@ async def sealed_about(gateways: Gateways, pseudonym: bytes) -> set[bytes]:
     others' have as well (formats, names of recipients)."""
     chunks: list[bytes] = []
     async with gateways.network.api(B) as api:
-        async for each in api.records_of(pseudonym):
+        async for each in api.items(endpoints.RECORDS, pseudonym):
             assert each.entry.content is not None
             chunks.append((await api.attachment(each.entry.content.ciphertext))[HEADER_BYTES_MAX:])
-        sealed = [each.entry.seals async for each in api.categories_of(pseudonym)]
-        sealed += [each.entry.sealed async for each in api.releases_of(pseudonym)]
+        sealed = [each.entry.seals async for each in api.items(endpoints.CATEGORIES, pseudonym)]
+        sealed += [each.entry.sealed async for each in api.items(endpoints.KEY_GRANTS, pseudonym)]
         assert len(sealed) > 1
         for digest in sealed:
             seals = SEALS.decode(await api.attachment(digest)).seals

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from chain.document import to_document
+from client import endpoints
 from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
-from client.supply_api import SupplyApi
 from ledger.schema.quality import RecallOpen
 from testnet.bench.measures import load
 from testnet.bench.supply import MANUFACTURER, Goods
@@ -117,8 +118,9 @@ async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     await goods.commit(MANUFACTURER, builder.sign(now_ms() + 600_000))
     async with operating(goods.testnet, MANUFACTURER) as transport:
-        supply = SupplyApi(Client(transport))
-        recalled, found = await supply.recall(recall), await supply.lot(lot)
+        api = Client(transport)
+        recalled = to_document(await api.get(endpoints.RECALL, recall))
+        found = to_document(await api.lot(lot))
 
     pallet = shipments.cases_pallet * PACKS_CASE
     places = ("organization", "receiver", "fate")

@@ -5,10 +5,12 @@ import time
 import pytest
 
 from chain.receipt import RECEIPT, verify_receipt
+from client import endpoints
 from client.api import Client, connect
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import ApiError
+from client.models.patients import MemberAttestation
 from client.reading import RecordReader
 from client.wallets.wallet import card
 from ledger.ids import organization_owner
@@ -26,12 +28,12 @@ async def use_every_call(node: Node, api: Client) -> None:
     assert verified.transaction_id == built.id == submitted.id
     assert await api.receipt(built.id) == submitted.receipt
     assert (await api.transaction(built.id)).height == 1
-    (listed,) = [each async for each in api.records_of(patient.principal)]
+    (listed,) = [each async for each in api.items(endpoints.RECORDS, patient.principal)]
     assert listed.id == record
-    assert (await api.record_versions(record)) == (listed,)
-    (category,) = [each async for each in api.categories_of(patient.principal)]
+    assert [it async for it in api.items(endpoints.RECORD_VERSIONS, record)] == [listed.entry]
+    (category,) = [each async for each in api.items(endpoints.CATEGORIES, patient.principal)]
     named = (category.owner, category.category, category.author)
-    assert await api.category(*named) == category
+    assert await api.get(endpoints.CATEGORY, *named) == category
     assert len(await api.members()) == 3
     assert (await api.principal(patient.principal)).kind == "patient"
     found = await api.state(PRINCIPAL.key(patient.principal), node.solo.genesis)
@@ -42,7 +44,7 @@ async def use_every_call(node: Node, api: Client) -> None:
     assert (await api.get_json("/v1/status"))["height"] == 1
     digest = await api.put_attachment(b"large")
     assert await api.attachment(digest) == b"large"
-    assert b"".join([each async for each in api.attachment_pieces(digest)]) == b"large"
+    assert b"".join([each async for each in api.attachment_chunks(digest)]) == b"large"
 
 
 async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes) -> None:
@@ -57,7 +59,7 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     logged = builder.log_access(claim)
     await submit(node, api, builder)
     own = node.transactions.builder(node.cast.patient)
-    (category,) = [each async for each in api.categories_of(patient)]
+    (category,) = [each async for each in api.items(endpoints.CATEGORIES, patient)]
     reader = Recipient(organization_owner("hospital-b"), node.transactions.author().key)
     name = CategoryName(patient, category.category, category.author, 0)
     standing = (CategoryKey(name, b"k" * 32),)
@@ -73,31 +75,38 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     hold = steward.place_hold(patient)
     await submit(node, api, steward)
 
-    assert [each.id async for each in api.requests_of(patient)] == [request]
-    assert [each.id async for each in api.emergencies_of(patient)] == [emergency]
-    assert [each.id async for each in api.consents_of(patient)] == [consent]
-    assert [each.id async for each in api.holds_of(patient)] == [hold]
-    assert [each.id async for each in api.proxies_of(patient)] == [node.cast.proxy.principal]
-    (access,) = [each async for each in api.accesses_of(patient)]
+    assert [each.id async for each in api.items(endpoints.REQUESTS, patient)] == [request]
+    assert [each.id async for each in api.items(endpoints.EMERGENCIES, patient)] == [emergency]
+    assert [each.id async for each in api.items(endpoints.CONSENTS, patient)] == [consent]
+    assert [each.id async for each in api.items(endpoints.HOLDS, patient)] == [hold]
+    assert [each.id async for each in api.items(endpoints.PROXIES, patient)] == [
+        node.cast.proxy.principal
+    ]
+    (access,) = [each async for each in api.items(endpoints.ACCESSES, patient)]
     assert (access.id[-16:], access.dispute) == (logged[-16:], None)
-    (listed,) = [each async for each in api.care_plans_of(patient)]
+    (listed,) = [each async for each in api.items(endpoints.CARE_PLANS, patient)]
     assert (listed.id, listed.entry.answer) == (plan, "accept")
-    assert await api.care_plan_versions(plan) == (listed.entry,)
-    assert [each.id async for each in api.goal_reports_of(plan)] == [b"r" * 16]
-    (asked,) = [each async for each in api.erasures_of(patient)]
-    assert (asked.id, asked.attestations) == (erasure, (("hospital-a", None),))
-    (release,) = [each async for each in api.releases_of(patient)]
+    assert [it async for it in api.items(endpoints.PLAN_VERSIONS, plan)] == [listed.entry]
+    assert [each.id async for each in api.items(endpoints.GOAL_REPORTS, plan)] == [b"r" * 16]
+    (asked,) = [each async for each in api.items(endpoints.ERASURES, patient)]
+    assert (asked.id, asked.attestations) == (erasure, (MemberAttestation("hospital-a", None),))
+    (release,) = [each async for each in api.items(endpoints.KEY_GRANTS, patient)]
     assert (release.category, release.reader, release.entry.consent) == (
         category.category,
         reader.id,
         consent,
     )
-    assert await api.epoch(patient, category.category, category.author, 0) == category
-    found = await api.record_decision(record, clinician, "TREAT")
-    assert (found.decision.permit, found.decision.basis) == (True, "author")
+    assert (
+        await api.get(endpoints.CATEGORY, patient, category.category, category.author, epoch=0)
+        == category
+    )
+    found = await api.get(endpoints.RECORD_DECISION, record, actor=clinician, purpose="TREAT")
+    assert (found.permit, found.basis) == (True, "author")
     assert found.explanation
     place = (patient, category.category, category.author)
-    assert (await api.category_decision(*place, patient, "TREAT")).decision.basis == "patient"
+    assert (
+        await api.get(endpoints.CATEGORY_DECISION, *place, actor=patient, purpose="TREAT")
+    ).basis == "patient"
     entry = await api.value(PRINCIPAL.key(patient), PRINCIPAL)
     assert entry is not None
     assert entry.kind == "patient"
