@@ -39,7 +39,7 @@ from client.transport import Body, Request, Response, RetryPolicy, Transport, un
 from client.verifier import NotVerified, verify_state
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.schema.fields import Purpose
-from ledger.schema.identity import PARAMETERS, PARAMETERS_KEY, OrganizationEntry, PrincipalEntry
+from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
 
 INLINE_BYTES_MAX: Final = 262_144
 """The total size up to which attachments are sent with their transaction (the genesis default)."""
@@ -272,7 +272,7 @@ class Client:
 
     async def parameters(self) -> Parameters:
         """Returns the consortium parameters that apply to the next block."""
-        found = await self.value(PARAMETERS_KEY, PARAMETERS)
+        found = await self.value(PARAMETERS.key(), PARAMETERS)
         if found is None:
             raise unusable("the node's state has no parameters")
         return found

@@ -20,7 +20,6 @@ from chain.codec import Codec
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
 from client import endpoints
-from client.accesses import ListedAccess
 from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
@@ -235,7 +234,7 @@ class Gateways:
         async with self.network.api(node) as api:
             return [each async for each in api.items(endpoints.ACCESSES, pseudonym)]
 
-    async def key_grants(self, pseudonym: bytes, node: str = A) -> list[Release]:
+    async def key_grants(self, pseudonym: bytes, node: str = A) -> list[KeyGrant]:
         async with self.network.api(node) as api:
             return [each async for each in api.items(endpoints.KEY_GRANTS, pseudonym)]
 
