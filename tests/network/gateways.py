@@ -25,6 +25,7 @@ from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
+from client.models.patients import KeyGrant, ListedAccess
 from client.reading import category_name, open_record
 from client.submission import organization_recipient
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
