@@ -1,4 +1,4 @@
-"""`medlock consortium organization`: the members of the consortium, their suspension and their keys."""
+"""`medlock consortium organization`: admits, suspends and removes members, and rotates keys."""
 
 from pathlib import Path
 from typing import Any
@@ -29,14 +29,16 @@ from node.operator.errors import InvalidArgument, InvalidMemberCard
 
 @click.group()
 def organization() -> None:
-    """List, admit, suspend, reinstate or release members; replace your own key."""
+    """List, admit, suspend or remove members; rotate your key."""
 
 
 @organization.command("list")
 @member_command
 def list_command(invocation: Invocation) -> None:
-    """List the members with their role and node, and whether they are validators or suspended;
-    then the former members."""
+    """List current and former members.
+
+    Shows each member's role and node, and whether it is a validator or suspended.
+    """
 
     consortium = invocation.run(lambda session: session.api.get(endpoints.MEMBERS))
     found = [_document(consortium, each) for each in consortium.members]
@@ -68,11 +70,13 @@ def _departure(left: FormerMemberEntry) -> str:
 @directory_instead("CARD")
 @json_option
 def card_command(path: Path | None, directory: Path | None) -> None:
-    """Check the signatures of a member card, and show it with its fingerprint. Compare that with
-    its author by phone: anybody can make a card in any name."""
+    """Verify a member card and show its fingerprint.
+
+    Anyone can create a card in any name, so confirm the fingerprint with its author by phone.
+    """
     if path is None:
         if directory is None:
-            raise InvalidArgument("no card is given", fix="give CARD or --dir DIR")
+            raise InvalidArgument("no card specified", fix="pass CARD or --dir DIR")
         path = Directory(directory).card_path
     document = member_document(read_card(path))
     print_document(
@@ -86,18 +90,21 @@ def card_command(path: Path | None, directory: Path | None) -> None:
     "--fingerprint",
     "expected",
     type=Fingerprint(),
-    help="The fingerprint that the organization has told you; another card is refused.",
+    help="Reject the card unless it has this fingerprint, as confirmed by the organization.",
 )
 @administrator_command
 def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
-    """Propose to admit the organization of CARD, as an administrator of any member. Its node then
-    follows the chain; `medlock consortium validator admit` gives it a seat."""
+    """Propose to admit the organization described by CARD.
+
+    Requires an administrator of any member. The new member's node starts as an observer; use
+    `medlock consortium validator admit` to make it a validator.
+    """
     card = read_card(path)
     found = card_fingerprint(card)
     if expected not in {None, found}:
         raise InvalidMemberCard(
             f"{path} has the fingerprint {found}",
-            why="it is not the card whose fingerprint you were told",
+            why="the fingerprint differs from the one passed to --fingerprint",
             fix="ask the organization for its card.json again",
         )
     print_progress(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
@@ -108,7 +115,7 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
 @click.argument("name", metavar="ORG")
 @administrator_command
 def suspend(invocation: Invocation, name: str) -> None:
-    """Propose to suspend ORG, as an administrator of any member."""
+    """Propose to suspend ORG. Requires an administrator of any member."""
     propose(invocation, OrganizationSuspend(name))
 
 
@@ -116,22 +123,27 @@ def suspend(invocation: Invocation, name: str) -> None:
 @click.argument("name", metavar="ORG")
 @administrator_command
 def reinstate(invocation: Invocation, name: str) -> None:
-    """Propose to lift the suspension of ORG, as an administrator of any member."""
+    """Propose to end the suspension of ORG. Requires an administrator of any member."""
     propose(invocation, OrganizationReinstate(name))
 
 
 @organization.command()
 @click.argument("name", metavar="ORG")
-@click.option("--successor", metavar="ORG", help="The member that takes over patients and keys.")
-@click.option("--loss", metavar="TEXT", help="Without a successor: tell the voters what is lost.")
+@click.option(
+    "--successor", metavar="ORG", help="The member that takes over its patients and keys."
+)
+@click.option("--loss", metavar="TEXT", help="If there is no successor, what will be lost.")
 @administrator_command
 def remove(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
-    """Propose to release ORG from the consortium for good, as an administrator of any member. It
-    must have no seat, no goods and no open shipments."""
+    """Propose to remove ORG from the consortium permanently.
+
+    Requires an administrator of any member. ORG must not be a validator, and must have no goods or
+    open shipments.
+    """
     if (successor is None) == (not loss):
         raise InvalidArgument(
-            "a proposal to release a member needs either a successor or a loss",
-            fix="give --successor ORG, or say with --loss TEXT what is lost without one",
+            "a removal needs exactly one of --successor and --loss",
+            fix="pass --successor ORG, or describe what will be lost with --loss TEXT",
         )
     propose(invocation, OrganizationRelease(name, successor, loss or ""))
 
@@ -141,9 +153,11 @@ def remove(invocation: Invocation, name: str, successor: str | None, loss: str |
 @click.option("--to", "successor", metavar="ORG", required=True, help="The successor.")
 @member_command
 def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
-    """Seal your organization's encryption keys to the successor that PROPOSAL names, with the
-    service wallet. This cannot be taken back: even if the proposal fails, the successor can open
-    everything that was sealed to your organization."""
+    """Seal your organization's keys to the successor named in PROPOSAL.
+
+    Requires the service wallet. This cannot be undone: even if the proposal fails, the successor
+    can decrypt everything that was sealed to your organization.
+    """
     wanted = identifier(proposal_id, 16, "PROPOSAL")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -153,15 +167,18 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
             wallet.organization, successor, ""
         ):
             raise InvalidArgument(
-                f"this is no proposal to release your organization with {successor} as successor",
-                fix=f"medlock consortium proposal show {proposal_id} says what it asks for",
+                (
+                    f"this is not a proposal to remove your organization with {successor} as its "
+                    "successor"
+                ),
+                fix=f"check it with medlock consortium proposal show {proposal_id}",
             )
         await session.organization(successor)
         keys = {each.id: each.encryption_key for each in await session.api.members()}
         if all(each.public != keys[wallet.organization] for each in wallet.organization_keys):
             raise InvalidArgument(
-                "this wallet does not have the organization's present encryption key",
-                fix="use the service wallet: give the node's directory with --dir, and no --as",
+                "this wallet does not have the organization's current encryption key",
+                fix="use the service wallet: pass the node's directory with --dir and omit --as",
             )
         builder = session.builder()
         builder.hand_over(wanted, keys[wallet.organization], keys[successor])
@@ -170,15 +187,17 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
     made = invocation.run(act)
     print_document(
         made,
-        f"the keys are sealed to {successor} since height {made['height']}; the proposal can be "
-        "decided once its gateway has accepted them",
+        (
+            f"keys sealed to {successor} at height {made['height']}; the proposal can be decided "
+            "once its gateway has accepted them"
+        ),
     )
 
 
 @organization.command("rotate-key")
 @click.option(
     "--service-wallet",
-    help="For an organization without a gateway: the wallet that gets the new key.",
+    help="The wallet that stores the new key, if the organization runs no gateway.",
 )
 @click.option(
     "--overlap",
@@ -186,14 +205,14 @@ def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
     type=click.IntRange(0, OVERLAP_S_MAX),
     default=3_600,
     show_default=True,
-    help="Seconds for which transactions that are sealed to the old key may still be under way.",
+    help="Seconds during which transactions sealed to the old key are still accepted.",
 )
 @administrator_command
 def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: int) -> None:
-    """Replace the organization's encryption key, as its administrator.
+    """Replace your organization's encryption key. Requires an administrator.
 
-    The old key opens nothing that is written after the overlap. The new one is on disk before the
-    ledger knows it; back up the service wallet afterwards.
+    The old key cannot decrypt anything written after the overlap. The new key is saved before it is
+    submitted to the ledger. Back up the service wallet afterward.
     """
     made = invocation.run(
         lambda session: replace_organization_key(
@@ -202,8 +221,10 @@ def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: in
     )
     print_document(
         made,
-        f"{made['organization']} has a new encryption key since height {made['height']}; the "
-        f"overlap ends in {overlap_s} s. Back up the service wallet now.",
+        (
+            f"{made['organization']} has a new encryption key as of height {made['height']}; the "
+            f"overlap ends in {overlap_s} s. Back up the service wallet now."
+        ),
     )
 
 

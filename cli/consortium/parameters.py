@@ -1,5 +1,4 @@
-"""`medlock consortium parameters`: the limits and time-outs of the consortium, and proposals to change
-them."""
+"""`medlock consortium parameters`: shows and changes the consortium's limits and timeouts."""
 
 from collections.abc import Sequence
 
@@ -20,13 +19,13 @@ _DIGITS_MAX = 18
 
 @click.group()
 def parameters() -> None:
-    """Show the consortium's limits and time-outs, or propose to change them."""
+    """Show the consortium's limits and timeouts, or propose changes."""
 
 
 @parameters.command()
 @member_command
 def show(invocation: Invocation) -> None:
-    """Show the value of each parameter, and the values that a vote can give it."""
+    """Show each parameter's current value and allowed range."""
     values = asdict(invocation.run(lambda session: session.api.parameters()))
     rows: list[tuple[object, ...]] = [
         (name, values[name], *each) for name, each in PARAMETER_RANGES.items()
@@ -44,8 +43,11 @@ def show(invocation: Invocation) -> None:
 @click.argument("settings", metavar="KEY=VALUE...", nargs=-1, required=True)
 @administrator_command
 def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
-    """Propose new values, as an administrator of any member. They apply from the block after the
-    deciding vote on; waiting transactions that no longer fit are refused then."""
+    """Propose new parameter values. Requires an administrator of any member.
+
+    The values apply from the block after the deciding vote. Pending transactions that exceed the
+    new limits are then rejected.
+    """
     subject = _subject(settings)
 
     async def act(session: Session) -> dict[str, object]:
@@ -54,8 +56,8 @@ def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
             check_parameters(changed(present, subject))
         except InvalidMessage as refusal:
             raise InvalidArgument(
-                f"{refusal.field.removeprefix('parameters.')} has to be {refusal.cause}",
-                why="with another value the chain could stop, and no vote could undo that",
+                f"{refusal.field.removeprefix('parameters.')} must be {refusal.cause}",
+                why="other values could halt the chain, and no vote could undo that",
                 fix="medlock consortium parameters show lists the values and their limits",
             ) from None
         return await open_proposal(session, subject)
@@ -69,12 +71,12 @@ def _subject(settings: Sequence[str]) -> ParametersChange:
         name, _, number = text.partition("=")
         if name not in PARAMETER_RANGES:
             raise InvalidArgument(
-                f"no parameter that a vote can change is named {name!r}",
+                f"{name!r} is not a parameter that can be changed by vote",
                 fix="medlock consortium parameters show lists them",
             )
         if name in values or not (number.isascii() and number.isdigit()):
-            raise InvalidArgument(f"{text} is refused", fix=f"give {name}=NUMBER once")
+            raise InvalidArgument(f"invalid setting: {text}", fix=f"pass {name}=NUMBER once")
         if len(number) > _DIGITS_MAX:
-            raise InvalidArgument(f"{name} is at most {PARAMETER_RANGES[name].highest}")
+            raise InvalidArgument(f"{name} must be at most {PARAMETER_RANGES[name].highest}")
         values[name] = int(number)
     return ParametersChange(tuple(ParameterValue(*each) for each in sorted(values.items())))

@@ -1,4 +1,4 @@
-"""`medlock consortium proposal`: the members' proposals, and the votes on them."""
+"""`medlock consortium proposal`: lists proposals and casts votes."""
 
 import asyncio
 import dataclasses
@@ -39,14 +39,16 @@ from node.operator.errors import MalformedFile
 
 READINESS_BYTES_MAX: Final = 65_536
 ASK_S_MAX: Final = 5.0
-"""Time limit for asking a node for its readiness. A node that is to be removed is often down."""
+"""The timeout for fetching a readiness statement. A node that is being removed is often down."""
 _ID_BYTES: Final = 16
 
 
 @click.group()
 def proposal() -> None:
-    """List proposals, and vote on them. `medlock consortium organization`, `validator`, `parameters` and
-    `rules` open proposals."""
+    """List proposals and vote on them.
+
+    The other `medlock consortium` commands create proposals.
+    """
 
 
 @proposal.command("list")
@@ -79,7 +81,7 @@ def list_command(invocation: Invocation) -> None:
 @click.argument("proposal_id", metavar="PROPOSAL")
 @member_command
 def show(invocation: Invocation, proposal_id: str) -> None:
-    """Show a proposal, its votes, and how many it needs."""
+    """Show a proposal, the votes cast, and the number of votes needed."""
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
 
     counted = invocation.run(lambda session: session.api.get(endpoints.PROPOSAL, wanted))
@@ -103,16 +105,17 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     "files",
     type=EXISTING_FILE,
     multiple=True,
-    help="Instead of --ask: a file with a node's signed readiness, as its API gives it; may be "
-    "repeated.",
+    help="A file with a readiness statement from a node's API, instead of --ask. Repeatable.",
 )
 @click.option(
     "--ask",
     "nodes",
     metavar="URL",
     multiple=True,
-    help="The API of a node to ask for its readiness; may be repeated (default, without "
-    "--readiness: all nodes of the test network, or the node that takes the vote).",
+    help=(
+        "Fetch a readiness statement from the node at URL. Repeatable. Default, without "
+        "--readiness: all nodes of the test network, or the node that receives the vote."
+    ),
 )
 @administrator_command
 def vote(
@@ -122,9 +125,12 @@ def vote(
     files: tuple[Path, ...],
     nodes: tuple[str, ...],
 ) -> None:
-    """Vote for or against a proposal, as an administrator. A vote is final. If the proposal changes
-    the validators or the rules, the vote that decides must prove readiness: of the candidate, of a
-    quorum of the remaining validators, or of all validators. Their nodes provide that proof."""
+    """Vote for or against a proposal. Requires an administrator.
+
+    Votes are final. If the proposal changes the validator set or the rules, the deciding vote must
+    include readiness statements: from the candidate (admission), from a quorum of the remaining
+    validators (removal), or from all validators (new rules).
+    """
     wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
     given = [each for path in files for each in _read_readiness(path)]
 
@@ -154,24 +160,25 @@ def propose(invocation: Invocation, subject: Subject) -> None:
 
 
 def _say_consequences(subject: Subject) -> None:
-    """Tells what the release of a member means, which no vote can take back."""
+    """Warns about the irreversible consequences of removing a member."""
     if not isinstance(subject, OrganizationRelease):
         return
     member, successor = subject.organization, subject.successor
     if successor is None:
         print_progress(
-            f"Without a successor, nobody releases the keys of what {member} wrote. Only patients, "
-            "and readers who have a key or get one from the patient, can still open those records; "
-            "emergency access cannot. Its patients can no longer get first keys, recover lost ones "
-            "or be merged, and lose those records if they lose their keys. Nobody answers "
-            "verifications of its products, and only a regulator recalls them."
+            f"Without a successor, no node can grant keys for the records that {member} wrote. "
+            "Only patients, and readers who already have a key or get one from the patient, can "
+            "still decrypt them; emergency access cannot. Its patients can no longer be "
+            "activated, recover lost keys or be merged, and they lose those records if they lose "
+            "their keys. Verification requests for its products go unanswered, and only a "
+            "regulator can recall them."
         )
     else:
         print_progress(
-            f"{successor} gets the encryption keys of {member}, which open everything that was "
-            f"ever sealed to it, and takes over its patients. Before the deciding vote, "
-            f"{successor} has to vote in favour, and the operator of {member} has to run "
-            f"medlock consortium organization hand-over PROPOSAL --to {successor}."
+            f"{successor} takes over the patients of {member} and receives its encryption keys, "
+            "which decrypt everything that was ever sealed to it. Before the deciding vote, "
+            f"{successor} must vote in favor, and the operator of {member} must run medlock "
+            f"consortium organization hand-over PROPOSAL --to {successor}."
         )
 
 
@@ -205,7 +212,7 @@ def _about(subject: Subject) -> str:
 
 
 def _shown(subject: Subject) -> dict[str, Any]:
-    """What a voter has to see: of a card its fingerprint, and not its keys."""
+    """Returns the subject as shown to voters, with a card's fingerprint in place of its keys."""
     document: dict[str, Any] = to_document(subject)
     match subject:
         case OrganizationAdmit(card=card):
@@ -229,8 +236,11 @@ async def _gathered(
     nodes: Sequence[str],
     files: Sequence[Path],
 ) -> list[SignedReadiness]:
-    """Collects signed readiness from nodes. Nodes that do not answer or are not ready are reported
-    and left out; the ledger decides whether the others are enough."""
+    """Fetches readiness statements from nodes.
+
+    Nodes that are unreachable or not ready are reported and skipped, because the ledger decides
+    whether the remaining statements are enough.
+    """
     if not required_keys:
         return []
     if not nodes and not files:
@@ -249,14 +259,14 @@ async def _shown_by(session: Session, base: str) -> tuple[SignedReadiness, ...]:
         async with there.connect(session.wallet) as (api, _):
             return (await api.get(endpoints.READINESS)).readiness
     except ClientError as error:
-        print_progress(f"{base} did not prove readiness: {explain(error).cause}")
+        print_progress(f"no readiness statement from {base}: {explain(error).cause}")
         return ()
 
 
 def _fitting(
     session: Session, required_keys: Mapping[str, bytes], found: Sequence[SignedReadiness]
 ) -> tuple[SignedReadiness, ...]:
-    """The latest statement of each member in question, signed with the key in question."""
+    """Returns each required member's latest statement that is signed with its required key."""
     latest: dict[str, SignedReadiness] = {}
     for signed in found:
         statement = signed.readiness
@@ -266,7 +276,7 @@ def _fitting(
             check_readiness(signed, session.network.genesis_hash)
         except InvalidMessage:
             print_progress(
-                f"the readiness of {statement.member} is not signed with its key and is ignored"
+                f"ignoring the readiness statement of {statement.member}: invalid signature"
             )
             continue
         if (
@@ -277,7 +287,7 @@ def _fitting(
     for member, signed in sorted(latest.items()):
         said = signed.readiness
         print_progress(
-            f"{member} has the chain up to height {said.height}, and the rules up to version "
+            f"{member} is at height {said.height} and supports rules up to version "
             f"{said.rules_version}"
         )
     return tuple(signed for _, signed in sorted(latest.items()))
@@ -290,7 +300,7 @@ def _read_readiness(path: Path) -> tuple[SignedReadiness, ...]:
     except ClientError as refusal:
         raise MalformedFile(f"{path}: {refusal.cause}") from None
     except (ValueError, RecursionError):
-        raise MalformedFile(f"{path} is not JSON") from None
+        raise MalformedFile(f"{path} is not valid JSON") from None
 
 
 def _document(each: Listed[ProposalEntry]) -> dict[str, Any]:

@@ -1,5 +1,4 @@
-"""`medlock consortium rules`: the versions of the rules that the chain and the nodes have, and proposals to
-activate the next one."""
+"""`medlock consortium rules`: shows rules versions and proposes to activate the next one."""
 
 from typing import Any
 
@@ -15,13 +14,13 @@ from node.operator.errors import InvalidArgument
 
 @click.group()
 def rules() -> None:
-    """Show the version of the rules, or propose to activate the next one."""
+    """Show the rules version, or propose to activate the next one."""
 
 
 @rules.command()
 @member_command
 def show(invocation: Invocation) -> None:
-    """Show the active version, and the highest one that each member's node has."""
+    """Show the active rules version and the highest version that each node supports."""
     status = invocation.run(lambda session: session.api.get_json("/v1/status"))
     found = status["rules"]
     rows = [
@@ -46,35 +45,39 @@ def show(invocation: Invocation) -> None:
     type=click.IntRange(1, ACTIVATION_BLOCKS_MAX),
     default=ACTIVATION_BLOCKS,
     show_default=True,
-    help="Blocks from the deciding vote to the first block of the new version.",
+    help="Number of blocks between the deciding vote and activation.",
 )
 @click.option(
     "--forced",
     is_flag=True,
-    help="Require only a quorum of the validators to have the version. The others stop at its "
-    "first block.",
+    help=(
+        "Require only a quorum of validators to support the version. The others stop when it "
+        "activates."
+    ),
 )
 @administrator_command
 def activate(invocation: Invocation, version: int, after_blocks: int, *, forced: bool) -> None:
-    """Propose to activate VERSION, as an administrator of any member. The vote that decides has to
-    show that every validator has it. An activation cannot be undone."""
+    """Propose to activate VERSION. Requires an administrator of any member.
+
+    The deciding vote must prove that every validator supports it. Activation cannot be undone.
+    """
     if version not in RULE_SETS:
         raise InvalidArgument(
-            f"this release has the rules up to version {max(RULE_SETS)}, not {version}",
-            why="the proposal tells the other operators which release they need",
-            fix="install the release that has this version, and run its command",
+            f"this software supports rules up to version {max(RULE_SETS)}, not {version}",
+            why="the proposal must tell other operators which Medlock version they need",
+            fix="upgrade to a Medlock version that supports these rules, and propose from there",
         )
     propose(invocation, RulesActivate(version, RULE_SETS[version].release, after_blocks, forced))
 
 
 def summary(found: dict[str, Any]) -> str:
-    """The active version and the next one, from `rules` in a node's status."""
+    """Describes the active and the scheduled version, given `rules` from a node's status."""
     active, activation = f"version {found['version']} is active", found["activation"]
     if activation is None:
         return active
     if activation["version"] == found["version"]:
         return f"{active} since height {activation['height']}"
     return (
-        f"{active}; version {activation['version']} follows at height {activation['height']}, and "
-        f"needs Medlock {activation['release']} or later"
+        f"{active}; version {activation['version']} activates at height {activation['height']} "
+        f"and requires Medlock {activation['release']} or later"
     )

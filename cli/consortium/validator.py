@@ -1,4 +1,4 @@
-"""`medlock consortium validator`: proposals to add or remove validators."""
+"""`medlock consortium validator`: proposes to add or remove validators."""
 
 import click
 
@@ -9,15 +9,21 @@ from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 
 @click.group()
 def validator() -> None:
-    """Propose to add or remove a validator. `medlock consortium organization list` shows the validators."""
+    """Propose to add or remove a validator.
+
+    `medlock consortium organization list` shows the current validators.
+    """
 
 
 @validator.command()
 @click.argument("name", metavar="ORG")
 @administrator_command
 def admit(invocation: Invocation, name: str) -> None:
-    """Propose to add ORG's node to the validators, as an administrator of any member. ORG must have
-    announced its node. The vote that decides has to show that the node has caught up."""
+    """Propose to add ORG's node to the validator set.
+
+    Requires an administrator of any member. ORG must have announced its node, and the deciding vote
+    must prove that the node has caught up.
+    """
     propose(invocation, ValidatorAdmit(name))
 
 
@@ -26,10 +32,12 @@ def admit(invocation: Invocation, name: str) -> None:
 @click.option(
     "--forced",
     is_flag=True,
-    help="Do not require that the remaining validators show that they are ready.",
+    help="Do not require readiness statements from the remaining validators.",
 )
 @administrator_command
 def remove(invocation: Invocation, name: str, *, forced: bool) -> None:
-    """Propose to remove ORG's node from the validators, as an administrator of any member. ORG
-    stays a member, and its node continues to follow the chain."""
+    """Propose to remove ORG's node from the validator set.
+
+    Requires an administrator of any member. ORG remains a member, and its node becomes an observer.
+    """
     propose(invocation, ValidatorRemove(name, forced))

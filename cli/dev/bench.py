@@ -1,4 +1,4 @@
-"""`medlock bench`: measures a network of its own, and prints each figure beside its target."""
+"""`medlock bench`: benchmarks a temporary network and compares each result with its target."""
 
 import asyncio
 
@@ -18,17 +18,17 @@ from cli.output import json_option, print_document, print_progress, table
 @click.option(
     "--grow-to",
     type=click.IntRange(20_000),
-    help="Also measure on a chain with this many transactions; 1,000,000 take ten minutes.",
+    help="Also benchmark a chain of this many transactions (1,000,000 take ten minutes).",
 )
 @click.option(
     "--items-to",
     type=click.IntRange(20_000),
-    help="Also measure with this many items on the chain; 1,000,000 take some minutes.",
+    help="Also benchmark a chain with this many items (1,000,000 take several minutes).",
 )
 @click.option(
     "--resources-to",
     type=click.IntRange(1_000),
-    help="Measure only the gateway's database, with this many FHIR resources.",
+    help="Benchmark only the gateway's database, with this many FHIR resources.",
 )
 @json_option
 def bench(
@@ -42,7 +42,7 @@ def bench(
     elif grow_to is None and items_to is None:
         report = measure_resources(resources_to, print_progress)
     else:
-        raise click.UsageError("--resources-to starts no network: run it by itself.")
+        raise click.UsageError("--resources-to cannot be combined with --grow-to or --items-to")
     rows = [
         (
             each["name"],

@@ -1,7 +1,7 @@
-"""`medlock testnet demo`: a patient's records and consents, shown on a running test network.
+"""`medlock testnet demo`: walks through a patient's records and consents on a test network.
 
-Every step is a command that a member would run, or a check of something that no command shows. The
-patient is fictitious, and new in each run.
+Each step is either a command that a member would run or a check that no command exposes. Every run
+uses a new fictitious patient.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from node.operator.errors import Exit
 from testnet.state import Testnet
 
 PATIENT_ID: Final = "5b1c7d52-3f0e-4c55-8a77-51f00d0000"
-"""The prefix of the ids in the samples; each run replaces it."""
+"""The prefix of the resource IDs in the samples. Each run replaces it."""
 RECORD_NUMBER: Final = "STORY-000230"
 HOSPITAL: Final = "hospital-a"
 OTHER: Final = "hospital-b"
@@ -32,7 +32,7 @@ NEEDLE_BYTES: Final = 64
 def run_patient_demo(
     network: Testnet, samples: Path, report: Callable[[StepResult], None]
 ) -> list[StepResult]:
-    """Runs the demo. Returns the results of all steps up to the first that failed."""
+    """Runs the demo and returns the step results, up to and including the first failure."""
     with tempfile.TemporaryDirectory() as folder:
         runner = DemoRunner(network, Path(folder), report)
         with contextlib.suppress(StepFailed):
@@ -42,7 +42,7 @@ def run_patient_demo(
 
 @dataclass(frozen=True, slots=True)
 class Patient:
-    """The patient of the demo: pseudonym, name of the wallet, and two records."""
+    """The demo patient's pseudonym, wallet name and two record IDs."""
 
     pseudonym: str
     wallet: str
@@ -61,8 +61,8 @@ def _run_steps(runner: DemoRunner, samples: Path) -> None:
         *("access", "log", "--as", patient.wallet),
         until=lambda found: found["accesses"],
         outcome=lambda log: (
-            f"{log['accesses'][-1]['organization']} read {log['accesses'][-1]['what']} "
-            f"on the basis of a {log['accesses'][-1]['basis']}"
+            f"{log['accesses'][-1]['organization']} read {log['accesses'][-1]['what']} based on a "
+            f"{log['accesses'][-1]['basis']}"
         ),
     )
     _revoke(runner, patient, consent, sample)
@@ -83,7 +83,7 @@ def _enrol_staff(runner: DemoRunner) -> None:
             made = runner.expect_success(
                 f"{organization} creates a wallet for its {kind}.",
                 *("wallet", "new", name, "--demo", "--kind", kind, "--org", organization),
-                outcome=lambda made: f"the id is {made['card']['id']}",
+                outcome=lambda made: f"principal ID {made['card']['id']}",
             )
             card = made["card"]
         else:
@@ -92,14 +92,14 @@ def _enrol_staff(runner: DemoRunner) -> None:
         if known.exit_code != Exit.OK:
             file = runner.file(f"{name}.json", json.dumps(card))
             runner.expect_success(
-                "An administrator enrols the wallet's owner.",
+                "An administrator enrolls the wallet's owner.",
                 *("principal", "enroll", file, "--as", administrator),
-                outcome=lambda made: f"on the chain at height {made['height']}",
+                outcome=lambda made: f"enrolled at height {made['height']}",
             )
 
 
 def _samples(runner: DemoRunner, samples: Path) -> dict[str, str]:
-    """The sample files, with the ids of a new patient."""
+    """Copies the sample files, replacing their IDs so that they describe a new patient."""
     fresh, number = str(uuid.uuid4())[:-2], f"STORY-{os.urandom(4).hex()}"
     return {
         path.stem: runner.file(
@@ -112,39 +112,39 @@ def _samples(runner: DemoRunner, samples: Path) -> dict[str, str]:
 
 def _register(runner: DemoRunner, sample: dict[str, str]) -> Patient:
     put = runner.expect_success(
-        "Hospital A registers a patient and seals the patient's records, in one transaction.",
+        "Hospital A registers a patient and stores their encrypted records in one transaction.",
         *("record", "put", sample["patient"], "--as", HOSPITAL),
         outcome=lambda put: f"{len(put['records'])} records at height {put['height']}",
     )
     pseudonym = put["records"][0]["patient"]
     record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
     summary = runner.expect_success(
-        "Hospital A adds an emergency summary, in a category of its own.",
+        "Hospital A adds an emergency summary in a separate category.",
         *("record", "put", sample["emergency-summary"], "--category", "emergency-summary"),
         *("--patient", pseudonym, "--as", HOSPITAL),
         outcome=lambda put: f"{len(put['records'])} records at height {put['height']}",
     )
     wallet = f"patient-{pseudonym}"
     runner.expect_success(
-        "The patient gives hospital B the pseudonym, but no name.",
+        "The patient gives hospital B their pseudonym, but not their name.",
         *("wallet", "show", wallet, "--card"),
-        outcome=lambda card: f"pseudonym {card['id']}, and public keys",
+        outcome=lambda card: f"pseudonym {card['id']} and public keys",
     )
     return Patient(pseudonym, wallet, record, summary["records"][0]["id"])
 
 
 def _ask_and_permit(runner: DemoRunner, patient: Patient) -> str:
     runner.expect_error(
-        "Hospital B may not read the record: without a consent, access is denied.",
+        "Hospital B cannot read the record, because the patient has not consented.",
         *("record", "get", patient.record, "--as", OTHER),
         code="key.not_sealed_to_us",
     )
     note = runner.file("request.txt", "Seen in our outpatient clinic; we need the last INR.\n")
     requested = runner.expect_success(
-        "Hospital B asks the patient for access, with a note that only the two can read.",
+        "Hospital B requests access, with a note that only it and the patient can read.",
         *("access", "request", "--patient", patient.pseudonym, "--purpose", "TREAT"),
         *("--note-file", note, "--as", OTHER),
-        outcome=lambda requested: f"the request is on the chain at height {requested['height']}",
+        outcome=lambda requested: f"requested at height {requested['height']}",
     )
     runner.wait_until(
         "The patient sees the request.",
@@ -155,24 +155,24 @@ def _ask_and_permit(runner: DemoRunner, patient: Patient) -> str:
         ),
     )
     decided = runner.expect_success(
-        "The patient permits access for treatment, to the general category, for thirty days.",
+        "The patient permits access to the general category, for treatment, for 30 days.",
         *("access", "decide", requested["request"], "--permit", "--category", "general"),
         *("--days", "30", "--as", patient.wallet),
-        outcome=lambda decided: f"permitted from height {decided['height']} on",
+        outcome=lambda decided: f"permitted at height {decided['height']}",
     )
     return str(decided["consent"])
 
 
 def read_at_other(runner: DemoRunner, patient: Patient) -> None:
-    """Hospital B reads through its own node."""
+    """Checks that hospital B can read the permitted records through its own gateway."""
     path = f"/fhir/R4/Patient/{patient.pseudonym}/$everything"
 
     async def everything(session: Session) -> dict[str, Any]:
         return await session.api.get_json(path)
 
     description = (
-        f"Hospital B asks its own node's FHIR gateway, GET {path}: the access is logged, "
-        "hospital A's node then releases the key, and the permitted records open."
+        f"Hospital B queries its own FHIR gateway with GET {path}. The access is logged, hospital "
+        "A's node grants the key, and the permitted records are decrypted."
     )
     bundle = runner.session(description, OTHER, everything)
     resources = [each["resource"] for each in bundle.get("entry", ())]
@@ -181,7 +181,7 @@ def read_at_other(runner: DemoRunner, patient: Patient) -> None:
         description,
         patient.record in shown and patient.summary not in shown,
         f"{len(resources)} resources: {', '.join(each['resourceType'] for each in resources)}",
-        "not the permitted records",
+        "the response did not contain exactly the permitted records",
     )
 
 
@@ -192,12 +192,12 @@ def _revoke(runner: DemoRunner, patient: Patient, consent: str, sample: dict[str
         outcome=lambda revoked: f"revoked at height {revoked['height']}",
     )
     runner.expect_error(
-        "From the next block on, hospital B is denied access.",
+        "Starting with the next block, hospital B is denied access.",
         *("record", "get", patient.record, "--as", OTHER),
         code="key.not_sealed_to_us",
     )
     later = runner.expect_success(
-        "Hospital A writes another record, under the key of a new epoch.",
+        "Hospital A writes another record, encrypted with the key of a new epoch.",
         *("record", "put", sample["follow-up"], "--patient", patient.pseudonym, "--as", HOSPITAL),
         outcome=lambda put: f"one record at height {put['height']}",
     )
@@ -210,7 +210,7 @@ def _revoke(runner: DemoRunner, patient: Patient, consent: str, sample: dict[str
             return False
         return True
 
-    description = "Can hospital B open the new record with its keys, bypassing decision and log?"
+    description = "Can hospital B bypass the access check and decrypt the new record itself?"
     runner.check(
         description,
         not runner.session(description, OTHER, opens),
@@ -222,25 +222,25 @@ def _revoke(runner: DemoRunner, patient: Patient, consent: str, sample: dict[str
 def _use_emergency_access(runner: DemoRunner, patient: Patient) -> None:
     reason = runner.file("reason.txt", "Unconscious, bleeding, no relatives present.\n")
     opened = runner.expect_success(
-        "A clinician of hospital B opens emergency access (breaks the glass).",
+        "A clinician at hospital B opens emergency (break-glass) access.",
         *("emergency", "open", "--patient", patient.pseudonym, "--note-file", reason),
         *("--as", "doctor-b"),
-        outcome=lambda opened: f"opened at height {opened['height']} on",
+        outcome=lambda opened: f"opened at height {opened['height']}",
     )
     emergency = opened["emergency"]
     reading = ("--purpose", "ETREAT", "--as", "doctor-b")
     runner.expect_success(
-        "The clinician reads the emergency summary, with their own wallet.",
+        "The clinician reads the emergency summary with their own wallet.",
         *("record", "get", patient.summary, *reading),
         outcome=lambda found: f"it contains: {found['resourceType']}",
     )
     runner.expect_error(
-        "No other record opens.",
+        "The clinician cannot read any other record.",
         *("record", "get", patient.record, *reading),
         code="key.not_sealed_to_us",
     )
     runner.wait_until(
-        "The patient sees who opened the emergency access, when and why.",
+        "The patient sees who used emergency access, when, and why.",
         *("emergency", "list", "--as", patient.wallet),
         until=lambda found: found["emergencies"],
         outcome=lambda seen: (
@@ -253,12 +253,12 @@ def _use_emergency_access(runner: DemoRunner, patient: Patient) -> None:
         outcome=lambda closed: f"closed at height {closed['height']}",
     )
     runner.expect_error(
-        "The clinician cannot review it.",
+        "The clinician cannot review their own emergency access.",
         *("emergency", "review", emergency, "--outcome", "justified", "--as", "doctor-b"),
         code="emergency.not_reviewer",
     )
     runner.expect_success(
-        "A privacy officer of the patient's hospital reviews it.",
+        "A privacy officer at the patient's hospital reviews the access.",
         *("emergency", "review", emergency, "--outcome", "justified", "--as", "auditor-a"),
         outcome=lambda reply: f"{reply['outcome']}, at height {reply['height']}",
     )
@@ -266,7 +266,7 @@ def _use_emergency_access(runner: DemoRunner, patient: Patient) -> None:
 
 def _care(runner: DemoRunner, patient: Patient, sample: dict[str, str]) -> None:
     proposed = runner.expect_success(
-        "A clinician of hospital A proposes a care plan.",
+        "A clinician at hospital A proposes a care plan.",
         *("careplan", "propose", sample["care-plan"], "--patient", patient.pseudonym),
         *("--as", "doctor-a"),
         outcome=lambda made: f"proposed at height {made['height']}",
@@ -277,7 +277,7 @@ def _care(runner: DemoRunner, patient: Patient, sample: dict[str, str]) -> None:
         outcome=lambda shown: f"“{shown['document']['title']}”, version {shown['version']}",
     )
     runner.expect_success(
-        "The patient accepts it.",
+        "The patient accepts the care plan.",
         *("careplan", "respond", proposed["plan"], "--accept", "--as", patient.wallet),
         outcome=lambda reply: f"accepted at height {reply['height']}",
     )
@@ -286,25 +286,25 @@ def _care(runner: DemoRunner, patient: Patient, sample: dict[str, str]) -> None:
 def _erase(runner: DemoRunner, patient: Patient) -> None:
     steward = f"{HOSPITAL}-administrator"
     held = runner.expect_success(
-        "Hospital A is legally required to keep the records, and places a hold.",
+        "Hospital A is required by law to keep the records, so it places a legal hold.",
         *("legal-hold", "place", "--patient", patient.pseudonym, "--as", steward),
-        outcome=lambda placed: f"in force from height {placed['height']} on",
+        outcome=lambda placed: f"placed at height {placed['height']}",
     )
     runner.expect_error(
-        "The patient requests erasure, which the hold prevents.",
+        "The patient requests erasure, but the legal hold blocks it.",
         *("erasure", "request", "--as", patient.wallet),
         code="erasure.on_hold",
     )
     runner.expect_success(
-        "Hospital A releases the hold.",
+        "Hospital A lifts the legal hold.",
         *("legal-hold", "lift", held["hold"], "--as", steward),
-        outcome=lambda released: f"released at height {released['height']}",
+        outcome=lambda released: f"lifted at height {released['height']}",
     )
     record = bytes.fromhex(patient.record)
 
     async def ciphertext(session: Session) -> bytes:
         content = (await session.api.get(endpoints.RECORD, record)).entry.content
-        assert content is not None, "it was never retracted"
+        assert content is not None, "the record was never retracted"
         return await session.api.attachment(content.ciphertext)
 
     description = "Do the nodes' disks contain the ciphertext of a record?"
@@ -314,7 +314,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
         description,
         all(_holds(runner.network.path / name, needle) for name in names),
         f"yes, all {len(names)} do",
-        "not all of them, so the search after the erasure would prove nothing",
+        "not all of them, so checking again after the erasure would prove nothing",
     )
     requested = runner.expect_success(
         "The patient requests erasure again.",
@@ -324,10 +324,10 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     runner.expect_success(
         "Hospital A approves the erasure.",
         *("erasure", "approve", requested["erasure"], "--as", steward),
-        outcome=lambda done: f"{done['hashes']} hashes are no longer referred to or served",
+        outcome=lambda done: f"{done['hashes']} attachments are no longer referenced or served",
     )
     runner.wait_until(
-        "Every member deletes the records, and attests it on the chain.",
+        "Every member deletes the records and attests to it on the chain.",
         *("erasure", "status", requested["erasure"], "--as", patient.wallet),
         until=lambda seen: all(each["attested_ms"] is not None for each in seen["attestations"]),
         outcome=lambda seen: (
@@ -339,11 +339,11 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     runner.check(
         "Do the nodes' disks still contain the ciphertext?",
         not left,
-        "no, none does",
+        "no, none of them do",
         f"yes: {', '.join(left)}",
     )
     runner.expect_success(
-        "Hospital A deletes the patient's keys and the link to the pseudonym from its wallet.",
+        "Hospital A deletes the patient's keys and pseudonym mapping from its wallet.",
         *("wallet", "forget", patient.pseudonym, "--as", HOSPITAL),
         outcome=lambda _: "forgotten",
     )
@@ -352,23 +352,23 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
 def _verify(runner: DemoRunner) -> None:
     chain = str(runner.folder / "chain")
     runner.expect_success(
-        "The whole chain is exported.",
+        "A member exports the whole chain.",
         *("chain", "export", "-o", chain),
         outcome=lambda made: f"{made['height']} blocks, {made['bytes']} bytes",
     )
     runner.expect_success(
-        "The export verifies offline.",
+        "Anyone can verify the export offline.",
         *("chain", "verify", chain, "--genesis", str(runner.network.genesis)),
         outcome=lambda found: f"valid: {found['transactions']} transactions",
     )
 
 
 def _holds(directory: Path, needle: bytes) -> bool:
-    """True where a file below `directory` holds these bytes."""
+    """Returns whether any file below `directory` contains `needle`."""
     for path in sorted(directory.rglob("*")):
         try:
             if path.is_file() and needle in path.read_bytes():
                 return True
         except FileNotFoundError:
-            continue  # LevelDB has merged it into another
+            continue  # removed by a LevelDB compaction
     return False

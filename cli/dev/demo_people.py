@@ -1,4 +1,4 @@
-"""The people of a test network for whom `medlock testnet up` prints links to the pages."""
+"""The demo users for whom `medlock testnet up` prints sign-in links to the web app."""
 
 import os
 from typing import Final
@@ -18,13 +18,13 @@ _STAFF: Final[dict[str, tuple[str, PrincipalKind, str]]] = {
     "privacy/todo": ("demo-privacy-officer", "auditor", "Robin Weber"),
     "clinician/find": ("demo-doctor", "clinician", "Dr Alex Moreau"),
 }
-"""Wallet, kind and name of who opens a page."""
+"""The wallet name, kind and display name of each staff user, by start page."""
 _PATIENT_FILE: Final = "demo-patient"
-"""Has the pseudonym of the sample patient."""
+"""The file that stores the sample patient's pseudonym."""
 
 
 def enrol_people(network: Testnet, patient: str) -> None:
-    """Enrols the demo staff at hospital A, and notes which pseudonym is the demo patient's."""
+    """Enrolls the demo staff at hospital A and saves the demo patient's pseudonym."""
     from gateway.records.staff_names import STAFF_FILE  # noqa: PLC0415 - slow, and seldom needed
 
     passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
@@ -50,7 +50,7 @@ def enrol_people(network: Testnet, patient: str) -> None:
 
 
 def demo_links(network: Testnet) -> dict[str, str]:
-    """A link to each section of the pages for which the network has a demo person."""
+    """Returns a sign-in link for each section of the web app that has a demo user."""
     wallets = {}
     if (file := network.path / _PATIENT_FILE).exists():
         wallets["patient/home"] = f"patient-{file.read_text('utf-8')}"
@@ -64,7 +64,7 @@ def demo_links(network: Testnet) -> dict[str, str]:
 
 
 def link_as(network: Testnet, name: str, page: str = "") -> str:
-    """Opens `page` with the demo wallet `name`: at its organization's node, else hospital A's."""
+    """Returns a link to `page` as demo wallet `name`, on its member's node or else hospital A's."""
     wallet = resolve(_options(network, name)).unlocked.wallet
     own = [node for node in network.nodes if node.org == wallet.organization]
     return link((own[0] if own else network.node(HOSPITAL)).api, wallet, page)

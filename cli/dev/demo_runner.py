@@ -1,5 +1,4 @@
-"""Runs the steps of a demo: commands as a member would type them, each with a description and the
-check of its outcome."""
+"""Runs the steps of a demo as real commands and checks the outcome of each."""
 
 import contextlib
 import io
@@ -24,7 +23,7 @@ POLL_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """A step: its description, the command and the outcome."""
+    """The description, command line and outcome of one step."""
 
     number: int
     description: str
@@ -33,7 +32,6 @@ class StepResult:
     as_expected: bool
 
     def document(self) -> dict[str, Any]:
-        """As `--json` prints it."""
         return {
             "step": self.number,
             "says": self.description,
@@ -44,13 +42,13 @@ class StepResult:
 
 
 class StepFailed(Exception):  # noqa: N818 - description what is the matter
-    """A step had an unexpected outcome, so the rest of the demo would be meaningless."""
+    """Raised when a step has an unexpected outcome, which makes the remaining steps pointless."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """The result of a command. `printed` is its JSON document, also after a failed check; `error`
-    the code and cause of an error."""
+    """A command's result. `printed` is its JSON output, which a failed check also produces; `error`
+    is the code and cause of its error."""
 
     exit_code: int
     printed: Any
@@ -59,7 +57,8 @@ class CommandResult:
 
 @dataclass
 class DemoRunner:
-    """Runs steps on the network, with files in `folder`, and reports each result."""
+    """A runner that executes steps on `network`, keeps files in `folder` and reports each
+    result."""
 
     network: Testnet
     folder: Path
@@ -69,7 +68,7 @@ class DemoRunner:
     def expect_success(
         self, description: str, *arguments: str, outcome: Callable[[Any], str]
     ) -> Any:
-        """Runs a command that must succeed. Returns its document."""
+        """Runs a command that must succeed, and returns its JSON output."""
         result = self.run(*arguments)
         if result.exit_code != Exit.OK:
             self._add(
@@ -82,14 +81,14 @@ class DemoRunner:
         return result.printed
 
     def expect_error(self, description: str, *arguments: str, code: str) -> None:
-        """Runs a command that must fail, with `code` in its error."""
+        """Runs a command that must fail with `code` in its error."""
         result = self.run(*arguments)
         if result.exit_code == Exit.OK:
             self._add(description, arguments, "it succeeded", as_expected=False)
         self._add(
             description,
             arguments,
-            f"refused, exit {result.exit_code}: {result.error}",
+            f"rejected, exit {result.exit_code}: {result.error}",
             as_expected=code in result.error,
         )
 
@@ -100,7 +99,7 @@ class DemoRunner:
         until: Callable[[Any], bool],
         outcome: Callable[[Any], str],
     ) -> Any:
-        """Repeats a command until its document satisfies `until`, for at most `PATIENCE_S`."""
+        """Repeats a command until its output satisfies `until`, for at most `TIMEOUT_S`."""
         deadline_s = time.monotonic() + PATIENCE_S
         while True:
             result = self.run(*arguments)
@@ -109,15 +108,15 @@ class DemoRunner:
                 return result.printed
             if time.monotonic() > deadline_s:
                 found = outcome(result.printed) if result.exit_code == Exit.OK else result.error
-                self._add(description, arguments, f"not in time: {found}", as_expected=False)
+                self._add(description, arguments, f"timed out: {found}", as_expected=False)
             time.sleep(POLL_S)
 
     def check(self, description: str, holds: bool, outcome: str, otherwise: str) -> None:  # noqa: FBT001
-        """Records a check of something that no command shows."""
+        """Records the result of a check that is not a command."""
         self._add(description, (), outcome if holds else otherwise, as_expected=holds)
 
     def run(self, *arguments: str) -> CommandResult:
-        """Runs a command in this process, through the program's entry point."""
+        """Runs a command in this process through the `medlock` entry point."""
         out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
         err = io.StringIO()
         code: object = Exit.OK
@@ -129,25 +128,24 @@ class DemoRunner:
         if code == Exit.INTERRUPTED:
             raise KeyboardInterrupt
         raw = out.buffer
-        assert isinstance(raw, io.BytesIO), "it was made so"
+        assert isinstance(raw, io.BytesIO), "created above"
         printed = json.loads(raw.getvalue()) if raw.getvalue() else None
         if code:
             return CommandResult(int(str(code)), printed, "" if printed else _error(err.getvalue()))
         return CommandResult(Exit.OK, printed, "")
 
     def session(self, description: str, wallet: str, work: Callable[[Session], Any]) -> Any:
-        """Runs `work`, which must succeed, in a session of the demo wallet; for what no command
-        does. Records a step only if it fails."""
+        """Runs `work` in a session of the demo wallet. Records a step only if it fails."""
         options = ConnectionOptions(None, None, self.network.path, wallet, None, PATIENCE_S)
         try:
             return Invocation(options, None).run(work)
         except OperatorError as error:
             outcome = f"exit {int(error.exit_code)}: [{error.code}] {error.cause}"
             self._add(description, (), outcome, as_expected=False)
-            raise  # never reached: a failed step ends the demo
+            raise  # unreachable: `_add` raises for a failed step
 
     def file(self, name: str, content: str) -> str:
-        """Writes a file for a command to read. Returns its path."""
+        """Writes an input file for a command and returns its path."""
         path = self.folder / name
         path.write_text(content, "utf-8")
         return str(path)
@@ -174,7 +172,7 @@ class DemoRunner:
 
 
 def _error(stderr: str) -> str:
-    """The code and cause of the last error that a command printed."""
+    """Returns the code and cause of the last error that a command printed."""
     try:
         error = json.loads(stderr.splitlines()[-1])["error"]
     except (ValueError, IndexError, KeyError):

@@ -1,4 +1,4 @@
-"""The goods with which a test network begins, so that there is something to scan at hospital A."""
+"""The sample packs that a new test network starts with, for scanning at hospital A."""
 
 import asyncio
 import datetime as dt
@@ -23,15 +23,15 @@ from testnet.state import Testnet
 MAKER: Final = "manufacturer"
 HOSPITAL: Final = "hospital-a"
 PRODUCT: Final = names.gtin(10_200)
-"""No demo and no document uses it."""
+"""A product that no demo or documentation page uses, so they cannot interfere."""
 PATIENT: Final = "bed 7"
-"""Hospital A's name for the patient who got a pack of the recalled lot."""
+"""Hospital A's own identifier for the patient who received a pack of the recalled lot."""
 _FAR_OFF: Final = dt.date(2039, 12, 31)
 
 
 @dataclass(frozen=True, slots=True)
 class SamplePack:
-    """What is on the label of a pack of `PRODUCT`."""
+    """The label data of a pack of `PRODUCT`."""
 
     serial: str
     lot: str
@@ -39,12 +39,12 @@ class SamplePack:
 
     @property
     def name(self) -> str:
-        """The ledger's name."""
+        """The pack's identifier on the ledger."""
         return names.pack(PRODUCT, self.serial)
 
     @property
     def barcode(self) -> str:
-        """As a person types it."""
+        """The pack's barcode as a human-readable GS1 element string."""
         return f"(01){PRODUCT}(17){self.expiry:%y%m%d}(10){self.lot}(21){self.serial}"
 
 
@@ -58,7 +58,7 @@ PACKS: Final = {
 
 
 def load_goods(network: Testnet) -> int:
-    """Brings `PACKS` into their states; returns the height of the last block."""
+    """Commits the events that put `PACKS` into their states, and returns the last height."""
     now_ms = time.time_ns() // 1_000_000
     made_ms, sent_ms, received_ms, given_ms = (now_ms - days * DAY_MS for days in (9, 5, 4, 1))
     expired = PACKS["expired"].name
@@ -76,7 +76,7 @@ def load_goods(network: Testnet) -> int:
             for each in PACKS.values()
         ),
         events.shipping(MAKER, usable, HOSPITAL, sent_ms),
-        # The ledger lets an expired pack travel only for its return or disposal.
+        # The ledger allows shipping an expired pack only for return or disposal.
         events.shipping(MAKER, [expired], HOSPITAL, sent_ms) | {"disposition": "returned"},
     )
     deliveries = (events.receiving(HOSPITAL, each, received_ms) for each in (usable, [expired]))
@@ -93,7 +93,7 @@ def load_goods(network: Testnet) -> int:
 
 
 def _options(network: Testnet, wallet: str) -> ConnectionOptions:
-    # All at one node, which has each block before the next transaction builds on it.
+    # Use a single node, so that each transaction sees the block of the previous one.
     return ConnectionOptions(None, HOSPITAL, network.path, wallet, None, 30.0)
 
 

@@ -27,11 +27,11 @@ _FILE: Final = click.Path(path_type=Path)
 
 
 class _Simulate(click.Command):
-    """Has its own exit codes: a usage error must not look like an unreached goal, nor a failure of
-    the simulator like a violation."""
+    """A command with its own exit codes, so that a usage error or a simulator bug is never mistaken
+    for a missed coverage goal or an invariant violation."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Ends with 4 for a command line that cannot be read."""
+        """Exits with code 4 if the command line is invalid."""
         given = list(args)
         try:
             return super().parse_args(ctx, _with_report(args))
@@ -41,7 +41,7 @@ class _Simulate(click.Command):
             ctx.exit(HARNESS)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Ends with 4, too, where the command itself fails: 1 means a violation."""
+        """Exits with code 4 if the command itself fails, because 1 means a violation."""
         try:
             if not __debug__:
                 raise AssertionsDisabled  # noqa: TRY301 - printed like the others
@@ -54,14 +54,15 @@ class _Simulate(click.Command):
             if os.environ.get(DEBUG_VARIABLE):
                 raise
             cause = f"the simulator failed: unexpected {type(error).__name__}"
-            failure = InvalidSimulation(cause, fix=f"{DEBUG_VARIABLE}=1 shows where; report it")
+            failure = InvalidSimulation(
+                cause, fix=f"run again with {DEBUG_VARIABLE}=1 for a traceback, and report it"
+            )
         print_error(failure, as_json=wants_json())
         return HARNESS
 
 
 def _with_report(arguments: Sequence[str]) -> list[str]:
-    """`--json F` is `--json` for a file: `--report F`. Scenarios, and the reports to `--merge`, are
-    FILES and no F."""
+    """Rewrites `--json FILE` to `--report FILE`, unless FILE is a scenario or a report to merge."""
     words = list(arguments)
     if "--merge" in words:
         return words
@@ -76,7 +77,9 @@ def _with_report(arguments: Sequence[str]) -> list[str]:
 
 @click.command(cls=_Simulate)
 @click.argument("files", nargs=-1, type=_FILE)
-@click.option("--seeds", help="Number of seeds (N: 1..N), or ranges (A..B,C..D).  [default: 100]")
+@click.option(
+    "--seeds", help="Number of seeds (N means 1..N), or ranges (A..B,C..D).  [default: 100]"
+)
 @click.option(
     "--jobs",
     type=click.IntRange(1, 256),
@@ -90,10 +93,10 @@ def _with_report(arguments: Sequence[str]) -> list[str]:
     "--repro",
     type=click.IntRange(0),
     metavar="SEED",
-    help="Run one seed twice, and compare the traces.",
+    help="Run one seed twice and compare the traces.",
 )
 @click.option(
-    "--trace", type=_FILE, help="Write the events of the run: as a page (F.html), or as JSON lines."
+    "--trace", type=_FILE, help="Write the run's events as HTML (FILE.html) or as JSON lines."
 )
 @click.option(
     "--shrink",
@@ -101,15 +104,15 @@ def _with_report(arguments: Sequence[str]) -> list[str]:
     metavar="SEED",
     help="Search for a smaller scenario that fails in the same way.",
 )
-@click.option("-o", "--output", type=_FILE, help="The file to which --shrink writes the scenario.")
+@click.option("-o", "--output", type=_FILE, help="The file that --shrink writes the scenario to.")
 @click.option(
     "--within",
     type=click.IntRange(1),
     default=300,
     show_default=True,
-    help="Time limit of --shrink in seconds.",
+    help="Time limit for --shrink, in seconds.",
 )
-@click.option("--merge", is_flag=True, help="Merge FILES, the reports of several ranges of seeds.")
+@click.option("--merge", is_flag=True, help="Merge the JSON reports given as FILES.")
 @click.option("--table", is_flag=True, help="Print the summary as a Markdown table.")
 @click.option("--real-signatures", is_flag=True, help="Sign with Ed25519 instead of keyed hashes.")
 @json_option
@@ -129,10 +132,11 @@ def simulate(  # noqa: PLR0913 - one parameter an option
     table: bool,
     real_signatures: bool,
 ) -> int:
-    """With FILES, run these scenarios (TOML), each with its own seed or with --seeds. Without FILES,
-    run one random scenario for each seed. Exit codes: 0 success, 1 an invariant was violated, 2 a
-    goal was never reached, 3 two runs of one seed differ, 4 the simulator failed or its input is
-    invalid, 130 interrupted.
+    """Runs the TOML scenarios in FILES, each with its own seed or with --seeds. Without FILES, runs
+    one random scenario per seed. Every invariant is checked.
+
+    Exit codes: 0 success, 1 an invariant was violated, 2 a coverage goal was not reached, 3 two
+    runs of one seed differ, 4 the simulator failed or its input is invalid, 130 interrupted.
     """
     from simulator import command  # noqa: PLC0415 - help must be instant
 
@@ -175,16 +179,16 @@ def _text_of(document: object) -> str:
 
 
 def _progress(bar: Bar, total: int) -> "Callable[[Report], None]":
-    """A progress bar on a terminal, an occasional line elsewhere."""
+    """Returns a callback that updates the bar on a terminal, or else prints occasional lines."""
     told_s = 0.0
 
     def tell(report: "Report") -> None:
         nonlocal told_s
         rate = report.seeds / max(report.wall_s, 0.001)
         failures = f", {len(report.failures)} failed" if report.failures else ""
-        bar.to(report.seeds, f"{report.seeds:,} of {total:,}, {rate:.1f} a second{failures}")
+        bar.to(report.seeds, f"{report.seeds:,} of {total:,}, {rate:.1f} per second{failures}")
         if report.wall_s - told_s >= SAY_EVERY_S and not sys.stderr.isatty():
             told_s = report.wall_s
-            print_progress(f"{report.seeds:,} of {total:,} seeds, {rate:.1f} a second{failures}")
+            print_progress(f"{report.seeds:,} of {total:,} seeds, {rate:.1f} per second{failures}")
 
     return tell

@@ -62,7 +62,7 @@ from testnet.state import (
 
 SAMPLES: Final = Path(__file__).resolve().parents[2] / "configs" / "samples"
 STORY: Final = SAMPLES / "story"
-"""Used by `demo` only; a new network does not load it."""
+"""The samples for `demo`. A new network does not load them."""
 DEMOS: Final = {
     "patient": (run_patient_demo, STORY),
     "supply": (run_supply_demo, SAMPLES / "supply"),
@@ -94,14 +94,14 @@ testnet = click.Group("testnet")
     "--set",
     "overrides",
     multiple=True,
-    help="Setting for node.toml, as [NODE:]KEY=VALUE; may be repeated.",
+    help="A node.toml setting, as [NODE:]KEY=VALUE. Repeatable.",
 )
 @click.option(
     "--launcher",
     help="Prefix for each node's command, such as 'ip netns exec {node}'.",
 )
 @click.option("--no-samples", is_flag=True, help="Start with an empty ledger.")
-@click.option("--detach", is_flag=True, help="Return once the network runs, and leave it running.")
+@click.option("--detach", is_flag=True, help="Exit once the network is up and leave it running.")
 @json_option
 def up(  # noqa: PLR0913 - one a flag, called by click
     *,
@@ -114,14 +114,17 @@ def up(  # noqa: PLR0913 - one a flag, called by click
     no_samples: bool,
     detach: bool,
 ) -> None:
-    """Start the network. Without --detach, Ctrl-C stops it."""
+    """Create the network if needed, and start it.
+
+    Without --detach, it runs until you press Ctrl-C.
+    """
     latency_ms = _milliseconds(latency)
     if is_testnet(path):
         network = load_testnet(path)
         _check_same(network, validators, seed, latency_ms, launcher)
         if overrides:
             raise TestnetExists(
-                f"the network in {path} exists already; --set applies to new networks only"
+                f"the network in {path} already exists; --set applies only to new networks"
             )
     else:
         settings = Settings(
@@ -132,10 +135,10 @@ def up(  # noqa: PLR0913 - one a flag, called by click
             _launcher(launcher),
         )
         network = make_testnet(path, settings)
-        print_progress(f"Made {settings.validators} validators in {path}")
+        print_progress(f"Created {settings.validators} validators in {path}")
     names = [node.name for node in network.nodes]
     if all(processes.process_state(network.directory(name))[0] == "running" for name in names):
-        print_progress(f"The network in {path} is running already.")
+        print_progress(f"The network in {path} is already running.")
         _show(network, asyncio.run(node_statuses(network)))
         return
     for name in names:
@@ -156,7 +159,7 @@ def up(  # noqa: PLR0913 - one a flag, called by click
 @_DIR
 @json_option
 def ps(path: Path) -> None:
-    """List the nodes with process, state, address, height and block hash."""
+    """List the nodes with their PID, state, address, height and block hash."""
     network = load_testnet(path)
     _print_nodes(asyncio.run(node_statuses(network)))
 
@@ -166,12 +169,12 @@ def ps(path: Path) -> None:
 @_DIR
 @json_option
 def link(wallet: str, path: Path) -> None:
-    """Print a link that opens the pages with the demo wallet WALLET."""
+    """Print a link that opens the web app signed in with the demo wallet WALLET."""
     network = load_testnet(path)
     if network.wallet(wallet) is None:
         raise InvalidArgument(
-            f"there is no demo wallet {wallet!r}",
-            fix=f"name one of those in {network.wallets}, without .wallet",
+            f"no demo wallet named {wallet!r}",
+            fix=f"pass a file name from {network.wallets}, without .wallet",
         )
     url = link_as(network, wallet)
     print_document({"link": url}, url)
@@ -191,7 +194,7 @@ def link(wallet: str, path: Path) -> None:
 )
 @json_option
 def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's
-    """Print the end of a node's log, and of its console output if it failed."""
+    """Print the end of a node's log, and its console output if it failed."""
     directory = load_testnet(path).directory(name)
     log = directory.log_path / "node.log"
     lines = log.read_text("utf-8").splitlines()[-count:] if log.exists() else []
@@ -279,9 +282,10 @@ def down(path: Path, forget: bool) -> None:  # noqa: FBT001 - click's
 @_DIR
 @json_option
 def demo(story: str, path: Path) -> None:
-    """Run a demo on the running network, step by step; exit with code 1 if a step fails.
+    """Run a step-by-step demo on the running network.
 
-    `patient` shows a patient's records and consents, `supply` the way of medicines to a patient.
+    `patient` shows a patient's records and consents. `supply` follows medicines from the
+    manufacturer to a patient. Exits with code 1 if a step fails.
     """
     network = load_testnet(path)
     run_demo, samples = DEMOS[story]
@@ -315,7 +319,7 @@ def _bring_up(
 
 
 def _load_samples(network: Testnet) -> int:
-    """Commits the sample patient, the demo staff and the sample goods; the last height."""
+    """Commits the sample patient, demo staff and sample goods, and returns the last height."""
     file = SAMPLES / "demo-patient.json"
     options = ConnectionOptions(None, None, network.path, HOSPITAL, None, 30.0)
     put = asyncio.run(put_bundle(resolve(options), file.read_bytes()))
@@ -324,7 +328,7 @@ def _load_samples(network: Testnet) -> int:
     )
     enrol_people(network, owner_of(bytes.fromhex(put["records"][0]["id"])).hex())
     height = load_goods(network)
-    print_progress(f"Committed {len(PACKS)} packs at height {height}, to check on the page Scan:")
+    print_progress(f"Committed {len(PACKS)} packs at height {height}; try them on the Scan page:")
     for state, pack in PACKS.items():
         print_progress(f"  {state:<9}  {pack.barcode}")
     return height
@@ -333,7 +337,7 @@ def _load_samples(network: Testnet) -> int:
 def _stay(
     network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
 ) -> None:
-    """Shows the network until Ctrl-C or SIGTERM, which is its regular end, and stops it then."""
+    """Prints the network's details, waits for Ctrl-C or SIGTERM, and then stops the network."""
 
     def interrupt(_: int, __: FrameType | None) -> None:
         raise KeyboardInterrupt
@@ -342,13 +346,13 @@ def _stay(
     try:
         signal.signal(signal.SIGTERM, interrupt)
         _show(network, statuses)
-        print_progress("Ctrl-C stops the network.")
+        print_progress("Press Ctrl-C to stop the network.")
         while True:
             time.sleep(FOLLOW_POLL_S)
             for name in started.keys() - gone:
                 if started[name].poll() is not None:
                     gone.add(name)
-                    print_progress(f"{name} ended with exit code {started[name].returncode}")
+                    print_progress(f"{name} exited with code {started[name].returncode}")
     except KeyboardInterrupt:
         print_progress("Stopping the network.")
     finally:
@@ -364,15 +368,14 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
     ]
     print_progress("\n" + table(("demo identity", "organization", "wallet"), rows))
     print_progress(
-        "\n"
-        + table(("pages", "link, signed in as a demo person"), list(demo_links(network).items()))
+        "\n" + table(("pages", "sign-in link for a demo user"), list(demo_links(network).items()))
     )
     directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
     print_progress(f"\nTry: {_program_name()} record put BUNDLE.json --as hospital-a{directory}")
 
 
 def _program_name() -> str:
-    """The command that starts this program in the present directory."""
+    """Returns the command that runs this program from the current directory."""
     if shutil.which("medlock") is not None:
         return "medlock"
     program = Path(sys.argv[0])
@@ -402,25 +405,25 @@ def _signalled(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> 
     if not act(load_testnet(path).directory(name)):
         raise NodeNotRunning(
             f"{name} is not running",
-            fix=f"medlock testnet restart {name}, with the same --dir",
+            fix=f"start it with medlock testnet restart {name} and the same --dir",
         )
     print_document({"node": name, done: True}, f"{name} {done}")
 
 
 def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]") -> None:
-    """Waits until the node's API answers, whether or not the network has a quorum."""
+    """Waits until the node's API responds, whether or not the network has a quorum."""
 
     def answers() -> bool:
         if process.poll() is not None:
             raise NetworkNotReady(
-                f"{name} ended with exit code {process.returncode} and printed:\n"
+                f"{name} exited with code {process.returncode} and printed:\n"
                 + processes.console_tail(network.directory(name)),
             )
         return any(each.height is not None for each in asyncio.run(node_statuses(network, [name])))
 
     with Bar(f"Waiting for {name}"):
         if not processes.wait_until(answers, processes.START_S):
-            raise NetworkNotReady(f"{name} does not answer")
+            raise NetworkNotReady(f"{name} is not responding")
 
 
 def _with_bar(label: str, work: Callable[[Callable[[int], None]], R]) -> R:
@@ -429,7 +432,7 @@ def _with_bar(label: str, work: Callable[[Callable[[int], None]], R]) -> R:
 
 
 def _following(log: Path) -> Iterator[str]:
-    """Lines written to `log` from now on, across its rotation."""
+    """Yields the lines appended to `log` from now on, even if the file is rotated."""
     position = log.stat().st_size if log.exists() else 0
     while True:
         if log.exists():
@@ -460,8 +463,10 @@ def _check_same(
     )
     if not same:
         raise TestnetExists(
-            f"{network.path} holds {len(network.nodes)} validators, seed {network.seed}, "
-            f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}",
+            (
+                f"{network.path} has {len(network.nodes)} validators, seed {network.seed}, "
+                f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}"
+            ),
         )
 
 
@@ -478,12 +483,12 @@ def _launcher(text: str | None) -> str:
     try:
         shlex.split(text or "")
     except ValueError as error:
-        raise click.BadParameter(f"not a command: {error}", param_hint="--launcher") from None
+        raise click.BadParameter(f"not a valid command: {error}", param_hint="--launcher") from None
     return text or ""
 
 
 def _overrides(given: tuple[str, ...]) -> dict[str, dict[str, object]]:
-    """Parses `[NODE:]KEY=VALUE` into settings by node; "" stands for all nodes."""
+    """Parses `[NODE:]KEY=VALUE` into settings by node. The empty name means all nodes."""
     result: dict[str, dict[str, object]] = {}
     for text in given:
         target, equals, value = text.partition("=")

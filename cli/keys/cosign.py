@@ -1,4 +1,4 @@
-"""`medlock wallet cosign`: the side of a patient or proxy, on their own machine."""
+"""`medlock wallet cosign`: lets a patient or proxy create keys and co-sign on their own device."""
 
 import asyncio
 import os
@@ -36,16 +36,18 @@ from node.operator.errors import InvalidArgument, VerificationFailed
 @click.command()
 @click.argument("link")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--yes", is_flag=True, help="Sign without asking.")
+@click.option("--yes", is_flag=True, help="Sign without asking for confirmation.")
 @passphrase_option
 @json_option
 def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> None:
-    """Make your keys on this machine, and co-sign with them. LINK is what your hospital, or the
-    patient who appoints you, has shown you. FILE is your new wallet; a proxy may name one that they
-    have already."""
+    """Create your keys on this machine and co-sign a request with them.
+
+    LINK is the link from your hospital, or from the patient who is appointing you. FILE is where
+    your new wallet is saved. A proxy can also use a wallet that they already have.
+    """
     base, _, code = link.partition(LINK_PATH)
     if not re.fullmatch("[0-9a-f]{32}", code):
-        raise InvalidArgument("LINK is not a link to co-sign", fix="give all of it, in quotes")
+        raise InvalidArgument("LINK is not a co-signing link", fix="pass the whole link, in quotes")
 
     async def connected() -> dict[str, Any]:
         async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
@@ -56,21 +58,21 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
             return {"file": str(file), "id": wallet.principal.hex(), "effective_ms": effective_ms}
 
     made = asyncio.run(connected())
-    print_progress(f"Print a recovery sheet: medlock recovery sheet --as {file}")
-    print_document(made, f"the keys in {file} count from {moment(made['effective_ms'])} on")
+    print_progress(f"Next, print a recovery sheet: medlock recovery sheet --as {file}")
+    print_document(made, f"the keys in {file} are valid from {moment(made['effective_ms'])}")
 
 
 async def take_part(remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, ask: bool) -> int:
-    """Offers the wallet's card, checks the draft and signs it. Returns when it takes effect."""
+    """Sends the wallet's card, then checks and signs the draft. Returns when it takes effect."""
     own = card(wallet)
     await remote.post("card", own)
     print_progress(f"Tell the other person your fingerprint: {fingerprint(own)}")
     draft = await remote.wait_for(lambda each: each.draft)
     if not fits(opened, own, draft.action):
         raise VerificationFailed(
-            "you were asked to sign something else than the link was for; nothing was signed",
-            why="the node has changed the draft",
-            fix="tell the other person, and start again at another node",
+            "the request to sign does not match the link; nothing was signed",
+            why="the node modified the draft",
+            fix="tell the other person, and start again using a different node",
         )
     print_progress(_in_words(opened, draft.action))
     if ask and not click.confirm("Sign this?", err=True):
@@ -82,12 +84,12 @@ async def take_part(remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, 
 
 
 def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
-    """A new wallet is on disk before anybody learns of its keys."""
+    """Loads or creates the wallet. A new one is saved before its public keys are shared."""
     is_proxy = opened.purpose == "proxy.appoint"
     if file.exists() and not is_proxy:
-        raise InvalidArgument(f"{file} exists", fix="name a new file for the new keys")
+        raise InvalidArgument(f"{file} already exists", fix="choose a new file for the new keys")
     passphrase = read_passphrase(
-        f"Passphrase of {file.name}",
+        f"Passphrase for {file.name}",
         os.environ,
         descriptor=passphrase_fd,
         confirm=not file.exists(),
@@ -95,7 +97,7 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
     if file.exists():
         wallet = load_wallet(file, passphrase)
         if wallet.kind not in PROXY_KINDS:
-            raise InvalidArgument(f"{file} is a wallet of staff", fix="name a new file")
+            raise InvalidArgument(f"{file} is a staff wallet", fix="choose a new file")
         return wallet
     wallet = new_wallet("proxy", None, os.urandom)
     if not is_proxy:
@@ -107,11 +109,11 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
 def _in_words(opened: Cosigning, action: CosignedAction) -> str:
     patient = f"patient {opened.patient.hex()}"
     if isinstance(action, PatientActivate):
-        return f"{opened.organization} makes these the keys of {patient}."
+        return f"{opened.organization} will register these as the keys of {patient}."
     if not isinstance(action, ProxyAppoint):
-        return f"{opened.organization} replaces the keys of {patient} by these, after a wait."
+        return f"{opened.organization} will replace the keys of {patient} after a waiting period."
     until = "revoked" if action.valid_until_ms is None else moment(action.valid_until_ms)
     return (
         f"You become a {'guardian' if action.guardian else 'proxy'} of {patient}, until {until}. "
-        f"Powers: {', '.join(action.powers)}. Categories: {len(action.categories) or 'all'}."
+        f"Permissions: {', '.join(action.powers)}. Categories: {len(action.categories) or 'all'}."
     )

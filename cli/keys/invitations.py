@@ -1,5 +1,4 @@
-"""The sender's side of co-signing at a distance, for the commands that need another person's
-device."""
+"""The inviting side of remote co-signing, for commands that need another person's signature."""
 
 import contextlib
 import os
@@ -30,7 +29,7 @@ from node.operator.errors import OperatorError, VerificationFailed
 fingerprint_option = click.option(
     "--fingerprint",
     "expected",
-    help="The fingerprint that the other person's device shows (default: ask for it).",
+    help="The fingerprint shown on the other person's device (default: prompt for it).",
 )
 
 
@@ -40,15 +39,20 @@ async def enact_together(
     action_for: Callable[[GenesisPrincipal, bool], CosignedAction],
     expected: str | None,
 ) -> dict[str, Any]:
-    """Commits what `action_for` makes of the other device's card, and of whether the ledger knows
-    it. Returns patient, co-signer, transaction and height."""
+    """Invites another device to co-sign an action, and commits it.
+
+    `action_for` builds the action from the device's card and whether it is already enrolled.
+    Returns the patient, co-signer, transaction and height.
+    """
     try:
         opened = await invite(session.api, invitation)
     except ApiError as error:
         if error.code in REJECTIONS:
             raise refused(error.code, error.field) from None
         raise
-    print_progress("The other person opens this link, or gives it to medlock wallet cosign:")
+    print_progress(
+        "Ask the other person to open this link, or to pass it to medlock wallet cosign:"
+    )
     print_progress(opened.link)
     remote = CosigningApi(session.api, opened.code)
     try:
@@ -70,10 +74,10 @@ async def enact_together(
 
 
 def _compare(card: GenesisPrincipal, expected: str | None) -> None:
-    given = expected or click.prompt("The fingerprint that their device shows", err=True)
+    given = expected or click.prompt("Fingerprint shown on their device", err=True)
     if re.sub(r"[\s-]", "", given).upper() != fingerprint(card).replace("-", ""):
         raise VerificationFailed(
-            "the device that answered has another fingerprint; nothing was signed",
-            why="the fingerprint was mistyped, or somebody else has used the link",
-            fix="run the command again, and show the new link to nobody else",
+            "the device that responded has a different fingerprint; nothing was signed",
+            why="the fingerprint was mistyped, or someone else used the link",
+            fix="run the command again, and share the new link only with that person",
         )

@@ -1,6 +1,6 @@
 """The steps of `principal rotate-key` and `consortium organization rotate-key`.
 
-`client.wallets.key_replacement` says why they can be interrupted anywhere.
+`client.wallets.key_replacement` explains why it is safe to interrupt them at any point.
 """
 
 import dataclasses
@@ -42,7 +42,7 @@ OVERLAP_S_MAX: Final = 366 * 86_400
 async def replace_own_keys(
     invocation: Invocation, endpoint: Endpoint, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces both keys of the wallet of `endpoint`, in its file."""
+    """Replaces the signing and encryption keys of the endpoint's wallet, and updates its file."""
     endpoint = await _with_accepted_keys(endpoint)
     async with invocation.session(endpoint) as session:
         wallet = session.wallet
@@ -54,7 +54,7 @@ async def replace_own_keys(
             )
         pending = _update(endpoint.unlocked, lambda it: with_pending_keys(it, os.urandom))
         print_progress(
-            "The new keys are in the wallet. If this command does not finish, run it again."
+            "The new keys are saved in the wallet. If this command is interrupted, run it again."
         )
         new_key = SigningKey(pending.pending_signing_seeds[-1])
         builder = session.builder()
@@ -65,26 +65,26 @@ async def replace_own_keys(
         try:
             await session.commit(builder)
         except ApiError as error:
-            # The token that waited for the commit has ended with the old key.
+            # The commit invalidates the old key, and with it the token used to wait for it.
             if error.status != HTTPStatus.UNAUTHORIZED:
                 raise
     now = await _with_accepted_keys(_holding(endpoint, pending))
     if now.unlocked.wallet.signing_key.public != new_key.public:
-        raise CommitTimeout("the ledger does not have the new keys", fix="run the command again")
+        raise CommitTimeout("the new keys are not on the ledger yet", fix="run the command again")
     return made
 
 
 async def replace_by_card(
     session: Session, card: GenesisPrincipal, overlap_ms: int
 ) -> dict[str, Any]:
-    """Gives a principal the keys on `card`, as an administrator."""
+    """Replaces a principal's keys with those on `card`. Requires an administrator."""
     check_another(session, card.id)
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
         raise MalformedFile(
-            f"the card says {card.kind}, and the ledger says {kind} for this id",
-            why="the kind of a principal never changes; the id may be somebody else's",
-            fix="check the id with `medlock principal list`, and make the wallet again",
+            f"the card's kind is {card.kind}, but the ledger's kind for this ID is {kind}",
+            why="a principal's kind never changes, so the ID may belong to someone else",
+            fix="check the ID with `medlock principal list`, and create the wallet again",
         )
     builder = session.builder()
     builder.add(KeyRotate(card.id, card.signing_key, card.encryption_key, overlap_ms))
@@ -93,16 +93,16 @@ async def replace_by_card(
 
 
 def check_another(session: Session, principal: bytes) -> None:
-    """Keeps administrators from locking themselves out."""
+    """Raises if `principal` is the caller, so that administrators cannot lock themselves out."""
     if principal == session.wallet.principal:
         raise InvalidArgument(
-            "this is the administrator's own id",
+            "this is the administrator's own ID",
             fix="run `medlock principal rotate-key --as WALLET` without a card",
         )
 
 
 async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, Any]:
-    """Has the gateway make new keys for its service, and gives them to it on the ledger."""
+    """Asks the gateway to generate new service keys, and registers them on the ledger."""
     await required_gateway_service(session)
     card = from_document(
         GenesisPrincipal, await session.api.post_json(f"{GATEWAY_KEYS}/service"), "card"
@@ -115,15 +115,17 @@ async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, A
 async def replace_organization_key(
     invocation: Invocation, session: Session, service_wallet: str | None, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces the organization's key. Its gateway makes the new one; without a gateway, this
-    command does, in `service_wallet`."""
+    """Replaces the organization's encryption key.
+
+    The gateway generates the new key. Without a gateway, it is generated in `service_wallet`.
+    """
     member = session.wallet.organization
     if session.wallet.kind != "administrator":
-        raise NotAuthorized("only an administrator replaces the organization's key")
+        raise NotAuthorized("only an administrator can replace the organization's key")
     if (await gateway_service(session) is None) == (service_wallet is None):
         raise InvalidArgument(
-            "--service-wallet is for organizations without a gateway, and they need it",
-            why="the new key has to be made where the old one is used",
+            "--service-wallet is required without a gateway, and not allowed with one",
+            why="the new key must be generated where the old one is used",
         )
 
     async def enact(key: EncryptionKey) -> dict[str, Any]:
@@ -139,7 +141,7 @@ async def replace_organization_key(
     options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
     service = unlock_wallet(options)
     if service.wallet.organization != member or service.wallet.kind != "service":
-        raise InvalidArgument(f"--service-wallet is not the wallet of a service of {member}")
+        raise InvalidArgument(f"--service-wallet is not a service wallet of {member}")
     (current,) = [each.encryption_key for each in await session.api.members() if each.id == member]
     pending = _update(
         service,
@@ -154,8 +156,10 @@ async def replace_organization_key(
 
 
 async def gateway_service(session: Session) -> bytes | None:
-    """The service as which the gateway of the wallet's organization signs; None if it has no
-    gateway. Only its own node can tell."""
+    """Returns the principal that the organization's gateway signs as, or None without a gateway.
+
+    Only the organization's own node knows this, so any other node is an error.
+    """
     member = session.wallet.organization
     try:
         return bytes.fromhex((await session.api.get_json(GATEWAY_KEYS))["service"])
@@ -169,22 +173,22 @@ async def gateway_service(session: Session) -> bytes | None:
     if any(each.id == member and each.node for each in await session.api.members()):
         raise InvalidArgument(
             f"this is not the node of {member}",
-            why="its gateway may use the keys",
-            fix="give its own node with --api or --dir",
+            why="only that node knows whether a gateway is using the keys",
+            fix="pass your organization's node with --api or --dir",
         )
     return None
 
 
 async def required_gateway_service(session: Session) -> bytes:
-    """`gateway_service`; E070 if there is no gateway."""
+    """Returns the gateway's principal. Raises `InvalidArgument` if there is no gateway."""
     service = await gateway_service(session)
     if service is None:
-        raise InvalidArgument(f"{session.wallet.organization} runs no gateway")
+        raise InvalidArgument(f"{session.wallet.organization} does not run a gateway")
     return service
 
 
 async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
-    """`endpoint` with pending keys put to use, in the file too, if the ledger has accepted them."""
+    """Activates the wallet's pending keys, also in its file, if the ledger has accepted them."""
     wallet = endpoint.unlocked.wallet
     for seed in reversed(wallet.pending_signing_seeds):
         trial = _holding(endpoint, msgspec.structs.replace(wallet, signing_seed=seed))

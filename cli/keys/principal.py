@@ -1,4 +1,4 @@
-"""`medlock principal`: the people, devices and services of an organization."""
+"""`medlock principal`: manages an organization's people, devices and services."""
 
 import asyncio
 import json
@@ -41,8 +41,10 @@ principal = click.Group("principal")
 @click.argument("card", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @administrator_command
 def enroll(invocation: Invocation, card: Path) -> None:
-    """Enrol the owner of a card, as an administrator of their organization. CARD is a file with the
-    output of `medlock wallet show --card --json`; - reads from stdin."""
+    """Enroll a person, device or service. Requires an administrator.
+
+    CARD is a file with the output of `medlock wallet show --card --json`, or - for stdin.
+    """
     person = read_principal(card)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -69,7 +71,7 @@ def enroll(invocation: Invocation, card: Path) -> None:
 @click.argument("principal_id", metavar="ID")
 @member_command
 def show(invocation: Invocation, principal_id: str) -> None:
-    """Show the kind, the organization and the public keys of a principal."""
+    """Show a principal's kind, organization and public keys."""
     wanted = identifier(principal_id, 16, "ID")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -82,15 +84,15 @@ def show(invocation: Invocation, principal_id: str) -> None:
 @principal.command("list")
 @administrator_command
 def list_command(invocation: Invocation) -> None:
-    """List the people, devices and services of an organization, as its administrator."""
+    """List your organization's people, devices and services. Requires an administrator."""
 
     async def act(session: Session) -> list[dict[str, Any]]:
         if session.wallet.organization is None:
-            raise NotAuthorized("patients and proxies belong to no organization")
+            raise NotAuthorized("patients and proxies do not belong to an organization")
         try:
             known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
         except ApiError as error:
-            # Only the organization's own gateway knows names.
+            # Only the organization's own gateway knows staff names.
             if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
                 raise
             known = []
@@ -115,10 +117,13 @@ def list_command(invocation: Invocation) -> None:
 @click.option(
     "--card",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
-    help="As an administrator: give staff the keys on this card, from `wallet new --principal`.",
+    help=(
+        "Give a staff member the keys on this card, from `wallet new --principal`. Requires "
+        "an administrator."
+    ),
 )
 @click.option(
-    "--gateway", is_flag=True, help="As an administrator: replace the running gateway's keys."
+    "--gateway", is_flag=True, help="Replace the running gateway's keys. Requires an administrator."
 )
 @click.option(
     "--overlap",
@@ -126,18 +131,18 @@ def list_command(invocation: Invocation) -> None:
     type=click.IntRange(0, OVERLAP_S_MAX),
     default=0,
     show_default=True,
-    help="Seconds for which the old signing key still counts. Leave it at 0 after a theft.",
+    help="Seconds during which the old signing key remains valid. Use 0 if it was stolen.",
 )
 @administrator_command
 def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, overlap_s: int) -> None:
-    """Replace the keys of a wallet, of staff who have lost theirs, or of the gateway's service.
+    """Replace the keys of your wallet, a staff member, or the gateway.
 
-    The new keys are on disk before the ledger knows them. If the command is interrupted, run it
-    again.
+    The new keys are saved before they are submitted to the ledger. If the command is interrupted,
+    run it again.
     """
     overlap_ms = 1_000 * overlap_s
     if card is not None and gateway:
-        raise InvalidArgument("--card and --gateway exclude each other")
+        raise InvalidArgument("--card and --gateway cannot be used together")
     if card is not None:
         keys = read_principal(card)
         made = invocation.run(lambda session: replace_by_card(session, keys, overlap_ms))
@@ -145,19 +150,19 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
         made = invocation.run(lambda session: replace_gateway_keys(session, overlap_ms))
     else:
         made = asyncio.run(replace_own_keys(invocation, invocation.endpoint(), overlap_ms))
-    old = f"counts for another {overlap_s} s" if overlap_s else "no longer counts"
+    old = f"remains valid for {overlap_s} s" if overlap_s else "is no longer valid"
     print_document(
         {**made, "overlap_ms": overlap_ms},
         f"the {made['kind']} {made['principal']} has new keys; the old signing key {old}",
     )
     if made["kind"] in STAFF_KINDS:
         print_progress(
-            "If the old wallet was stolen, and has the organization's key or has written records "
-            "or events, run `medlock consortium organization rotate-key` too."
+            "If the old wallet was stolen, and it had the organization's key or wrote records or "
+            "events, also run `medlock consortium organization rotate-key`."
         )
     else:
         print_progress(
-            "The old recovery sheet no longer works: `medlock recovery sheet` prints a new one."
+            "The old recovery sheet no longer works. Print a new one with `medlock recovery sheet`."
         )
 
 
@@ -165,8 +170,10 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
 @click.argument("principal_id", metavar="ID")
 @administrator_command
 def block(invocation: Invocation, principal_id: str) -> None:
-    """End the signing keys of a person, device or service at once, as their administrator.
-    `rotate-key --card` lets them in again."""
+    """Immediately revoke the signing keys of a person, device or service.
+
+    Requires an administrator. Use `rotate-key --card` to restore their access.
+    """
     wanted = identifier(principal_id, 16, "ID")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -181,7 +188,7 @@ def block(invocation: Invocation, principal_id: str) -> None:
 
 
 def read_principal(path: Path) -> GenesisPrincipal:
-    """The card in a file, alone or in the output of `wallet new --json`; E018 for anything else."""
+    """Reads a card, or the output of `wallet new --json`. Raises `MalformedFile`."""
     if str(path) == "-":
         raw = sys.stdin.buffer.read(CARD_BYTES_MAX + 1)
     else:
@@ -194,4 +201,4 @@ def read_principal(path: Path) -> GenesisPrincipal:
     except InvalidMessage as refusal:
         raise MalformedFile(f"{refusal.field}: {refusal.cause or refusal.code}") from None
     except (ValueError, RecursionError):
-        raise MalformedFile("a principal's card must be JSON") from None
+        raise MalformedFile("the card is not valid JSON") from None

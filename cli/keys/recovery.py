@@ -1,4 +1,4 @@
-"""`medlock recovery`: the two ways back from a lost device, by a sheet or through the hospital."""
+"""`medlock recovery`: restores access after a lost device, by recovery sheet or at a hospital."""
 
 import os
 import sys
@@ -47,16 +47,18 @@ recovery = click.Group("recovery")
 @passphrase_option
 @json_option
 def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> None:
-    """Print the code of a recovery sheet. It is as secret as the wallet with its passphrase, and
-    valid until the keys are replaced."""
+    """Print the code for a recovery sheet.
+
+    Keep it as secret as the wallet and its passphrase. It works until the keys are replaced.
+    """
     options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
     wallet = unlock_wallet(options).wallet
     if wallet.kind not in PROXY_KINDS:
         raise InvalidArgument(
-            "recovery sheets are for patients and proxies",
-            fix="an administrator replaces lost keys of staff",
+            "recovery sheets are only for patients and proxies",
+            fix="ask an administrator to replace lost staff keys",
         )
-    print_progress("Whoever has this code can act as you. Print it, and keep it at home.")
+    print_progress("Anyone who has this code can act as you. Print it and keep it somewhere safe.")
     code = sheet_code(wallet)
     print_document({"code": code}, fill(code, 45))
 
@@ -66,16 +68,17 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
 @passphrase_option
 @json_option
 def restore(*, file: Path, passphrase_fd: int | None) -> None:
-    """Create the wallet FILE from the code of a recovery sheet, which is read from stdin."""
+    """Recreate the wallet FILE from a recovery sheet code, read from stdin."""
     if sys.stdin.isatty():
-        print_progress("Type the code, then Enter and Ctrl-D.")
+        print_progress("Type the code, then press Enter and Ctrl-D.")
     wallet = wallet_from_sheet(sys.stdin.buffer.read(CODE_BYTES_MAX).decode(errors="replace"))
     passphrase = read_passphrase(
         "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
     )
     save_wallet(file, wallet, passphrase, os.urandom)
     print_progress(
-        f"The lost device has the same keys. Replace them: medlock principal rotate-key --as {file}"
+        "The lost device still has these keys. Replace them: medlock principal rotate-key --as "
+        f"{file}"
     )
     print_document({"file": str(file), "id": wallet.principal.hex()}, str(file))
 
@@ -85,8 +88,11 @@ def restore(*, file: Path, passphrase_fd: int | None) -> None:
 @fingerprint_option
 @member_command
 def open_command(invocation: Invocation, pseudonym: str, expected: str | None) -> None:
-    """Announce new keys for a patient of your hospital, after you have checked their identity.
-    Their new device makes the keys, which count after a waiting time unless somebody objects."""
+    """Start a key recovery for one of your hospital's patients.
+
+    Check the patient's identity first. Their new device generates the keys, which take effect after
+    a waiting period unless someone objects.
+    """
     patient = identifier(pseudonym, 16, "PATIENT")
 
     async def act(session: Session) -> tuple[dict[str, Any], RecoveryEntry | None]:
@@ -106,7 +112,7 @@ def open_command(invocation: Invocation, pseudonym: str, expected: str | None) -
 @patient_option
 @member_command
 def show(invocation: Invocation, patient: str | None) -> None:
-    """Show whether new keys are waiting to replace a patient's."""
+    """Show whether a recovery is pending for a patient."""
 
     async def read(session: Session) -> tuple[bytes, RecoveryEntry | None]:
         owner = session.patient(patient)
@@ -120,7 +126,7 @@ def show(invocation: Invocation, patient: str | None) -> None:
 @patient_option
 @member_command
 def cancel(invocation: Invocation, patient: str | None) -> None:
-    """Object to a recovery, as the patient or a guardian; or withdraw it, as the hospital."""
+    """Object to a recovery (patient or guardian), or withdraw it (hospital)."""
     _decide(invocation, patient, lambda owner, _: RecoveryCancel(owner), "cancelled")
 
 
@@ -128,8 +134,11 @@ def cancel(invocation: Invocation, patient: str | None) -> None:
 @patient_option
 @member_command
 def complete(invocation: Invocation, patient: str | None) -> None:
-    """Put the new keys in force: at once with the patient's old wallet, or after the waiting time
-    as a hospital that runs no gateway."""
+    """Complete a recovery and activate the new keys.
+
+    The patient's old wallet can do this immediately. A hospital without a gateway does it after the
+    waiting period.
+    """
     _decide(invocation, patient, RecoveryComplete, "completed")
 
 
@@ -137,8 +146,11 @@ def complete(invocation: Invocation, patient: str | None) -> None:
 @patient_option
 @personal_command
 def overrule(invocation: Invocation, patient: str | None) -> None:
-    """Set a thief's objection aside, as a privacy officer from outside the hospital who has checked
-    the patient's identity again. The waiting time starts again."""
+    """Overrule an objection made with a stolen device.
+
+    Requires a privacy officer from outside the hospital who has checked the patient's identity
+    again. The waiting period restarts.
+    """
     _decide(invocation, patient, RecoveryOverrule, "overruled")
 
 
@@ -166,9 +178,11 @@ def _in_words(patient: bytes, entry: RecoveryEntry | None) -> str:
     if entry is None:
         return "no recovery"
     keys = GenesisPrincipal(patient, "patient", entry.signing_key, entry.encryption_key)
-    start = f"{entry.organization} announced the keys {fingerprint(keys)} {moment(entry.opened_ms)}"
+    start = (
+        f"{entry.organization} announced the keys {fingerprint(keys)} at {moment(entry.opened_ms)}"
+    )
     if entry.status != "waiting":
-        return f"{start}\n{entry.status} {moment(entry.ended_ms)}"
+        return f"{start}\n{entry.status} at {moment(entry.ended_ms)}"
     advice = "to object: medlock recovery cancel"
     if entry.overruled_by is not None:
         advice = f"{entry.overruled_by} has overruled an objection"

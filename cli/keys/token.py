@@ -1,4 +1,4 @@
-"""`medlock wallet token`: a bearer token for requests that other programs make, such as curl."""
+"""`medlock wallet token`: prints a bearer token for use with other programs, such as curl."""
 
 import asyncio
 
@@ -14,12 +14,12 @@ from client.transport import Token
     "--scope",
     "scopes",
     multiple=True,
-    help="Ask for this scope only, such as system/*.read; repeatable (default: all there are).",
+    help="Request only this scope, such as system/*.read. Repeatable (default: all scopes).",
 )
 @connection_options
 @json_option
 def token(options: ConnectionOptions, scopes: tuple[str, ...]) -> None:
-    """Print a bearer token for requests to a node's API, valid for some minutes:
+    """Print a short-lived bearer token for a node's API.
 
     curl -H "Authorization: Bearer $(medlock wallet token --as WALLET)" URL
     """

@@ -1,4 +1,4 @@
-"""`medlock wallet`: the keys of one principal, in a file encrypted with a passphrase."""
+"""`medlock wallet`: manages wallets, the passphrase-encrypted files with a principal's keys."""
 
 import functools
 import os
@@ -41,14 +41,14 @@ R = TypeVar("R")
 
 
 def _wallet(command: Callable[..., R]) -> Callable[..., R]:
-    """The wallet, as an argument or, as in other commands, with --as; else None."""
+    """Accepts the wallet either as an argument or, like other commands, with --as."""
 
     @click.argument("named", metavar="[WALLET]", required=False)
     @click.option("--as", "named_as", help="The wallet (default: the administrator's in --dir).")
     @functools.wraps(command)
     def wrapped(*, named: str | None, named_as: str | None, **given: Any) -> R:
         if named is not None and named_as is not None:
-            raise InvalidArgument("name one wallet, as an argument or with --as")
+            raise InvalidArgument("pass the wallet either as an argument or with --as, not both")
         return command(named=named or named_as, **given)
 
     return wrapped
@@ -74,23 +74,23 @@ wallet = click.Group("wallet", [cosign, token])
     default="patient",
     help="The kind of principal.",
 )
-@click.option("--org", help="The organization; not for patients and proxies.")
+@click.option("--org", help="The organization. Omit it for patients and proxies.")
 @click.option(
     "--demo",
     is_flag=True,
-    help="Create the demo wallet FILE in the test network, under the network's passphrase.",
+    help="Create a demo wallet named FILE in the test network, using the network's passphrase.",
 )
 @click.option(
     "--suite",
     type=click.Choice(["1", "2"]),
     default="2",
     show_default=True,
-    help="Key encapsulation: 2 is ML-KEM-768 with X25519, 1 is X25519 alone, for browsers.",
+    help="Key encapsulation: 2 is ML-KEM-768 with X25519; 1 is X25519 only, for browsers.",
 )
 @click.option("--asset", help="The asset identifier (GIAI, GRAI) of a measuring device.")
 @click.option(
     "--principal",
-    help="Keep this id: for staff whose wallet is lost (principal rotate-key --card).",
+    help="Reuse this ID, to replace a lost staff wallet (see principal rotate-key --card).",
 )
 @directory_option
 @passphrase_option
@@ -107,22 +107,27 @@ def new(  # noqa: PLR0913 - one a flag, called by click
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
-    """Create a wallet with new keys, and print its card. An administrator then enrols staff
-    (principal enroll). Patients and proxies get their wallets from medlock wallet cosign."""
+    """Create a wallet with new keys and print its card.
+
+    An administrator then enrolls staff with `medlock principal enroll`. Patients and proxies create
+    their wallets with `medlock wallet cosign` instead.
+    """
     if (kind in PROXY_KINDS) != (org is None):
-        raise InvalidArgument("--org is required, except for patients and proxies, who have none")
+        raise InvalidArgument(
+            "--org is required for staff, and not allowed for patients and proxies"
+        )
     if asset is not None and kind != "device":
-        raise InvalidArgument("--asset is for measuring devices only", fix="give --kind device")
+        raise InvalidArgument("--asset is only for measuring devices", fix="pass --kind device")
     named = None if asset is None else device_of(as_item(asset).name)
     if principal is not None:
         if asset is not None or kind in PROXY_KINDS:
-            raise InvalidArgument("--principal is for staff, and excludes --asset")
+            raise InvalidArgument("--principal is only for staff, and cannot be used with --asset")
         named = identifier(principal, 16, "--principal")
     network = _testnet(directory) if demo else None
     if network is not None:
         file = network.wallets / f"{file.name}.wallet"
     if file.exists():
-        raise InvalidArgument(f"{file} exists", fix="choose another name")
+        raise InvalidArgument(f"{file} already exists", fix="choose another name")
     if network is not None:
         passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
     else:
@@ -140,7 +145,7 @@ def new(  # noqa: PLR0913 - one a flag, called by click
 @wallet.command()
 @_wallet
 @click.option(
-    "--card", "only_card", is_flag=True, help="Print only the card, which is meant to be shared."
+    "--card", "only_card", is_flag=True, help="Print only the card, which is safe to share."
 )
 @directory_option
 @passphrase_option
@@ -148,7 +153,7 @@ def new(  # noqa: PLR0913 - one a flag, called by click
 def show(
     *, named: str | None, only_card: bool, directory: Path | None, passphrase_fd: int | None
 ) -> None:
-    """Show the public part of a wallet: pseudonym and public keys."""
+    """Show a wallet's principal ID and public keys."""
     unlocked = _hold(named, directory, passphrase_fd)
     print_document(to_document(card(unlocked)) if only_card else show_document(unlocked))
 
@@ -165,7 +170,7 @@ def show(
 @click.option(
     "--new-passphrase-fd",
     type=int,
-    help="Read the copy's passphrase from this file descriptor (default: ask).",
+    help="Read the copy's passphrase from this file descriptor (default: prompt for it).",
 )
 @directory_option
 @passphrase_option
@@ -178,18 +183,18 @@ def export_command(
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
-    """Copy a wallet under a new passphrase, to hand it over or to keep it elsewhere."""
+    """Copy a wallet under a new passphrase, for a backup or a handover."""
     if output.exists():
-        raise InvalidArgument(f"{output} exists", fix="choose another --output")
+        raise InvalidArgument(f"{output} already exists", fix="choose another --output")
     unlocked = _hold(named, directory, passphrase_fd)
     passphrase = read_passphrase(
-        "Passphrase of the copy", {}, descriptor=new_passphrase_fd, confirm=True
+        "Passphrase for the copy", {}, descriptor=new_passphrase_fd, confirm=True
     )
     try:
         write_atomically(output, encrypt_wallet(unlocked, passphrase, MODERATE, os.urandom))
     except OSError as error:
         raise file_error(output, error) from None
-    print_progress("The copy opens with the new passphrase.")
+    print_progress("The copy is encrypted with the new passphrase.")
     print_document({"file": str(output)}, str(output))
 
 
@@ -198,7 +203,7 @@ def export_command(
 @click.option(
     "--as", "named", help="The wallet to delete the keys from (default: the service's in --dir)."
 )
-@click.option("--category", help="Delete the keys of this category only: its id.")
+@click.option("--category", help="Delete only the keys of the category with this ID.")
 @directory_option
 @passphrase_option
 @json_option
@@ -210,15 +215,18 @@ def forget(
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
-    """Delete a patient's keys from an organization's wallet. Required after an erasure where
-    wallets are kept outside the node. Existing copies of the wallet are not changed."""
+    """Delete a patient's keys from an organization's wallet.
+
+    After an erasure, run this for every wallet that is kept outside the node. Existing copies of
+    the wallet are not changed.
+    """
     forgotten = identifier(patient, 16, "PSEUDONYM")
     only = None if category is None else identifier(category, 16, "--category")
     options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
     unlocked = unlock_wallet(options)
     if unlocked.wallet.principal == forgotten:
         raise InvalidArgument(
-            "this is the patient's own wallet", fix="delete the wallet's file instead"
+            "this is the patient's own wallet", fix="delete the wallet file instead"
         )
     update_wallet(
         unlocked.path,

@@ -1,4 +1,4 @@
-"""`medlock chain`: exports the whole chain to a file, and verifies it offline."""
+"""`medlock chain`: exports the whole chain to a file and verifies it offline."""
 
 import asyncio
 from collections.abc import Callable
@@ -20,7 +20,7 @@ from node.operator.directory import read_genesis
 from node.operator.errors import UnexpectedResponse
 
 FETCHES_MAX: Final = 8
-"""How many blocks are requested at once."""
+"""The number of blocks that are fetched concurrently."""
 
 
 chain = click.Group("chain")
@@ -37,7 +37,7 @@ chain = click.Group("chain")
 @connection_options
 @json_option
 def export(options: ConnectionOptions, output: Path) -> None:
-    """Write all blocks with their certificates to a file."""
+    """Export all blocks and their certificates to a file."""
     unfinished = output.with_name(f"{output.name}.part")
     endpoint = resolve(options)
 
@@ -63,7 +63,10 @@ def export(options: ConnectionOptions, output: Path) -> None:
 @proof_file
 @json_option
 def verify(file: Path, genesis: Path, trusted: str | None) -> None:
-    """Verify an export against the genesis file, offline; exit with code 7 if it is invalid."""
+    """Verify an export offline against the genesis file.
+
+    Exits with code 7 if the export is invalid.
+    """
     known = trusted_block(trusted)
     with file.open("rb") as stream, Bar("Verifying", file.stat().st_size) as bar:
         found = verify_chain(stream, read_genesis(genesis), bar.to, known)

@@ -1,4 +1,4 @@
-"""`medlock config`: shows and checks a node's configuration."""
+"""`medlock config`: shows and validates a node's configuration."""
 
 import os
 from collections.abc import Mapping
@@ -29,7 +29,7 @@ config = click.Group("config")
 @click.option("--origin", is_flag=True, help="Show where each value comes from.")
 @json_option
 def show(directory: Path | None, file: Path | None, origin: bool) -> None:  # noqa: FBT001 - click's
-    """Print every setting: its value, whether a change needs a restart, and its meaning."""
+    """List every setting with its value and meaning, and whether changing it needs a restart."""
     loaded = _load(directory, file)
     document = {
         setting.toml: _shown(loaded, name, origin=origin) for name, setting in SETTINGS.items()
@@ -61,8 +61,10 @@ def show(directory: Path | None, file: Path | None, origin: bool) -> None:  # no
 )
 @json_option
 def validate(directory: Path | None, file: Path | None) -> None:
-    """Check the configuration; exit with code 3 if it is invalid. --dir also checks the keys in
-    clients/."""
+    """Validate the configuration and, with --dir, the keys in clients/.
+
+    Exits with code 3 if anything is invalid.
+    """
     loaded = _load(directory, file)
     if directory is not None:
         RegisteredKeys(Directory(directory).clients_path).check()
@@ -76,10 +78,10 @@ def validate(directory: Path | None, file: Path | None) -> None:
 def _load(directory: Path | None, file: Path | None) -> Loaded:
     environ: Mapping[str, str] = os.environ
     if (directory is None) == (file is None):
-        raise click.UsageError("give either --dir DIR or --file FILE")
+        raise click.UsageError("pass either --dir DIR or --file FILE")
     if file is not None:
         return load_file(file, {}, environ)
-    assert directory is not None, "one of the two is given"
+    assert directory is not None, "checked above"
     return load(directory, {}, environ)
 
 

@@ -1,4 +1,4 @@
-"""`medlock gateway`: maintenance of a node's gateway."""
+"""`medlock gateway`: maintains a node's gateway."""
 
 import asyncio
 import os
@@ -32,9 +32,12 @@ gateway = click.Group("gateway")
 @connection_options
 @json_option
 def reindex(options: ConnectionOptions) -> None:
-    """Rebuild the indexes from the chain: records that the organization wrote, records owned by
-    organizations, and EPCIS events. Records that others wrote about patients stay as they are
-    indexed: opening them again would be an access."""
+    """Rebuild the gateway's indexes from the chain.
+
+    Covers records that the organization wrote, records owned by organizations, and EPCIS events.
+    Patient records written by others keep their index entries, because decrypting them again would
+    count as an access.
+    """
 
     async def ask() -> dict[str, Any]:
         async with resolve(options).connect() as (api, _):
@@ -46,13 +49,16 @@ def reindex(options: ConnectionOptions) -> None:
 
 @gateway.command("allow-sign-in")
 @click.argument("kinds", metavar="[KIND]...", nargs=-1, type=click.Choice(get_args(LeasedKind)))
-@click.option("--nobody", is_flag=True, help="Withdraw the permission for all kinds.")
+@click.option("--nobody", is_flag=True, help="Disable sign-in for all kinds of staff.")
 @administrator_command
 def allow_sign_in(*, invocation: Invocation, kinds: tuple[LeasedKind, ...], nobody: bool) -> None:
-    """Let the gateway sign in these kinds of staff with OpenID Connect, and no others, as an
-    administrator. A KIND is clinician, auditor or administrator."""
+    """Set which kinds of staff the gateway may sign in with OpenID Connect.
+
+    Requires an administrator. KIND is clinician, auditor or administrator. The list replaces the
+    previous one.
+    """
     if nobody == bool(kinds):
-        raise InvalidArgument("name the kinds of staff, or give --nobody")
+        raise InvalidArgument("pass either the kinds of staff or --nobody")
     ordered = sorted(set(kinds))
 
     async def act(session: Session) -> dict[str, Any]:
@@ -70,12 +76,15 @@ def allow_sign_in(*, invocation: Invocation, kinds: tuple[LeasedKind, ...], nobo
 @node_directory
 @json_option
 def backup(file: Path, path: Path) -> None:
-    """Write what the chain cannot give back to a new, encrypted FILE: names of staff, named queries
-    and subscriptions. The node may be running. Back up DIR/keys too."""
+    """Back up the gateway data that cannot be rebuilt from the chain.
+
+    Writes staff names, named queries and subscriptions to a new, encrypted FILE. The node can keep
+    running. Back up DIR/keys as well.
+    """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
     if file.exists():
-        raise InvalidArgument(f"{file} exists", fix="name a new file")
+        raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
     with _database(directory, config) as database:
         content, counts = back_up(database)
     write_atomically(file, content)
@@ -87,7 +96,7 @@ def backup(file: Path, path: Path) -> None:
 @node_directory
 @json_option
 def restore(file: Path, path: Path) -> None:
-    """Add what the backup in FILE has and the database lacks. Stop the node first."""
+    """Restore missing gateway data from the backup FILE. Stop the node first."""
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
     content = read_bounded(file, BACKUP_BYTES_MAX)

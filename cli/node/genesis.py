@@ -1,4 +1,4 @@
-"""`medlock genesis`: builds the genesis file of a network from member cards, and shows it."""
+"""`medlock genesis`: creates a network's genesis file from member cards, and shows it."""
 
 import time
 from pathlib import Path
@@ -32,13 +32,13 @@ genesis = click.Group("genesis")
     help="The name of the network.",
 )
 @click.option(
-    "--first-proposer", help="The primary of the first block (default: the first member by id)."
+    "--first-proposer", help="The primary for the first block (default: the first member by ID)."
 )
 @click.option(
     "--parameter",
     "parameters",
     multiple=True,
-    help="Set a consensus parameter, as KEY=NUMBER; may be repeated.",
+    help="Set a consensus parameter, as KEY=NUMBER. Repeatable.",
 )
 @click.option("--force", is_flag=True, help="Replace an existing file.")
 @json_option
@@ -51,13 +51,15 @@ def create(
     parameters: tuple[str, ...],
     force: bool,
 ) -> None:
-    """Create a genesis file from the members' cards. Every member copies it into its node's
-    directory."""
+    """Create a genesis file from the founding members' cards.
+
+    Each member then copies it into its node's directory.
+    """
     if output.exists() and not force:
         raise AlreadyExists(
-            f"{output} exists",
+            f"{output} already exists",
             why="replacing the genesis file of a running network would split it",
-            fix="to replace it, give --force",
+            fix="pass --force to replace it",
         )
     made = make_genesis(
         [read_card(path) for path in cards],
@@ -69,7 +71,7 @@ def create(
     save_genesis(output, made)
     document = _document(made)
     print_document({**document, "file": str(output)}, _summary(document))
-    print_progress(f"Next: send {output} to every member, and tell them its fingerprint by phone.")
+    print_progress(f"Next: send {output} to every member, and confirm its fingerprint by phone.")
 
 
 @genesis.command()
@@ -77,9 +79,12 @@ def create(
 @directory_instead("FILE")
 @json_option
 def show(file: Path | None, directory: Path | None) -> None:
-    """Show the fingerprint, the founders and the first parameters of a network. With --dir, check
-    that it has a founder's card unchanged. Later votes do not change the file: see `medlock
-    organization list` and `medlock consortium parameters show` for the present."""
+    """Show a network's fingerprint, founders and initial parameters.
+
+    With --dir, also checks that the file contains your card unchanged. Votes do not change the
+    file, so see `medlock consortium organization list` and `medlock consortium parameters show` for
+    the current state.
+    """
     found = read_genesis(genesis_file(file, directory, "FILE"))
     if file is None and directory is not None:
         _check_own_card(found, Directory(directory))
@@ -88,7 +93,7 @@ def show(file: Path | None, directory: Path | None) -> None:
 
 
 def member_document(member: Member) -> dict[str, Any]:
-    """What people need to know of a card: not its keys, but their fingerprint."""
+    """Summarizes a member card for display, with a fingerprint in place of its keys."""
     return {
         "org": member.id,
         "name": member.name,
@@ -105,11 +110,15 @@ def _check_own_card(found: Genesis, directory: Directory) -> None:
     for member in found.members:
         if member.id == own.id and member != own:
             raise GenesisMismatch(
-                f"genesis has another card for {own.id}, with the fingerprint "
-                f"{card_fingerprint(member)}",
-                why=f"{directory.card_path} has {card_fingerprint(own)}; whoever made the other "
-                "card would act in your name",
-                fix="send your card again, and have the genesis file created anew",
+                (
+                    f"the genesis file has a different card for {own.id}, with the fingerprint "
+                    f"{card_fingerprint(member)}"
+                ),
+                why=(
+                    f"{directory.card_path} has {card_fingerprint(own)}; the author of the "
+                    "other card could act in your name"
+                ),
+                fix="send your card again, and ask for a new genesis file",
             )
 
 
@@ -143,7 +152,7 @@ def _parameter(text: str) -> tuple[str, int]:
     name, _, number = text.partition("=")
     if name not in PARAMETERS or not (number.isascii() and number.isdigit()):
         raise InvalidArgument(
-            f"--parameter {text} is refused",
-            fix=f"KEY=NUMBER, KEY is one of {', '.join(PARAMETERS)}",
+            f"invalid --parameter {text}",
+            fix=f"pass KEY=NUMBER, where KEY is one of {', '.join(PARAMETERS)}",
         )
     return name, int(number)

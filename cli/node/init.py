@@ -1,4 +1,4 @@
-"""`medlock init`: creates the directory of a founder, of a newcomer, or of a member's new node."""
+"""`medlock init`: creates the directory for a founder, a new member, or a member's new node."""
 
 import os
 from dataclasses import dataclass
@@ -39,15 +39,17 @@ from storage.votes import VoteStore
 
 
 @click.command()
-@click.option("--org", required=True, help="The organization's id: a-z, 0-9 and -.")
+@click.option("--org", required=True, help="The organization's ID: a-z, 0-9 and -.")
 @click.option(
     "--role",
     type=click.Choice(get_args(Role)),
-    help="The role of a new organization. Leave it out to add a node for a member.",
+    help="The role of a new organization. Omit it to add a node for an existing member.",
 )
 @node_directory
-@click.option("--name", help="The organization's display name (default: the id).")
-@click.option("--address", help="HOST:PORT at which peers reach this node (default: --p2p-listen).")
+@click.option("--name", help="The organization's display name (default: its ID).")
+@click.option(
+    "--address", help="HOST:PORT where peers can reach this node (default: --p2p-listen)."
+)
 @click.option(
     "--api-listen",
     default="127.0.0.1:7070",
@@ -63,27 +65,27 @@ from storage.votes import VoteStore
 @click.option(
     "--passphrase-file",
     type=EXISTING_FILE,
-    help="Encrypt the keys with the passphrase in this file; the node reads it when it starts.",
+    help="Encrypt the keys with the passphrase in this file, which the node reads at startup.",
 )
 @click.option(
-    "--no-node", is_flag=True, help="Create only keys and card, for a member without a node."
+    "--no-node", is_flag=True, help="Create only the keys and card, for a member without a node."
 )
 @click.option(
     "--genesis",
     "genesis_path",
     type=EXISTING_FILE,
-    help="The genesis file of the consortium, if it exists already.",
+    help="The genesis file of an existing consortium.",
 )
 @click.option(
     "--fingerprint",
     "expected",
     type=Fingerprint(),
-    help="The fingerprint of genesis that a member has told you; another file is refused.",
+    help="Reject the genesis file unless it has this fingerprint, as confirmed by a member.",
 )
 @click.option(
     "--admitted",
     is_flag=True,
-    help="Create a node for a member that was admitted later, and so is not in the genesis file.",
+    help="Create a node for a member that was admitted by vote and is not in the genesis file.",
 )
 @json_option
 def init(  # noqa: PLR0913 - one option each
@@ -124,7 +126,9 @@ def init(  # noqa: PLR0913 - one option each
     forbid_core_dumps()
     if role is not None:
         if admitted:
-            raise InvalidArgument("--role is for a new organization, and excludes --admitted")
+            raise InvalidArgument(
+                "--role creates a new organization and cannot be used with --admitted"
+            )
         advice = setup.create_member(name or org, role, passphrase_file, with_node=not no_node)
     elif setup.genesis is None or name or no_node:
         raise InvalidArgument("Missing option '--role'.")
@@ -137,7 +141,7 @@ def init(  # noqa: PLR0913 - one option each
 
 @dataclass(frozen=True, slots=True)
 class _Setup:
-    """The directory that is made. `address` is where peers reach its node."""
+    """The directory being created. `address` is where peers can reach its node."""
 
     directory: Directory
     org: str
@@ -148,13 +152,13 @@ class _Setup:
     def create_member(
         self, name: str, role: Role, passphrase_file: Path | None, *, with_node: bool
     ) -> str:
-        """Creates wallets and card of a new organization, and its node; returns the next steps."""
+        """Creates a new organization's wallets, card and node keys. Returns the next steps."""
         directory = self.directory
         if self._is_founder():
             raise InvalidArgument(
-                f"the genesis file has a member {self.org} already",
-                why="--role creates a new organization, with new keys",
-                fix="to add a node for that member, leave out --role; else choose another --org",
+                f"the genesis file already has a member named {self.org}",
+                why="--role creates a new organization with new keys",
+                fix="omit --role to add a node for that member, or choose another --org",
             )
         passphrase = self._passphrase(passphrase_file)
         directory.create()
@@ -164,17 +168,19 @@ class _Setup:
         self._complete(passphrase_file)
         if self.genesis is None:
             return (
-                f"Next: send {directory.card_path} to whoever creates the genesis file, and tell "
-                f"them its fingerprint by phone. Save their file as {directory.genesis_path}."
+                f"Next: send {directory.card_path} to the member who creates the genesis file, "
+                "and confirm its fingerprint by phone. Save their file as "
+                f"{directory.genesis_path}."
             )
         waiting = f" Meanwhile, start the node: medlock run --dir {directory.path}"
         return (
-            f"Next: send {directory.card_path} to a member, who runs medlock consortium organization admit. "
-            f"Compare both fingerprints with them by phone.{waiting if with_node else ''}"
+            f"Next: send {directory.card_path} to a member, who runs medlock consortium "
+            "organization admit. Confirm both fingerprints with them by "
+            f"phone.{waiting if with_node else ''}"
         )
 
     def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
-        """Creates a node for a member, which keeps its wallets and card; returns the next steps."""
+        """Adds a node for an existing member, keeping its wallets. Returns the next steps."""
         directory = self.directory
         if directory.is_member_without_node(self.org):
             config = directory.load_config({}, {}).config
@@ -189,9 +195,11 @@ class _Setup:
         else:
             raise GenesisMismatch(
                 f"the genesis file has no member {self.org}",
-                why="it names only the founders",
-                fix="give --role ROLE for an organization that wants to join, or --admitted for "
-                "one that is a member already",
+                why="the genesis file lists only the founders",
+                fix=(
+                    "pass --role ROLE if the organization wants to join, or --admitted if it "
+                    "is already a member"
+                ),
             )
         add_node(directory.keys_path, new_node_keys(self.org, os.urandom), passphrase, os.urandom)
         self._complete(passphrase_file)
@@ -202,7 +210,7 @@ class _Setup:
         )
 
     def document(self) -> dict[str, str]:
-        """What was made, with the fingerprints to compare."""
+        """Returns the created paths and the fingerprints that the operator should confirm."""
         directory = self.directory
         document = {"org": self.org, "dir": str(directory.path)}
         if directory.card_path.exists():
@@ -220,7 +228,7 @@ class _Setup:
         return None if file is None else find_passphrase(self.directory.keys_path, file)
 
     def _complete(self, passphrase_file: Path | None) -> None:
-        """Writes everything but keys and card."""
+        """Writes all files except the keys and the card."""
         directory, settings = self.directory, dict(self.settings)
         if passphrase_file is not None:
             settings["keys.passphrase_file"] = str(passphrase_file.resolve())
@@ -235,13 +243,13 @@ class _Setup:
 def _trusted_genesis(path: Path | None, expected: str | None) -> Genesis | None:
     if path is None:
         if expected is not None:
-            raise InvalidArgument("--fingerprint is that of genesis, and needs --genesis")
+            raise InvalidArgument("--fingerprint checks the genesis file, so it requires --genesis")
         return None
     genesis = read_genesis(path)
     if expected not in {None, found := fingerprint(genesis.hash)}:
         raise InvalidGenesis(
             f"{path} has the fingerprint {found}",
-            why="it is not the genesis file whose fingerprint you were told",
+            why="the fingerprint differs from the one passed to --fingerprint",
             fix="ask a member for the file and its fingerprint again",
         )
     return genesis
@@ -256,14 +264,14 @@ def _check_names(org: str, name: str | None) -> None:
             "--org must be 1 to 32 characters of a-z, 0-9 and -, starting with a letter"
         ) from None
     except InvalidMessage as refusal:
-        raise InvalidArgument(f"--name is refused: {refusal.cause}") from None
+        raise InvalidArgument(f"invalid --name: {refusal.cause}") from None
 
 
 def _warn_of_stored_passphrase(directory: Directory) -> None:
     path = directory.keys_path / PASSPHRASE
     if path.exists():
         print_progress(
-            f"Warning: the passphrase is stored beside the keys, in {path}, so whoever gets this "
-            "disk can open them. Move the file to other storage, such as a mounted secret, and "
-            "name it as keys.passphrase_file in node.toml."
+            f"Warning: the passphrase is stored next to the keys, in {path}, so anyone with this "
+            "disk can decrypt them. Move the file to separate storage, such as a mounted secret, "
+            "and set keys.passphrase_file in node.toml."
         )

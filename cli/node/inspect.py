@@ -22,7 +22,7 @@ def inspect(path: Path) -> int:
     if (running := directory.running()) is not None:
         raise DirectoryInUse(f"data directory is in use by process {running.pid}")
     if not directory.config_path.is_file():
-        raise NotANodeDirectory(f"{path} is not a node's directory: node.toml is missing")
+        raise NotANodeDirectory(f"{path} is not a node directory: node.toml is missing")
     with Bar("Inspecting", PARTS) as bar:
         parts = inspect_directory(directory, bar.to)
     document = {
@@ -31,7 +31,7 @@ def inspect(path: Path) -> int:
     }
     text = []
     for part in parts:
-        text.append(f"{part.name}: {part.problem or 'whole'}")
+        text.append(f"{part.name}: {part.problem or 'intact'}")
         text += [f"  {line}" for line in lines(part.found).splitlines()] if part.found else []
         text += [f"  fix: {part.fix}"] if part.problem and part.fix else []
     print_document(document, "\n".join(text))

@@ -1,5 +1,4 @@
-"""`medlock node`: announces a node to the consortium, finds its peers, and rotates its consensus
-key."""
+"""`medlock node`: announces a node, finds its peers, and rotates its consensus key."""
 
 import asyncio
 import contextlib
@@ -56,14 +55,14 @@ node = click.Group("node", [reload, evidence])
 @connection_options
 @json_option
 def find_peers(options: ConnectionOptions) -> None:
-    """Ask the node at --api who the members are now, for the node in --dir.
+    """Save the current member list from the node at --api for the node in --dir.
 
-    A node that is new or far behind knows only the nodes of genesis, or of its last block. If those
-    are gone, it connects with these until it has caught up. Restart it afterwards.
+    A node that is new or far behind knows only the peers in its genesis file or last block. If
+    those are gone, it uses the saved list until it has caught up. Restart the node afterward.
     """
     if options.directory is None or options.api is None:
-        fix = "give --dir DIR, and --api URL of another member's node"
-        raise InvalidArgument("--dir and --api are both needed", fix=fix)
+        fix = "pass --dir DIR, and --api with the URL of another member's node"
+        raise InvalidArgument("both --dir and --api are required", fix=fix)
     directory, endpoint = Directory(options.directory), resolve(options)
     genesis = directory.genesis()
 
@@ -71,7 +70,7 @@ def find_peers(options: ConnectionOptions) -> None:
         async with endpoint.connect() as (api, _):
             status = await api.get_json("/v1/status")
             if status["genesis_hash"] != genesis.hash.hex():
-                raise InvalidGenesis(f"the node at {options.api} has another genesis")
+                raise InvalidGenesis(f"the node at {options.api} has a different genesis file")
             return MemberList(status["height"], (await api.get(endpoints.MEMBERS)).members)
 
     found = asyncio.run(ask())
@@ -79,7 +78,7 @@ def find_peers(options: ConnectionOptions) -> None:
     nodes = [each.id for each in found.members if each.node is not None]
     print_document(
         {"height": found.height, "nodes": nodes},
-        f"up to height {found.height} the node connects with {', '.join(nodes)}; restart it",
+        f"until height {found.height}, the node will connect to {', '.join(nodes)}; restart it",
     )
 
 
@@ -87,9 +86,11 @@ def find_peers(options: ConnectionOptions) -> None:
 @node_directory
 @json_option
 def rotate_key(path: Path) -> None:
-    """Create the next consensus key of a stopped node, beside its present one. Then start the node
-    and announce it: it signs with the new key from then on. The present key stays on disk until the
-    next rotation."""
+    """Generate a new consensus key for a stopped node.
+
+    Then start the node and announce it, after which it signs with the new key. The old key stays on
+    disk until the next rotation.
+    """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
     with directory.lock(base_url(config)):
@@ -102,7 +103,7 @@ def rotate_key(path: Path) -> None:
     what = (
         f"created the key {key}"
         if made
-        else f"the key {key} exists already and is not announced yet"
+        else f"the key {key} already exists but has not been announced"
     )
     print_document(
         {"org": keys.member, "consensus_key": key, "made": made},
@@ -111,8 +112,7 @@ def rotate_key(path: Path) -> None:
 
 
 def _key_on_chain(directory: Directory, member: str) -> bytes | None:
-    """The consensus key that the node's own store has for it: as a validator, else as an announced
-    node."""
+    """Returns the member's validator key from the local store, or else its announced key."""
     if not directory.data_path.exists():
         return None
     with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
@@ -128,21 +128,25 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     "addresses",
     multiple=True,
     metavar="HOST:PORT",
-    help="HOST:PORT at which peers reach the node; may be repeated (default: as announced before, "
-    "else as given to init).",
+    help=(
+        "Where peers can reach the node. Repeatable (default: the last announced addresses, "
+        "or the one given to init)."
+    ),
 )
 @click.option(
     "--api",
     envvar="MEDLOCK_API",
-    help="The API of the node that submits the announcement. For a new node give another member's: "
-    "its own is not connected yet.",
+    help=(
+        "The API to submit the announcement to. A new node is not connected yet, so use "
+        "another member's."
+    ),
 )
 @click.option(
     "--as",
     "wallet",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     envvar="MEDLOCK_AS",
-    help="The wallet of an administrator of the organization (default: the directory's).",
+    help="An administrator's wallet (default: the one in --dir).",
 )
 @click.option(
     "--passphrase-fd",
@@ -155,7 +159,7 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     "timeout_s",
     type=Duration(),
     default=TIMEOUT_S_DEFAULT,
-    help="Time limit in seconds.",
+    help="Timeout in seconds.",
 )
 @json_option
 def announce(
@@ -167,9 +171,11 @@ def announce(
     passphrase_fd: int | None,
     timeout_s: float,
 ) -> None:
-    """Put the node's newest consensus key, its certificate and its addresses on the chain. A
-    validator signs with that key from the next block on, so its node must be running with it. Any
-    other node is connected to the network and follows the chain."""
+    """Publish the node's newest consensus key, certificate and addresses on the chain.
+
+    A validator signs with that key from the next block, so its node must already be running with
+    it. Any other node joins the network as an observer.
+    """
     for address in addresses:
         check_peer_address(address)
     directory = Directory(path)
@@ -185,7 +191,7 @@ def announce(
 
 @dataclass(frozen=True, slots=True)
 class _Announcer:
-    """What is announced: the node of a directory, whose own API is at `own`."""
+    """Announces the node in `directory`, whose own API is `own`."""
 
     directory: Directory
     config: NodeConfig
@@ -193,7 +199,7 @@ class _Announcer:
     addresses: tuple[str, ...]
 
     async def announce(self, via: Endpoint) -> dict[str, Any]:
-        """Commits the announcement through `via`; the document of what was done."""
+        """Commits the announcement through `via`, and returns the command's output."""
         genesis, keys = self.directory.genesis(), self.directory.load_keys(self.config)
         network = Network(genesis.chain_id, genesis.hash)
         async with via.connect() as (api, _):
@@ -201,7 +207,7 @@ class _Announcer:
             try:
                 await session.organization(keys.member)
             except ApiError as error:
-                # A node that has not followed the chain yet knows only the founders' wallets.
+                # A node that has not synced yet knows only the founders' wallets.
                 if error.code == "auth.not_verified" and via == self.own:
                     raise _not_connected() from None
                 raise
@@ -233,17 +239,19 @@ class _Announcer:
             addresses = known.addresses if known is not None else ()
         if not addresses:
             raise InvalidArgument(
-                "no address at which peers reach the node is known",
-                fix="give --address HOST:PORT",
+                "the node's peer address is not known",
+                fix="pass --address HOST:PORT",
             )
         return node_entry(keys, addresses)
 
     async def _word(
         self, session: Session, consortium: Consortium, keys: NodeKeys
     ) -> SignedReadiness:
-        """A validator's key changes only if its running node holds the new key and has caught up
-        with the chain. For any other node possession of the key is enough: it cannot catch up
-        before it is connected."""
+        """Returns the readiness statement for the newest key.
+
+        A validator's must come from its running node, proving that it has loaded the key and caught
+        up. An observer cannot catch up before it is connected, so its statement is signed here.
+        """
         key = keys.consensus[-1]
         if keys.member not in consortium.validators:
             at_ms = await ledger_ms(session.api)
@@ -254,22 +262,22 @@ class _Announcer:
         for each in shown:
             if each.readiness.consensus_key == key.public:
                 return each
-        raise ConsensusKeyNotLoaded(f"the running node does not hold {key.public.hex()}")
+        raise ConsensusKeyNotLoaded(f"the running node has not loaded the key {key.public.hex()}")
 
 
 def _not_connected() -> OperatorError:
     return InvalidArgument(
-        "this node is not part of the network yet, so it cannot submit this",
-        fix="give --api URL, the API of another member's node",
+        "this node is not connected to the network yet, so it cannot submit the announcement",
+        fix="pass --api with the URL of another member's node",
     )
 
 
 def _sentence(made: dict[str, Any]) -> str:
     if not made["announced"]:
-        return "the chain has this announcement already; nothing was submitted"
+        return "the node is already announced with these details; nothing was submitted"
     then = (
-        "it signs with this key from the next block on"
+        "it signs with this key from the next block"
         if made["validator"]
-        else "it follows the chain"
+        else "it follows the chain as an observer"
     )
     return f"announced at height {made['height']}; {then}"

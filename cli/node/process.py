@@ -1,4 +1,4 @@
-"""`medlock run`, `stop` and `reload`: the process of a node."""
+"""`medlock run`, `medlock stop` and `medlock node reload`: control a node's process."""
 
 import asyncio
 import logging
@@ -23,7 +23,7 @@ from testnet.processes import wait_until
 
 _LOG: Final = logging.getLogger("medlock.run")
 RELOAD_S: Final = 10.0
-"""How long a node may take to say how its reload went."""
+"""How long to wait for a node to report the result of a reload."""
 
 
 @click.command()
@@ -33,13 +33,13 @@ RELOAD_S: Final = 10.0
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
-    help="The least severe level that is logged.",
+    help="The lowest level that is logged.",
 )
 @click.option("--log-format", type=click.Choice(["json", "text"]), help="The format of log lines.")
 @click.option(
     "--log-target",
     type=click.Choice(["stderr", "file"]),
-    help="Where the log goes: stderr, or a file in the node's directory.",
+    help="Log to stderr or to a file in the node's directory.",
 )
 @json_option
 def run(path: Path, **flags: str | None) -> None:
@@ -54,7 +54,7 @@ def run(path: Path, **flags: str | None) -> None:
     with directory.lock(base_url(config)):
         logs.configure(config, directory.log_path)
         forbid_core_dumps()
-        # Every package, needed by this command only.
+        # These import nearly every package, which the other commands do not need.
         from gateway.plugin import open_plugin  # noqa: PLC0415
         from node.daemon import run_node  # noqa: PLC0415
 
@@ -63,7 +63,9 @@ def run(path: Path, **flags: str | None) -> None:
                 runner.run(run_node(directory, config, load, open_plugin))
         except Exception as error:
             explained = explain(error)
-            _LOG.exception("the node stops: %s", explained.cause, extra={"code": explained.code})
+            _LOG.exception(
+                "the node is stopping: %s", explained.cause, extra={"code": explained.code}
+            )
             raise
 
 
@@ -82,36 +84,37 @@ def stop(path: Path) -> None:
 @node_directory
 @json_option
 def reload(path: Path) -> None:
-    """Have a running node read its configuration again.
+    """Reload a running node's configuration.
 
-    What changes at once: log, API certificate, clients/, addresses of peers. `medlock config show`
-    tells which settings need a restart. A configuration with an error changes nothing.
+    Changes to logging, the API certificate, clients/ and peer addresses apply immediately. `medlock
+    config show` lists the settings that need a restart. If the configuration is invalid, nothing
+    changes.
     """
     from node.reload import read_outcome  # noqa: PLC0415 - all of the API, for this command only
 
     directory = Directory(path)
     running = directory.running()
     if running is None:
-        raise NodeNotRunning(f"no node runs in {path}")
+        raise NodeNotRunning(f"no node is running in {path}")
     before = read_outcome(directory)
     os.kill(running.pid, signal.SIGHUP)
     if not wait_until(lambda: read_outcome(directory) != before, RELOAD_S):
-        raise ResponseTimeout(f"process {running.pid} does not say how its reload went")
+        raise ResponseTimeout(f"process {running.pid} did not report the result of the reload")
     outcome = read_outcome(directory)
-    assert outcome is not None, "it has changed, and nobody deletes it"
+    assert outcome is not None, "the file has changed and is never deleted"
     if outcome.error is not None:
         raise ERRORS[outcome.error.pop("code")](**outcome.error)
-    said = [f"process {running.pid} has read its configuration again"]
+    said = [f"process {running.pid} reloaded its configuration"]
     if outcome.changed:
         said.append(f"changed: {', '.join(outcome.changed)}")
     if outcome.restart:
-        said.append(f"not changed before a restart: {', '.join(outcome.restart)}")
+        said.append(f"requires a restart: {', '.join(outcome.restart)}")
     document = {"pid": running.pid, "changed": outcome.changed, "restart": outcome.restart}
     print_document(document, "\n".join(said))
 
 
 def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
-    """Uses uvloop where it is available."""
+    """Returns uvloop's event loop class if it is installed."""
     try:
         import uvloop  # noqa: PLC0415 - optional
     except ImportError:

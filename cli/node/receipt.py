@@ -1,4 +1,4 @@
-"""`medlock receipt`: proofs that a transaction was committed, fetched and verified."""
+"""`medlock receipt`: downloads and verifies proofs that a transaction was committed."""
 
 import asyncio
 from pathlib import Path
@@ -30,7 +30,7 @@ receipt = click.Group("receipt")
 @connection_options
 @json_option
 def get(options: ConnectionOptions, transaction: str, output: Path) -> None:
-    """Fetch the receipt of a transaction into a file."""
+    """Download a transaction's receipt to a file."""
     wanted = identifier(transaction, 32, "TRANSACTION")
 
     async def fetch() -> bytes:
@@ -49,7 +49,10 @@ def get(options: ConnectionOptions, transaction: str, output: Path) -> None:
 @proof_file
 @json_option
 def verify(file: Path, genesis: Path, trusted: str | None) -> None:
-    """Verify a receipt against the genesis file, offline; exit with code 7 if it is invalid."""
+    """Verify a receipt offline against the genesis file.
+
+    Exits with code 7 if the receipt is invalid.
+    """
     known = trusted_block(trusted)
     found = verify_receipt(read_bounded(file, RECEIPT_BYTES_MAX), read_genesis(genesis), known)
     print_document({"valid": True, **to_document(found)}, statement(found))

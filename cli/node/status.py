@@ -1,4 +1,4 @@
-"""`medlock status`, `peers` and `why-stalled`: the state of a running node."""
+"""`medlock status`, `peers`, `why-stalled` and `node evidence`: report on a running node."""
 
 import asyncio
 from http import HTTPStatus
@@ -21,7 +21,8 @@ _READY: Final = "/readyz"
 
 
 class _Reason(msgspec.Struct):
-    """Its code may be of a later release than this one."""
+    """A reason why a node is not ready. The code is a plain string, as a newer node may add
+    codes."""
 
     code: str
     cause: str
@@ -39,13 +40,12 @@ class _Network(msgspec.Struct):
 
 
 @click.command()
-@click.option("--wait", is_flag=True, help="First wait until the node is ready, up to --timeout.")
+@click.option("--wait", is_flag=True, help="Wait up to --timeout for the node to become ready.")
 @connection_options
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
-    """Without a wallet, or with that of a member whom the node does not know yet, show what is public:
-    whether the node is ready, and why not. The exit code is then 1 if it is not ready.
-    """
+    """Without a wallet, or with one that the node does not know yet, shows only whether the node is
+    ready and why not. The exit code is then 1 if it is not ready."""
     address, wallet = resolve_visitor(options)
     if wait:
         asyncio.run(_await_ready(address))
@@ -57,7 +57,7 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
         if error.code != "auth.not_verified":
             raise
         public = asyncio.run(_public_status(address))
-        if public["ready"]:  # It has caught up, so the fault is the wallet's.
+        if public["ready"]:  # The node has caught up, so the wallet really is unknown.
             raise
         return _print_public(public)
     _print_status({"ready": not document["reasons"], **document})
@@ -67,7 +67,7 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
 async def _await_ready(address: Address) -> None:
     async with address.connect() as (api, _):
         try:
-            await api.get_json(_READY)  # which is repeated while the node is not
+            await api.get_json(_READY)  # the client retries this until the node is ready
         except ApiError as error:
             if error.code != "node.not_ready":
                 raise
@@ -86,7 +86,7 @@ async def _public_status(address: Address) -> dict[str, Any]:
         network = msgspec.convert(about.document(), _Network)
         reasons = [] if is_ready else msgspec.convert(answer.document(), _NotReady).reasons
     except msgspec.ValidationError:
-        raise unusable("the answer does not say whether the node is ready") from None
+        raise unusable("the response does not include the node's readiness") from None
     return {
         "node": network.member,
         "chain_id": network.chain_id,
@@ -154,16 +154,19 @@ def peers(options: ConnectionOptions) -> None:
 @connection_options
 @json_option
 def evidence(options: ConnectionOptions) -> None:
-    """List the members that signed two votes where one is allowed. Such a member lies, or its node
-    runs on an old copy of its disk, or two nodes have its key."""
+    """List validators that signed conflicting votes (equivocation).
+
+    Either the member is malicious, its node was restored from an old backup, or two nodes share its
+    key.
+    """
     document = _get(options, "/v1/evidence")
     rows = [
         [each[name] for name in ("member", "kind", "height", "view")]
         + [vote["block_hash"][:16] for vote in each["votes"]]
         for each in document["evidence"]
     ]
-    titles = ("member", "vote", "height", "view", "for block", "and for")
-    print_document(document, table(titles, rows, none="no member is known to have done so"))
+    titles = ("member", "vote", "height", "view", "first block", "second block")
+    print_document(document, table(titles, rows, none="no equivocation has been detected"))
 
 
 @click.command("why-stalled")
@@ -186,19 +189,19 @@ async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]
 
 
 def _short(value: object) -> object:
-    """Lists as one line of comma-separated names."""
+    """Joins a list into one comma-separated line, and returns other values unchanged."""
     return ", ".join(map(str, value)) or "-" if isinstance(value, list) else value
 
 
 def _reasons(document: dict[str, Any], name: str = "reasons") -> list[str]:
-    """A line for each reason for which the node cannot do its work, or for each warning."""
+    """Returns one line for each reason why the node is not ready, or for each warning."""
     return [f"{each['code']}: {each['cause']}; {each['fix']}" for each in document[name]]
 
 
 def _rules(found: dict[str, Any]) -> list[str]:
-    """The active version, and a line for each node whose release is known."""
+    """Returns the active rules version and one line per node whose software version is known."""
     nodes = [
-        "{member}: Medlock {release}, rules up to version {rules_version}".format_map(each)
+        "{member}: Medlock {software}, rules up to version {rules_version}".format_map(each)
         for each in found["nodes"]
         if each["software"] is not None
     ]
@@ -206,30 +209,30 @@ def _rules(found: dict[str, Any]) -> list[str]:
 
 
 def _tables(document: dict[str, Any]) -> list[str]:
-    """How full those tables are that others can fill, where they hold anything."""
+    """Returns the usage of each bounded table that is not empty."""
     return [
-        f"{each['name']}: {each['held']} of {each['limit']}"
+        f"{each['name']}: {each['used']} of {each['limit']}"
         for each in document["tables"]
         if each["used"]
     ]
 
 
 def _keys(keys: dict[str, Any]) -> str:
-    """Whether the gateway has its keys, and how far the replacement of the organization's is."""
+    """Describes the gateway's keys and the progress of an organization key rotation."""
     if not keys["has_service_key"]:
-        return "the ledger refuses the service's key: run `medlock principal rotate-key --gateway`"
+        return "the ledger rejects the service key: run `medlock principal rotate-key --gateway`"
     if not keys["has_organization_key"]:
         return (
             "the organization's key is missing: restore the newest service wallet, or run "
             "`medlock consortium organization rotate-key`"
         )
     if keys["replaced_ms"] is None:
-        return "in order; the organization's key was never replaced"
+        return "ok; the organization's key has never been replaced"
     begun = f"the organization's key was replaced at {moment(keys['replaced_ms'])}"
     until = moment(keys["overlap_until_ms"])
     if keys["overlap"]:
-        return f"{begun}; earlier epochs have ended, those of the overlap end at {until}"
-    return f"{begun}; complete: the old key opens nothing that was written since {until}"
+        return f"{begun}; earlier epochs have ended, and those opened in the overlap end at {until}"
+    return f"{begun}; complete: the old key cannot decrypt anything written since {until}"
 
 
 def _database(report: dict[str, Any]) -> str:
@@ -239,7 +242,7 @@ def _database(report: dict[str, Any]) -> str:
 
 
 def _failures(gateway: dict[str, Any]) -> list[str]:
-    """A line for each action on the chain that the gateway could not process yet."""
+    """Returns one line for each on-chain action that the gateway has failed to process."""
     failures = gateway["failures"]
     found = [
         f"{each['consumer']} at height {each['height']}"

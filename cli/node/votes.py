@@ -22,12 +22,12 @@ votes = click.Group("votes")
 @votes.command("accept-loss")
 @node_directory
 @click.option(
-    "--operator", required=True, help="The name of the person who decides; it is logged and shown."
+    "--operator", required=True, help="The name of the person making this decision. It is logged."
 )
 @click.option(
     "--reason",
     required=True,
-    help="The reason; it is logged and shown. Must not contain clinical content.",
+    help="The reason, which is logged and displayed. Do not include clinical content.",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation.")
 @json_option
@@ -37,14 +37,14 @@ def accept_loss_command(
     reason: str,
     yes: bool,  # noqa: FBT001 - click's
 ) -> None:
-    """Let a node vote again at once, although its vote record is lost."""
+    """Let a node that has lost its vote record resume voting immediately."""
     for option, words in (("--operator", operator), ("--reason", reason)):
         if not words.strip() or len(words) > NOTE_CHARACTERS_MAX:
             raise InvalidArgument(f"{option} must be 1 to {NOTE_CHARACTERS_MAX} characters long")
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
     if not directory.has_node():
-        raise InvalidArgument("this member has no node, and so no vote record")
+        raise InvalidArgument("this member has no node, so it has no vote record")
     with (
         directory.lock(base_url(config)),
         contextlib.closing(VoteStore(directory.votes_path)) as store,
@@ -61,7 +61,7 @@ def accept_loss_command(
 
 
 def _tip_height(directory: Directory) -> int | None:
-    """The tip of the node's own store; a damaged store has to be repaired first (E051)."""
+    """Returns the local chain's height. Raises if the store is damaged: repair that first."""
     if not directory.data_path.exists():
         return None
     with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
@@ -71,23 +71,21 @@ def _tip_height(directory: Directory) -> int | None:
 
 
 def _confirm(override: VoteOverride, *, known: bool) -> None:
-    """Explains the risk, and continues only if the operator confirms."""
+    """Explains the risk and continues only if the operator confirms."""
     upto = (
-        "any height: its blocks are gone too"
+        "any height, because its blocks are gone too"
         if override.risky_to is None
-        else (
-            f"heights up to {override.risky_to} (above that too, if data/ was restored from a copy)"
-        )
+        else (f"heights up to {override.risky_to} (or higher, if data/ was restored from a backup)")
     )
     print_progress(
-        f"The vote record is {override.condition}. This node may have voted already at {upto}.\n"
-        "If it votes there again, and otherwise, two different blocks can be certified at one\n"
-        "height, and the ledger splits. Without this override the node keeps silent and votes\n"
-        "again by itself once the others are two heights further. Override only where they cannot\n"
-        "get there without it, and on as few nodes as a quorum needs."
+        f"The vote record is {override.condition}. This node may already have voted at "
+        f"{upto}.\nIf it now votes differently, two blocks can be certified at the same height "
+        "and the\nledger splits. Without this override, the node abstains and resumes voting "
+        "once the\nothers are two heights ahead. Override only if they cannot get there without "
+        "it, and\non no more nodes than a quorum needs."
     )
     if known:
         return
     if wants_json():
-        raise InvalidArgument("--json cannot ask for confirmation", fix="add --yes")
+        raise InvalidArgument("cannot prompt for confirmation with --json", fix="add --yes")
     click.confirm("Let this node vote again?", abort=True, err=True)

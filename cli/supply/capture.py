@@ -1,8 +1,7 @@
-"""`medlock supply capture`: puts EPCIS events on the chain, sealed, in one transaction.
+"""`medlock supply capture`: encrypts EPCIS events and commits them in one transaction.
 
-As with bundles (`cli.records.bundle_submission`), a transaction is saved to disk before it is sent, and an
-unfinished capture is finished first: capturing the same file again continues with the same
-transaction.
+As with bundles (`cli.records.bundle_submission`), the transaction is saved to disk before it is
+sent, so capturing the same file again resumes an unfinished capture instead of duplicating it.
 """
 
 import asyncio
@@ -64,8 +63,8 @@ _NOBODY: Final = frozenset({"party.unknown", "product.unknown"})
 
 @dataclass(frozen=True, slots=True)
 class CaptureOptions:
-    """`binding` events change custody, others are only recorded. `patient` is the site's own name
-    for the patient to whom packs are dispensed."""
+    """The options of a capture. `binding` events change custody; others are only recorded.
+    `patient` is the site's own identifier for the patient who receives dispensed packs."""
 
     binding: bool = True
     visibility: Visibility = "consortium"
@@ -74,8 +73,8 @@ class CaptureOptions:
 
 @dataclass(frozen=True, slots=True)
 class LedgerContext:
-    """What building a capture needs from the ledger: the owners of GLNs, the manufacturers of
-    products, and the keys of products whose serial numbers are hidden."""
+    """The ledger data needed to build a capture: GLN owners, product manufacturers, members, and
+    the keys of products with hidden serial numbers."""
 
     parties: dict[str, str]
     makers: dict[str, str]
@@ -93,11 +92,11 @@ class LedgerContext:
     type=click.Choice(get_args(Visibility)),
     default="consortium",
     show_default=True,
-    help="Who can read the documents: all members, or only sender, receiver and manufacturer.",
+    help="Who can decrypt the events: all members, or only the sender, receiver and manufacturer.",
 )
 @click.option(
     "--patient",
-    help="Your own name for the patient to whom packs are dispensed. Never leaves this machine.",
+    help="Your own identifier for the patient who receives the packs. Never leaves this machine.",
 )
 @connection_options
 @json_option
@@ -123,7 +122,7 @@ def _text(done: dict[str, Any]) -> str:
         (each["id"], "captured" if each["captured"] else "already on the chain") for each in events
     ]
     if done["transaction"] is None:
-        head = "nothing to capture: all events are on the chain already"
+        head = "nothing to capture: all events are already on the chain"
     else:
         head = f"transaction {done['transaction']} at height {done['height']}"
     if all(each["captured"] for each in events):
@@ -134,8 +133,10 @@ def _text(done: dict[str, Any]) -> str:
 async def capture_file(
     endpoint: Endpoint, raw: bytes, capture_options: CaptureOptions
 ) -> dict[str, Any]:
-    """Captures the document `raw` and waits for the commit. Returns what `supply capture` prints.
-    Identical events that are on the chain already are left out, which `captured` shows."""
+    """Captures the document `raw`, waits for the commit, and returns the command's output.
+
+    Events that are already on the chain are skipped and reported with `captured` set to false.
+    """
     events = read_events(raw)
     async with endpoint.connect() as (api, _):
         submitter = await BundleSubmitter.open(endpoint, api)
@@ -145,7 +146,7 @@ async def capture_file(
             try:
                 return await _capture(submitter, events, capture_options, digest, done)
             except OperatorError as error:
-                # A colleague may have opened the category meanwhile, or its next epoch.
+                # Another wallet may have just opened the category or its next epoch.
                 if last or not any(each in error.cause for each in (EPOCH_CODES, _OPENED)):
                     raise
     raise AssertionError("the second attempt returns or raises")
@@ -155,7 +156,7 @@ _OPENED: Final = "category.already_open"
 
 
 def read_events(raw: bytes) -> tuple[Event, ...]:
-    """The events of a document. E018 lists the errors with their positions."""
+    """Parses a document's events. Raises `MalformedFile` with the position of each error."""
     try:
         events = parse_document(raw).events
     except InvalidDocument as refusal:
@@ -167,7 +168,7 @@ def read_events(raw: bytes) -> tuple[Event, ...]:
         raise MalformedFile(_listed(result), why=why, fix=_CORRECT) from None
     if not 1 <= len(events) <= EVENTS_MAX:
         raise MalformedFile(
-            f"{len(events)} events; a transaction takes 1 to {EVENTS_MAX}",
+            f"the document has {len(events)} events; a transaction takes 1 to {EVENTS_MAX}",
             why="a file is captured in one transaction",
             fix="split the document" if events else "add an event to epcisBody.eventList",
         )
@@ -176,29 +177,29 @@ def read_events(raw: bytes) -> tuple[Event, ...]:
 
 _NOT_JSON: Final = "an EPCIS 2.0 document must be JSON (RFC 8259)"
 _NOT_EPCIS: Final = "the document is not valid EPCIS 2.0"
-_CORRECT: Final = "correct the file at each position (a JSON Pointer), and capture it again"
+_CORRECT: Final = "correct the file at each listed JSON Pointer, and capture it again"
 
 
 def _listed(result: Sequence[str]) -> str:
-    """Lists one error per line."""
     if len(result) == 1:
         return result[0]
     return "\n".join(["the document has errors", *(f"  {each}" for each in result)])
 
 
 def _each_once(events: Sequence[Event]) -> tuple[Event, ...]:
-    """Removes duplicates, however they are written; E018 if two different events have the same
-    id."""
+    """Removes equivalent events. Raises `MalformedFile` if different events share an ID."""
     found: dict[tuple[bytes, ...], tuple[Event, bytes]] = {}
     for index, event in enumerate(events):
         document = standalone(event)[1]
         _, known = found.setdefault(event_names(event, ()), (event, document))
         if not is_same(known, document):
             raise MalformedFile(
-                f"/epcisBody/eventList/{index}/eventID: epcis.repeated_event_id: another event of "
-                "the document has the same id",
-                why="an event id must be unique",
-                fix="give one of them another eventID, or none",
+                (
+                    f"/epcisBody/eventList/{index}/eventID: epcis.repeated_event_id: another "
+                    "event in the document has the same ID"
+                ),
+                why="event IDs must be unique",
+                fix="change or remove the eventID of one of them",
             )
     return tuple(event for event, _ in found.values())
 
@@ -210,8 +211,8 @@ async def _capture(
     digest: bytes,
     done: dict[str, Any] | None,
 ) -> dict[str, Any]:
-    """Captures those of `events` that are not on the chain. `done` is the result of an earlier
-    capture of the same file that has now been finished."""
+    """Captures the events that are not on the chain yet. `done` is the result of an earlier,
+    interrupted capture of the same file that has just been completed."""
     wallet = load_wallet(submitter.path, submitter.endpoint.unlocked.passphrase)
     context = await load_context(submitter.api, events)
     products = ProductKeys(submitter.api, wallet, submitter.network.chain_id)
@@ -239,8 +240,10 @@ async def _find_captured(
     events: Sequence[Event],
     capture_options: CaptureOptions,
 ) -> dict[int, str]:
-    """Those of `events` that are on the chain, with the keys under which they are. E033 if a
-    different event has the same id there."""
+    """Returns the ledger keys of the events that are already on the chain, by index.
+
+    Raises `TransactionRejected` if a different event on the chain has the same ID.
+    """
     found = {}
     for index, event in enumerate(events):
         binding, patient = capture_options.binding, capture_options.patient
@@ -257,9 +260,12 @@ async def _find_captured(
         if differs:
             raise TransactionRejected(
                 f"rejected: {EXISTS} at events[{index}].eventID: {differs}",
-                why="an event id is permanent, and the content of its event never changes",
-                fix="leave the event out; if it is a different event, give it another eventID, or "
-                "none; to correct an error, capture the same event with an errorDeclaration",
+                why="an event ID is permanent, and its event can never change",
+                fix=(
+                    "omit the event; if it is a different event, change or remove its "
+                    "eventID; to correct an error, capture the same event with an "
+                    "errorDeclaration"
+                ),
             )
         found[index] = entry.event.hex()
     return found
@@ -272,7 +278,7 @@ async def _write(
     capture_options: CaptureOptions,
     digest: bytes,
 ) -> dict[str, Any]:
-    """Captures all `events`, keyed by their positions in the file, in one transaction."""
+    """Captures `events`, which are keyed by their index in the file, in one transaction."""
     builder = TransactionBuilder(submitter.network, keys.wallet, os.urandom)
     captured, positions = [], {}
     for index, event in events.items():
@@ -307,13 +313,11 @@ async def _write(
 
 
 _UNSAID: Final = "the ledger cannot represent this event"
-_MEND_EVENT: Final = (
-    "correct this field of the event (events are counted from 0), and capture the file again"
-)
+_MEND_EVENT: Final = "correct this field (events are numbered from 0), and capture the file again"
 
 
 def _with_positions(error: OperatorError, positions: Mapping[int, int]) -> OperatorError:
-    """The same error with positions in the file instead of the transaction."""
+    """Rewrites the error to refer to events in the file instead of actions in the transaction."""
 
     def place(found: re.Match[str]) -> str:
         index = positions.get(int(found[1]))
@@ -336,7 +340,7 @@ def add_capture(
     if capture_options.patient is not None:
         tags = tags_of(builder.sender, capture_options.patient, event_id)
         if not tags:
-            raise InvalidArgument("--patient needs the wallet of an organization's service")
+            raise InvalidArgument("--patient requires an organization's service wallet")
         tag = tags[0]
 
     def facts(named: bytes, content: EventContent) -> SupplyCapture:
@@ -354,7 +358,7 @@ def add_capture(
 
 
 class EventKeys:
-    """The keys with which a wallet seals events: one for each set of readers, looked up once."""
+    """A cache of the keys that a wallet encrypts events with, one per set of readers."""
 
     def __init__(
         self,
@@ -365,7 +369,7 @@ class EventKeys:
         context: LedgerContext,
     ) -> None:
         self.before = wallet
-        """As it was kept."""
+        """The wallet as it was stored, without the keys found since."""
         self.context = context
         self.reader = RecordReader(api, wallet, network.chain_id)
         self._api = api
@@ -375,15 +379,17 @@ class EventKeys:
 
     @property
     def wallet(self) -> Wallet:
-        """The wallet with every key that was found or created."""
+        """The wallet including every key that was found or created."""
         found = self.reader.wallet
         for key in self._keys.values():
             found = found.with_category_key(key)
         return found
 
     async def key_for(self, builder: TransactionBuilder, event: Event) -> CategoryKey:
-        """The key for an event. Opens its category in the transaction of `builder` if it is new, or
-        not yet sealed to all who should read it."""
+        """Returns the key for an event.
+
+        Opens the category in `builder` if it is new or not yet sealed to all of its readers.
+        """
         readers = self._readers(event, self._visibility)
         category = readers_category(self._visibility, [each.id for each in readers])
         if category not in self._keys:
@@ -392,7 +398,7 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """The keys under which the event may be on the chain for its parties only."""
+        """Returns every key that a parties-only capture of this event could have used."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:
@@ -411,7 +417,7 @@ class EventKeys:
         )
 
     async def shared_key(self, builder: TransactionBuilder) -> tuple[CategoryKey, bool]:
-        """The key of the consortium's category; True where `builder` has to open it."""
+        """Returns the consortium-wide category's key, and whether `builder` has to open it."""
         category = readers_category("consortium", ())
         place = await event_target(self._api, self.reader, category, self.context.members)
         return place.write_key(builder), place.key is None
@@ -425,8 +431,7 @@ class EventKeys:
 
 
 async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
-    """The parties and products that `events` refer to, as far as the ledger knows them; without
-    keys."""
+    """Looks up the registered parties and products that `events` refer to. Loads no keys."""
     parties: dict[str, str] = {}
     makers: dict[str, str] = {}
     for gln in sorted({each for event in events for each in parties_named(event)}):
@@ -445,7 +450,7 @@ async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
 
 
 def _digest(events: Sequence[Event], capture_options: CaptureOptions) -> bytes:
-    """Identifies a capture by content and options, so that a repeated command continues it."""
+    """Hashes a capture's content and options, so that repeating the command resumes it."""
     seen = sha256(
         f"{capture_options.binding} {capture_options.visibility} {capture_options.patient}".encode()
     )

@@ -1,7 +1,7 @@
-"""`medlock testnet demo supply`: medicines from the manufacturer to a patient, on a running test
-network, with a temperature excursion, a counterfeit, a recall and attempted fraud.
+"""`medlock testnet demo supply`: follows medicines from the manufacturer to a patient.
 
-Every step is a command that a member would run. The goods are fictitious, and new in each run.
+The demo includes a temperature excursion, a counterfeit, a recall and attempted fraud. Each step is
+a command that a member would run, and every run uses new fictitious goods.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ HOUR_MS: Final = 3_600_000
 def run_supply_demo(
     network: Testnet, samples: Path, report: Callable[[StepResult], None]
 ) -> list[StepResult]:
-    """Runs the demo. Returns the results of all steps up to the first that failed."""
+    """Runs the demo and returns the step results, up to and including the first failure."""
     with tempfile.TemporaryDirectory() as folder:
         runner = DemoRunner(network, Path(folder), report)
         with contextlib.suppress(StepFailed):
@@ -46,7 +46,7 @@ def run_supply_demo(
 
 @dataclass(frozen=True, slots=True)
 class _Goods:
-    """The identifiers of the goods of this run, which no earlier run has used."""
+    """The identifiers of this run's goods, which are random so that runs do not collide."""
 
     run: str
     number: int
@@ -75,7 +75,7 @@ class _Goods:
         return names.asset(self.number)
 
     def renamed(self, text: str) -> str:
-        """A sample, with the goods of this run."""
+        """Replaces the identifiers in a sample file with those of this run."""
         for number in range(1, 13):
             old = names.link(names.pack(PRODUCT, f"S{number:04}"))
             text = text.replace(f'"{old}"', f'"{names.link(self.pack(number))}"')
@@ -84,7 +84,7 @@ class _Goods:
         return text.replace(f'"{LOT}"', f'"{LOT}{self.run}"')
 
     def barcode(self, number: int, *, lot: str | None = None) -> str:
-        """The barcode on a pack; 310630 is the expiry date."""
+        """Returns a pack's barcode. 310630 is the expiry date."""
         found = lot or LOT + self.run
         return f"(01){PRODUCT}(21){self.run}{number:04}(17)310630(10){found}"
 
@@ -108,7 +108,7 @@ class _SupplyDemo:
         self._recall()
         self._look_back()
 
-    # What the steps are made of.
+    # Helpers.
 
     def _sample(self, name: str) -> str:
         text = (self.samples / f"{name}.json").read_text("utf-8")
@@ -127,12 +127,12 @@ class _SupplyDemo:
     def _try(
         self, description: str, name: str, event: events.Event, member: str, code: str
     ) -> None:
-        """An attempted fraud, which must be rejected with `code`."""
+        """Attempts a fraudulent capture, which must be rejected with `code`."""
         more = ("--patient", PATIENT) if event["bizStep"] == "dispensing" else ()
         arguments = ("supply", "capture", self._event(name, event), *more, "--as", member)
         self.runner.expect_error(description, *arguments, code=code)
 
-    # The steps.
+    # Steps.
 
     def _register(self) -> None:
         for member in (MAKER, WHOLESALER, HOSPITAL, OTHER):
@@ -142,7 +142,7 @@ class _SupplyDemo:
             self.runner.expect_success(
                 f"{member} registers its Global Location Number.",
                 *("supply", "party", "register", number, "--as", member + ADMINISTRATOR),
-                outcome=lambda made: f"on the chain at height {made['height']}",
+                outcome=lambda made: f"registered at height {made['height']}",
             )
         for product, limits in (
             (PRODUCT, ("--temperature", "2", "8", "--excursion-hours", "0.5")),
@@ -150,7 +150,7 @@ class _SupplyDemo:
         ):
             if not self._known("product", product, MAKER):
                 self.runner.expect_success(
-                    "The manufacturer registers a product, with its limits.",
+                    "The manufacturer registers a product and its limits.",
                     *("supply", "product", "register", product, *limits),
                     *("--as", MAKER + ADMINISTRATOR),
                     outcome=lambda made: f"registered at height {made['height']}",
@@ -163,7 +163,7 @@ class _SupplyDemo:
     def _make(self) -> None:
         goods = self.goods
         self._capture(
-            "The manufacturer commissions twelve packs of a lot.",
+            "The manufacturer commissions a lot of twelve packs.",
             self._sample("commissioning"),
             MAKER,
         )
@@ -178,11 +178,11 @@ class _SupplyDemo:
             WHOLESALER, [goods.pack(99)], LOT + goods.run, "2031-06-30", _now_ms()
         )
         self._try(
-            "Only the manufacturer can commission it.",
+            "Only the manufacturer can commission packs of its product.",
             "foreign-label", stranger, WHOLESALER, "supply.not_manufacturer",
         )  # fmt: skip
         self._capture(
-            "The manufacturer packs them into two cases, and these onto a pallet.",
+            "The manufacturer puts the packs into two cases, and the cases onto a pallet.",
             self._sample("packing"),
             MAKER,
         )
@@ -192,29 +192,29 @@ class _SupplyDemo:
         pallet = goods.unit(10)
         stolen = events.shipping(OTHER, [pallet], WHOLESALER, _now_ms())
         self._try(
-            "Hospital B cannot ship goods that it does not hold.",
+            "Hospital B cannot ship goods that are not in its custody.",
             "stolen", stolen, OTHER, "supply.not_custodian",
         )  # fmt: skip
         self._capture(
-            "The manufacturer ships the pallet, with everything on it.",
+            "The manufacturer ships the pallet with everything on it.",
             self._sample("shipping"),
             MAKER,
         )
         diverted = events.receiving(OTHER, [pallet], _now_ms())
         self._try(
-            "Only the named receiver can receive it.",
+            "Only the named receiver can receive the pallet.",
             "diverted", diverted, OTHER, "supply.not_receiver",
         )  # fmt: skip
         self.runner.expect_success(
             "Hospital B locates a pack on the pallet.",
             *("supply", "locate", goods.barcode(1), "--as", OTHER),
             outcome=lambda found: (
-                f"in transit to {found['shipment']['shipment']['receiver']}, "
-                f"{len(found['containers'])} containers around it"
+                f"in transit to {found['shipment']['shipment']['receiver']}, inside "
+                f"{len(found['containers'])} containers"
             ),
         )
         self._capture(
-            "The wholesaler receives the pallet and takes the cases off it.",
+            "The wholesaler receives the pallet and unloads the cases.",
             self._sample("receiving"),
             WHOLESALER,
         )
@@ -226,20 +226,20 @@ class _SupplyDemo:
             "The wholesaler creates a wallet for a temperature logger.",
             *("wallet", "new", name, "--demo", "--kind", "device", "--org", WHOLESALER),
             *("--asset", goods.logger),
-            outcome=lambda made: f"the id is {made['card']['id']}",
+            outcome=lambda made: f"principal ID {made['card']['id']}",
         )["card"]
         file = self.runner.file(f"{name}.json", json.dumps(card))
         self.runner.expect_success(
-            "The wholesaler's administrator enrols the logger.",
+            "The wholesaler's administrator enrolls the logger.",
             *("principal", "enroll", file, "--as", WHOLESALER + ADMINISTRATOR),
-            outcome=lambda made: f"on the chain at height {made['height']}",
+            outcome=lambda made: f"enrolled at height {made['height']}",
         )
         since_ms = _now_ms() - 2 * HOUR_MS
         attached = events.attaching(WHOLESALER, goods.unit(2), goods.logger, since_ms)
         self._capture("The logger is attached to the second case.", self._event("logger", attached),
                       WHOLESALER)  # fmt: skip
         self._capture(
-            "The wholesaler ships both cases to the pharmacy of hospital A.",
+            "The wholesaler ships both cases to hospital A's pharmacy.",
             self._sample("shipping-on"),
             WHOLESALER,
         )
@@ -247,7 +247,7 @@ class _SupplyDemo:
     def _dispense(self) -> None:
         goods = self.goods
         self._capture(
-            "Hospital A receives them, and opens the first case.",
+            "Hospital A receives both cases and opens the first.",
             self._sample("receiving-at-hospital"),
             HOSPITAL,
         )
@@ -264,7 +264,7 @@ class _SupplyDemo:
             ),
         )
         self._capture(
-            "The pharmacist dispenses it. Only the pharmacy can identify the patient.",
+            "The pharmacist dispenses the pack. Only the pharmacy can identify the patient.",
             self._sample("dispensing"),
             HOSPITAL,
             *("--patient", PATIENT),
@@ -291,12 +291,12 @@ class _SupplyDemo:
         )
         spoilt = events.dispensing(HOSPITAL, [goods.pack(7)], _now_ms())
         self._try(
-            "Its packs cannot be dispensed unless the manufacturer releases them.",
+            "The packs from that case cannot be dispensed unless the manufacturer releases them.",
             "spoilt", spoilt, HOSPITAL, "supply.excursion",
         )  # fmt: skip
         self._refused_pack("A scan shows the reason.", goods.barcode(7), HOSPITAL, "excursion")
         self.runner.expect_success(
-            "The manufacturer's quality unit reviews the readings, and has it destroyed.",
+            "The manufacturer's quality unit reviews the readings and orders a pack destroyed.",
             *("supply", "excursion", "dispose", goods.pack(7), "destroy"),
             *("--as", MAKER + ADMINISTRATOR),
             outcome=lambda made: f"{made['disposal']}, at height {made['height']}",
@@ -325,15 +325,15 @@ class _SupplyDemo:
         self.runner.expect_success(
             "Hospital B reports the pack.",
             *("supply", "suspect", "report", false, "--reason", "counterfeit", "--as", OTHER),
-            outcome=lambda made: f"on the chain at height {made['height']}",
+            outcome=lambda made: f"reported at height {made['height']}",
         )
         requested = self.runner.expect_success(
-            "Hospital B asks the manufacturer whether it is genuine.",
+            "Hospital B asks the manufacturer whether the pack is genuine.",
             *("supply", "verification", "request", false, "--as", OTHER),
             outcome=lambda made: f"requested at height {made['height']}",
         )
         self.runner.expect_success(
-            "The manufacturer answers.",
+            "The manufacturer responds.",
             *("supply", "verification", "respond", requested["verification"], "counterfeit"),
             *("--as", MAKER),
             outcome=lambda made: f"{made['verdict']}, at height {made['height']}",
@@ -356,7 +356,7 @@ class _SupplyDemo:
             HOSPITAL,
         )
         self._try(
-            "It cannot be dispensed to a patient.",
+            "The expired pack cannot be dispensed.",
             "expired-given", events.dispensing(HOSPITAL, [pack], _now_ms()), HOSPITAL,
             "supply.expired",
         )  # fmt: skip
@@ -365,33 +365,33 @@ class _SupplyDemo:
         goods = self.goods
         made = events.making(MAKER, goods.bulk, "100", "KGM", "2031-06-30", _now_ms())
         self._capture(
-            "The manufacturer produces a hundred kilograms of a substance.",
+            "The manufacturer produces 100 kg of a substance.",
             self._event("bulk", made),
             MAKER,
         )
         more = events.shipping_of_amount(MAKER, goods.bulk, "150", "KGM", WHOLESALER, _now_ms())
         self._try(
-            "It cannot ship a hundred and fifty kilograms of it.",
+            "The manufacturer cannot ship 150 kg of it.",
             "conjured", more, MAKER, "supply.not_enough",
         )  # fmt: skip
 
     def _recall(self) -> None:
         goods = self.goods
         opened = self.runner.expect_success(
-            "Months later the manufacturer recalls the lot.",
+            "Months later, the manufacturer recalls the lot.",
             *("supply", "recall", "open", goods.lot, "--class", "I"),
             *("--as", MAKER + ADMINISTRATOR),
-            outcome=lambda made: f"in force from height {made['height']} on",
+            outcome=lambda made: f"opened at height {made['height']}",
         )
         late = events.dispensing(HOSPITAL, [goods.pack(2)], _now_ms())
         self._try(
-            "From the next block on, no pack of the lot can be dispensed.",
+            "Starting with the next block, no pack from the lot can be dispensed.",
             "recalled", late, HOSPITAL, "supply.recalled",
         )  # fmt: skip
         recall = opened["recall"]
         own = self.runner.file("patients.txt", f"our patient 4710\n{PATIENT}\n")
         found = self.runner.expect_success(
-            "Hospital A finds the patients of the dispensed packs, with its own list of patients.",
+            "Hospital A uses its own patient list to find out who received recalled packs.",
             *("supply", "recall", "patients", recall, "--patients", own, "--as", HOSPITAL),
             outcome=lambda result: ", ".join(
                 f"{' and '.join(each['items'])} went to "
@@ -401,7 +401,7 @@ class _SupplyDemo:
         )
         counts = found["counts"]
         self.runner.expect_success(
-            "Hospital A notifies the patient, and reports the numbers of packs and patients.",
+            "Hospital A notifies the patient and reports its pack and patient counts.",
             *("supply", "recall", "acknowledge", recall, "--held", totals_words(counts["held"])),
             *("--dispensed", totals_words(counts["dispensed"])),
             *("--resolved", str(counts["resolved"])),
@@ -412,8 +412,10 @@ class _SupplyDemo:
             "The regulator follows the progress of the recall.",
             *("supply", "recall", "show", recall, "--as", "regulator"),
             outcome=lambda shown: "; ".join(
-                f"{each['organization']} holds {totals_words(each['held'])}, "
-                f"dispensed {totals_words(each['dispensed'])}, "
+                (
+                    f"{each['organization']} has {totals_words(each['held'])}, dispensed "
+                    f"{totals_words(each['dispensed'])}, "
+                )
                 + ("has acknowledged" if each["acknowledgement"] else "has not acknowledged")
                 for each in shown["progress"]
             ),
@@ -445,13 +447,13 @@ class _SupplyDemo:
             )
 
         self.runner.wait_until(
-            "All attempts are on the chain, visible to every member.",
+            "All rejected attempts are on the chain, visible to every member.",
             *("supply", "alerts", "--of", MAKER, "--as", "regulator"),
             until=lambda found: tried <= {each["code"] for each in found["attempts"]},
             outcome=summary,
         )
         traced = self.runner.expect_success(
-            "The regulator traces the dispensed pack, from the production line to the patient.",
+            "The regulator traces the dispensed pack from the production line to the patient.",
             *("supply", "trace", goods.barcode(1), "--documents", "--as", "regulator"),
             outcome=lambda found: " → ".join(
                 each["event"]["step"] for each in found["trace"]["legs"][0]["steps"]
@@ -465,7 +467,7 @@ class _SupplyDemo:
             outcome=lambda _: "fetched",
         )
         self.runner.expect_success(
-            "Anybody can verify the receipt offline.",
+            "Anyone can verify the receipt offline.",
             *("receipt", "verify", receipt, "--genesis", str(self.runner.network.genesis)),
             outcome=lambda found: f"valid, at height {found['height']}",
         )

@@ -1,4 +1,4 @@
-"""Shows the documents of events that a wallet can open: places, temperatures, certificates."""
+"""Decrypts and summarizes event documents: locations, temperatures and certificates."""
 
 from typing import Any, Final
 
@@ -20,8 +20,7 @@ _GONE: Final = frozenset({404, 410})
 
 
 async def opened_steps(session: Session, trace: dict[str, Any]) -> None:
-    """Adds `document` to every step of a trace: its content, or null if this wallet cannot open
-    it."""
+    """Adds `document` to every step of a trace, or None if this wallet cannot decrypt it."""
     reader, parties, products = session.reader(), Parties(session), session.products()
     for step in (each for leg in trace["legs"] for each in leg["steps"]):
         entry: EventEntry = from_document(EventEntry, step["event"], "event")
@@ -29,14 +28,14 @@ async def opened_steps(session: Session, trace: dict[str, Any]) -> None:
 
 
 class Parties:
-    """The owners of Global Location Numbers, looked up once each."""
+    """A cache of the owners of Global Location Numbers."""
 
     def __init__(self, session: Session) -> None:
         self._api = session.api
         self._known: dict[str, str | None] = {}
 
     async def of(self, event: Event) -> dict[str, str]:
-        """The members to whom the numbers in `event` belong."""
+        """Returns the member that owns each registered GLN in `event`."""
         for gln in parties_named(event):
             if gln not in self._known:
                 try:
@@ -105,7 +104,7 @@ def _lines(opened: OpenedEvent) -> list[str]:
 
 
 def _measured(report: SensorReport) -> dict[str, Any]:
-    """A sensor report, with its numbers exactly as sent."""
+    """Summarizes a sensor report, keeping its numbers exactly as sent."""
     low = report.minimum if report.minimum is not None else report.value
     high = report.maximum if report.maximum is not None else report.value
     return {

@@ -1,5 +1,4 @@
-"""Arguments that the supply commands share: items, lots and products, as barcodes or identifiers,
-and notes, which are sealed to organizations."""
+"""Parsing and formatting shared by the supply commands: identifiers, amounts and notes."""
 
 import datetime as dt
 import re
@@ -50,44 +49,48 @@ class Pack:
 
 
 def scanned(text: str, name: str) -> Scanned:
-    """Parses the argument `name`; E070 explains what is wrong with it."""
+    """Parses a barcode or identifier. `name` is the argument's name in error messages."""
     try:
         return scan(text, dt.datetime.now(dt.UTC).year, "")
     except InvalidMessage as refusal:
         field = f" {refusal.field}" if refusal.field else ""
         raise InvalidArgument(
-            f"{name} is invalid{field}: {refusal.code}: {refusal.cause}",
-            why="it is not an identifier that the ledger uses",
-            fix="give the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
-            "Link, or the path of one: 01/GTIN/21/SERIAL, 01/GTIN/10/LOT, 00/SSCC",
+            f"invalid {name}{field}: {refusal.code}: {refusal.cause}",
+            why="the ledger does not use this kind of identifier",
+            fix=(
+                "pass the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
+                "Link, or its path: 01/GTIN/21/SERIAL, 01/GTIN/10/LOT, 00/SSCC"
+            ),
         ) from None
 
 
 def as_subject(text: str) -> Scanned:
-    """An item, a lot or a product."""
+    """Parses the identifier of an item, a lot or a product."""
     return scanned(text, "the name")
 
 
 def as_item(text: str) -> Scanned:
-    """A single item."""
+    """Parses the identifier of a single item."""
     found = scanned(text, "ITEM")
     if found.identifier.is_class:
         raise InvalidArgument(
-            "ITEM is invalid: it identifies a lot or a product",
+            "invalid ITEM: it identifies a lot or a product",
             why="this command takes a single item",
-            fix="add the serial number: scan the full barcode, or give 01/GTIN/21/SERIAL",
+            fix="add the serial number: scan the full barcode, or pass 01/GTIN/21/SERIAL",
         )
     return found
 
 
 async def ledger_name(session: Session, thing: Scanned) -> str:
-    """The identifier on the ledger: a tag, if the product's serial numbers are hidden. Raises
-    `NotARecipient` if the wallet cannot compute the tag."""
+    """Returns the item's ledger identifier, which is a tag if its serial number is hidden.
+
+    Raises `NotARecipient` if the wallet cannot compute the tag.
+    """
     return await session.products().ledger_name(thing)
 
 
 def revealed(answer: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
-    """A node's response with the identifier `shown` in place of the tag `hidden`."""
+    """Replaces the tag `hidden` with the identifier `shown` throughout a node's response."""
     return {name: _revealed(each, hidden, shown) for name, each in answer.items()}
 
 
@@ -102,12 +105,12 @@ def _revealed(answer: Any, hidden: str, shown: str) -> Any:
 
 
 def as_class(text: str) -> str:
-    """A lot or a product."""
+    """Parses the identifier of a lot or a product."""
     found = scanned(text, "LOT_OR_PRODUCT")
     if not found.identifier.is_class:
         raise InvalidArgument(
-            "LOT_OR_PRODUCT is invalid: it identifies a single item",
-            fix="leave out the serial number",
+            "invalid LOT_OR_PRODUCT: it identifies a single item",
+            fix="omit the serial number",
         )
     return found.name
 
@@ -118,7 +121,7 @@ def as_pack(text: str) -> Pack:
 
 
 def amount_words(amount: dict[str, Any] | None) -> str:
-    """An amount with its unit, exactly."""
+    """Formats an amount and its unit without rounding."""
     if amount is None:
         return "-"
     digits = str(amount["mantissa"])
@@ -130,20 +133,20 @@ def amount_words(amount: dict[str, Any] | None) -> str:
 
 
 def totals_words(totals: Sequence[dict[str, Any]]) -> str:
-    """Sums by unit, as `as_totals` reads them; the first counts pieces."""
+    """Formats totals by unit as `as_totals` parses them. A total without a unit counts items."""
     return ", ".join(amount_words(each) for each in totals) or "0"
 
 
 def as_totals(text: str, name: str) -> Totals:
-    """The sums that option `name` states: "98", or "98, 12.5 KGM"."""
+    """Parses the totals in option `name`, such as "98" or "98, 12.5 KGM"."""
     counts: dict[str, int] = {}
     for each in text.split(","):
         found = _AMOUNT.fullmatch(each.strip())
         if found is None or (found["unit"] or "") in counts:
             raise InvalidArgument(
-                f"{name} is invalid: {each.strip()!r}",
-                why="it is a number of pieces, or a sum for each unit",
-                fix=f"give {name} 98, or {name} '98, 12.5 KGM'",
+                f"invalid {name}: {each.strip()!r}",
+                why="expected a number of items, or one total per unit",
+                fix=f"pass {name} 98, or {name} '98, 12.5 KGM'",
             )
         digits = found["whole"] + (found["part"] or "")
         amount = rounded(int(digits), -len(found["part"] or ""), "")
@@ -152,7 +155,7 @@ def as_totals(text: str, name: str) -> Totals:
 
 
 def expiry_ms(text: str) -> int:
-    """When a product with the expiry date `text` is expired: at the end of that day."""
+    """Returns the end of the day `text`, which is when a product with that expiry date expires."""
     try:
         return day_after_ms(dt.date.fromisoformat(text))
     except (ValueError, OverflowError):
@@ -162,8 +165,8 @@ def expiry_ms(text: str) -> int:
 async def sealed_words(
     session: Session, builder: TransactionBuilder, words: str | None, *, everybody: bool = False
 ) -> bytes | None:
-    """Seals `words` to their author and to the regulators, manufacturers and distributors, or to
-    every member; None without words."""
+    """Seals a note, if there is one, to its author and to regulators, manufacturers and
+    wholesalers, or to every member."""
     if words is None:
         return None
     wallet = session.wallet
@@ -177,7 +180,7 @@ async def sealed_words(
 
 
 async def opened_words(session: Session, entry: dict[str, Any]) -> str | None:
-    """The text of an entry's note (`organization`, `note`); None if this wallet cannot open it."""
+    """Decrypts the `note` of an entry. Returns None if this wallet cannot."""
     if entry["note"] is None:
         return None
     owner = organization_owner(entry["organization"])

@@ -1,9 +1,8 @@
-"""`medlock supply recall patients`: finds the patients who got recalled goods, at the site that
-dispensed them.
+"""`medlock supply recall patients`: finds the patients who received recalled goods.
 
-The chain has a tag for each dispensing. Only the organization's keys can compute it, from the
-event's id and the site's own name for the patient. So the names stay on this machine, and no
-request to the node reveals them.
+The chain stores a tag for each dispensing, computed from the organization's key, the event ID and
+the site's own patient identifier. The command recomputes the tags locally, so the identifiers never
+leave this machine.
 """
 
 import codecs
@@ -48,12 +47,17 @@ _GONE: Final = frozenset({404, 410})
     "file",
     type=EXISTING_FILE,
     required=True,
-    help="A file with your own names for your patients, one per line, as given to "
-    "--patient. Never leaves this machine.",
+    help=(
+        "A file with your patient identifiers, one per line, as passed to capture --patient. "
+        "Never leaves this machine."
+    ),
 )
 @member_command
 def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
-    """Find the patients who got recalled goods from your site, and the counts to acknowledge."""
+    """Find the patients who received recalled goods from your site.
+
+    Also prints the counts to report with `medlock supply recall acknowledge`.
+    """
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
     names = read_patients(file)
 
@@ -62,8 +66,8 @@ def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
         keys = tag_keys(session.wallet)
         if member is None or not keys:
             raise InvalidArgument(
-                "patients can only be found with the wallet of an organization's service",
-                fix="give --as the service wallet that captured the dispensing events",
+                "finding patients requires an organization's service wallet",
+                fix="use --as with the service wallet that captured the dispensing events",
             )
         search = _Search(session, session.reader(), keys, names, session.products())
         given = [
@@ -84,11 +88,11 @@ def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
 
 
 def read_patients(file: Path) -> tuple[str, ...]:
-    """The distinct names in a file; E018 if it has none or is not text."""
+    """Reads the distinct names in a file. Raises `MalformedFile` if it is empty or not UTF-8."""
     raw = read_bounded(file, PATIENTS_BYTES_MAX)
     if len(raw) > PATIENTS_BYTES_MAX:
         raise MalformedFile(
-            f"--patients: more than {PATIENTS_BYTES_MAX >> 20} MiB",
+            f"--patients: the file is larger than {PATIENTS_BYTES_MAX >> 20} MiB",
             fix="split the file, and run the command for each part",
         )
     names: dict[str, None] = {}
@@ -104,16 +108,18 @@ def read_patients(file: Path) -> tuple[str, ...]:
     if not names:
         raise MalformedFile(
             "--patients: the file has no names",
-            why="the names in the file, one per line, are compared with the tags on the chain",
-            fix="give a file with one name per line, spelled as in --patient when the packs were "
-            "dispensed",
+            why="each line of the file is compared with the tags on the chain",
+            fix=(
+                "list one name per line, exactly as passed to --patient when the packs were "
+                "dispensed"
+            ),
         )
     return tuple(names)
 
 
 @dataclass(slots=True)
 class _Search:
-    """Finds the patients of tags; opens an event once, however many lots it has."""
+    """Matches dispensing tags to patients, decrypting each event only once."""
 
     session: Session
     reader: RecordReader
@@ -121,11 +127,11 @@ class _Search:
     names: Sequence[str]
     products: ProductKeys
     shown: dict[str, str] = field(default_factory=dict)
-    """The names on the labels of items whose serial numbers are hidden on the ledger."""
+    """The label identifiers of items whose serial numbers are hidden, by ledger tag."""
     known: dict[int, tuple[str | None, str | None]] = field(default_factory=dict)
 
     async def result(self, given: dict[str, Any]) -> dict[str, Any]:
-        """A dispensing with its patient, or the reason why the patient is unknown."""
+        """Returns a dispensing with its patient, or with the reason why the patient is unknown."""
         number, event = int(given["number"]), given["event"]
         if number not in self.known:
             self.known[number] = await self._patient(event)
@@ -142,9 +148,9 @@ class _Search:
         }
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
-        """The patient, or the code that says why the patient is unknown."""
+        """Returns the patient, or an error code that explains why the patient is unknown."""
         entry: EventEntry = from_document(EventEntry, result, "event")
-        assert entry.tag is not None, "nothing is dispensed without a tag"
+        assert entry.tag is not None, "every dispensing has a tag"
         try:
             key = await self.reader.category_key(document_name(entry))
             attachment = await self.session.api.attachment(entry.content.ciphertext)
@@ -167,7 +173,7 @@ def _text(result: dict[str, Any]) -> str:
     counts, given = result["counts"], result["given"]
     held, dispensed = totals_words(counts["held"]), totals_words(counts["dispensed"])
     if not given:
-        head = f"{result['organization']} has given nothing of it to patients"
+        head = f"{result['organization']} has not dispensed any of the recalled goods"
     else:
         rows = [
             (what, each["how"], moment(each["given_ms"]), _who(each))
@@ -178,15 +184,15 @@ def _text(result: dict[str, Any]) -> str:
     unknown = len({each["event"] for each in given if each["patient"] is None})
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
     return (
-        f"{head}\n{held} held, {dispensed} dispensed, {counts['resolved']} resolved{lost}\n"
-        "notify these patients, then report how many you reached as N:\n"
-        f"medlock supply recall acknowledge {result['recall']} --held {quote(held)} "
-        f"--dispensed {quote(dispensed)} --resolved {counts['resolved']} --notified N"
+        f"{head}\n{held} held, {dispensed} dispensed, {counts['resolved']} resolved{lost}\nnotify "
+        "these patients, then run this with N set to the number you reached:\nmedlock supply "
+        f"recall acknowledge {result['recall']} --held {quote(held)} --dispensed "
+        f"{quote(dispensed)} --resolved {counts['resolved']} --notified N"
     )
 
 
 def _goods(given: dict[str, Any]) -> list[str]:
-    """What a patient got: each item, and the amount without serial numbers."""
+    """Lists the items, and any amount without serial numbers, that a patient received."""
     if given["amount"] is None:
         return list(given["items"])
     return [*given["items"], f"{amount_words(given['amount'])} of {given['lot']}"]

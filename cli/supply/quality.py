@@ -1,5 +1,4 @@
-"""`medlock supply recall|quarantine|excursion|suspect|verification`: quality problems of goods and
-how they are resolved."""
+"""The `medlock supply` commands for recalls, quarantines, excursions and suspect packs."""
 
 import os
 from pathlib import Path
@@ -55,12 +54,12 @@ _PROGRESS: Final = (
     *("organization", "holds", "dispensed", "times given"),
     *("acknowledged", "held", "dispensed", "notified"),
 )
-"""The columns of a recall's progress: what the ledger knows, and what the organization says."""
+"""The columns of a recall's progress: first the ledger's counts, then the organization's report."""
 
 
 @click.group()
 def recall() -> None:
-    """Recall goods, acknowledge recalls, and follow their progress."""
+    """Open, acknowledge and track recalls."""
 
 
 @recall.command("open")
@@ -75,8 +74,7 @@ def recall() -> None:
 @click.option(
     "--outcomes/--no-outcomes",
     default=None,
-    help="Whether to recall what was made from the goods as well. Without either option the "
-    "command lists it and asks.",
+    help="Whether to also recall lots made from these goods (default: list them and prompt).",
 )
 @note_option
 @administrator_command
@@ -87,8 +85,10 @@ def open_command(
     outcomes: bool | None,  # noqa: FBT001 - click's
     note_file: Path | None,
 ) -> None:
-    """Recall lots or whole products, as their manufacturer or as a regulator, and what was made
-    from them, wherever that was."""
+    """Recall lots or whole products, as their manufacturer or a regulator.
+
+    The recall can include lots made from these goods by any member.
+    """
     wanted = tuple(sorted({as_class(each) for each in scope}))
     words = read_note(note_file)
     if outcomes is None:
@@ -102,7 +102,7 @@ def open_command(
         action = RecallOpen(opened, wanted, outcomes, recall_class, note)
         builder.add(action)
         done = await session.enact(builder, made)
-        # One transaction covers a bounded number of lots; the same action goes on with the rest.
+        # A transaction covers a limited number of lots; repeating the action covers the rest.
         while (await session.api.get(endpoints.RECALL, opened)).recall.ahead is not None:
             builder = session.builder()
             builder.add(replace(action, note=None))
@@ -114,7 +114,7 @@ def open_command(
 
 
 async def _made_from(session: Session, scope: tuple[str, ...]) -> tuple[list[dict[str, Any]], bool]:
-    """What was made from the goods of a recall, each lot once, and whether there is more."""
+    """Returns the distinct lots made from the goods in `scope`, and whether there are more."""
     found: dict[str, dict[str, Any]] = {}
     cut = False
     for each in scope:
@@ -123,19 +123,19 @@ async def _made_from(session: Session, scope: tuple[str, ...]) -> tuple[list[dic
         except ApiError as error:
             if error.status != 404:
                 raise
-            continue  # nobody has registered the product, as the ledger is about to say
+            continue  # the product is not registered, which the ledger will report
         found.update({outcome["id"]: outcome for outcome in told["outcomes"]})
         cut = cut or told["cut"]
     return [each for name, each in found.items() if name not in scope], cut
 
 
 def _ask_for_outcomes(found: list[dict[str, Any]], cut: bool) -> bool:  # noqa: FBT001 - a pair
-    """Whether the recall covers `found`, which was made from its goods: the user decides."""
+    """Asks the user whether the recall should include the derived lots in `found`."""
     if not found:
         return True
     if wants_json():
         raise InvalidArgument(
-            f"{len(found)} lots were made from these goods, and --json cannot ask about them",
+            f"{len(found)} lots were made from these goods, and --json cannot prompt about them",
             fix="add --outcomes to recall them as well, or --no-outcomes",
         )
     rows = [(each["id"], each["manufacturer"] or "-", each["source"]) for each in found]
@@ -148,9 +148,9 @@ def _ask_for_outcomes(found: list[dict[str, Any]], cut: bool) -> bool:  # noqa: 
 @recall.command()
 @click.argument("recall_id", metavar="RECALL")
 @click.option(
-    "--held", default="0", help="How much you hold: a number of packs, or '98, 12.5 KGM'."
+    "--held", default="0", help="The amount you have: a number of packs, or '98, 12.5 KGM'."
 )
-@click.option("--dispensed", default="0", help="How much you have dispensed, in the same form.")
+@click.option("--dispensed", default="0", help="The amount you have dispensed, in the same form.")
 @click.option(
     "--resolved", type=_COUNT, default=0, help="Number of patients that you have identified."
 )
@@ -167,8 +167,10 @@ def acknowledge(
     resolved: int,
     notified: int,
 ) -> None:
-    """Report what your organization holds and has dispensed of the recalled goods. A later report
-    replaces an earlier one."""
+    """Report how much of the recalled goods you have and have dispensed.
+
+    A later report replaces an earlier one.
+    """
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
     totals = as_totals(held, "--held"), as_totals(dispensed, "--dispensed")
     made = invocation.enact(
@@ -187,12 +189,14 @@ def acknowledge(
 @recall.command()
 @click.argument("recall_id", metavar="RECALL")
 @click.option(
-    "--lift", is_flag=True, help="Declare the recall a mistake, which releases the goods."
+    "--lift", is_flag=True, help="Declare that the recall was a mistake, which unblocks the goods."
 )
 @administrator_command
 def close(invocation: Invocation, recall_id: str, lift: bool) -> None:  # noqa: FBT001 - click's
-    """Close a recall, as the organization that opened it or as a regulator. Without --lift, the
-    goods stay blocked."""
+    """Close a recall, as the organization that opened it or a regulator.
+
+    The goods stay blocked unless you pass --lift.
+    """
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
     made = invocation.enact(RecallClose(wanted, lift), {"recall": recall_id, "lifted": lift})
     print_document(made, f"{'lifted' if lift else 'closed'} at height {made['height']}")
@@ -202,7 +206,7 @@ def close(invocation: Invocation, recall_id: str, lift: bool) -> None:  # noqa: 
 @click.argument("recall_id", metavar="RECALL")
 @member_command
 def show(invocation: Invocation, recall_id: str) -> None:
-    """Show the progress of a recall: who holds the goods, and who has acknowledged it."""
+    """Show who has the recalled goods and who has acknowledged the recall."""
     wanted = identifier(recall_id, ID_BYTES, "RECALL")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -220,9 +224,9 @@ def show(invocation: Invocation, recall_id: str) -> None:
         head += f"and    {', '.join(each['id'] for each in found['outcomes'])}, made from it\n"
     head += f"note   {one_line(found['words'])}\n"
     rows = [_progress_row(each) for each in found["progress"]]
-    text = head + table(_PROGRESS, rows, none="nobody holds any of the goods")
+    text = head + table(_PROGRESS, rows, none="no member has any of the goods")
     if found["cut"]:
-        text += "\nthe recall covers more lots than were counted: the figures are too low"
+        text += "\nthe recall covers too many lots to count them all, so these figures are too low"
     print_document(found, text)
 
 
@@ -277,21 +281,26 @@ def _progress_row(each: dict[str, Any]) -> tuple[object, ...]:
 
 @click.group()
 def quarantine() -> None:
-    """Place goods in quarantine, and release them."""
+    """Place goods in quarantine and release them."""
 
 
 @quarantine.command()
 @click.argument("subject", metavar="ITEM_LOT_OR_PRODUCT")
 @click.option(
-    "--reason", type=click.Choice(get_args(QuarantineReason)), required=True, help="The reason."
+    "--reason",
+    type=click.Choice(get_args(QuarantineReason)),
+    required=True,
+    help="The reason for the quarantine.",
 )
 @note_option
 @member_command
 def place(
     invocation: Invocation, subject: str, reason: QuarantineReason, note_file: Path | None
 ) -> None:
-    """Quarantine an item in your custody. Manufacturers and regulators can also quarantine
-    a lot or a product."""
+    """Quarantine an item in your custody.
+
+    Manufacturers and regulators can also quarantine a lot or a product.
+    """
     wanted, words = as_subject(subject), read_note(note_file)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -309,11 +318,11 @@ def place(
 @click.option(
     "--of",
     "organization",
-    help="The organization that placed the quarantine; for regulators (default: your own).",
+    help="For regulators: the organization that placed the quarantine (default: your own).",
 )
 @administrator_command
 def release(invocation: Invocation, subject: str, organization: str | None) -> None:
-    """Release goods from quarantine, as the organization that placed it or as a regulator."""
+    """Release goods from a quarantine that you placed, or from any as a regulator."""
     wanted = as_subject(subject)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -331,7 +340,7 @@ def release(invocation: Invocation, subject: str, organization: str | None) -> N
 
 @click.group()
 def excursion() -> None:
-    """Decide about goods that were outside their temperature range."""
+    """Decide what happens to goods after a temperature excursion."""
 
 
 @excursion.command()
@@ -340,8 +349,10 @@ def excursion() -> None:
 @note_option
 @administrator_command
 def dispose(invocation: Invocation, item: str, disposal: Disposal, note_file: Path | None) -> None:
-    """Release goods that were outside their temperature range or not measured, or have them
-    destroyed. Only the manufacturer's quality unit may decide."""
+    """Release or destroy goods that were out of their temperature range or unmonitored.
+
+    Only the manufacturer's quality unit can decide this.
+    """
     wanted, words = as_item(item), read_note(note_file)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -362,15 +373,21 @@ def suspect() -> None:
 @suspect.command()
 @click.argument("item", metavar="ITEM_OR_LOT")
 @click.option(
-    "--reason", type=click.Choice(get_args(SuspectReason)), required=True, help="The reason."
+    "--reason",
+    type=click.Choice(get_args(SuspectReason)),
+    required=True,
+    help="The reason for the report.",
 )
 @note_option
 @member_command
 def report(
     invocation: Invocation, item: str, reason: SuspectReason, note_file: Path | None
 ) -> None:
-    """Report a suspect pack, whether or not the ledger knows it. The pack is blocked if you hold it
-    or are its manufacturer. Name goods without serial numbers by their lot."""
+    """Report a suspect pack, whether or not it is on the ledger.
+
+    The pack is blocked if you are its custodian or manufacturer. Identify goods without serial
+    numbers by their lot.
+    """
     wanted, words = as_subject(item), read_note(note_file)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -386,7 +403,7 @@ def report(
 
 @click.group()
 def verification() -> None:
-    """Ask a manufacturer whether a pack is genuine, and answer such requests."""
+    """Ask a manufacturer whether a pack is genuine, or respond."""
 
 
 @verification.command()
@@ -395,13 +412,16 @@ def verification() -> None:
 @click.option("--expiry", help="The expiry date on the label, if the barcode does not contain it.")
 @member_command
 def request(invocation: Invocation, item: str, lot: str | None, expiry: str | None) -> None:
-    """Ask the manufacturer whether a pack is genuine. A full barcode contains lot and expiry
-    date. Name goods without serial numbers by their lot."""
+    """Ask the manufacturer whether a pack is genuine.
+
+    A full barcode includes the lot and expiry date. Identify goods without serial numbers by their
+    lot.
+    """
     pack = as_pack(item)
     named = lot or pack.lot
     expires_ms = pack.expires_ms if expiry is None else expiry_ms(expiry)
     if named is None and expires_ms is not None:
-        raise InvalidArgument("an expiry date requires a lot", fix="give --lot as well")
+        raise InvalidArgument("an expiry date requires a lot", fix="pass --lot as well")
     facts = None if named is None else LotFacts(named, expires_ms)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -425,8 +445,10 @@ def request(invocation: Invocation, item: str, lot: str | None, expiry: str | No
 def respond(
     invocation: Invocation, verification_id: str, verdict: Verdict, note_file: Path | None
 ) -> None:
-    """Answer a request, as the manufacturer. `suspect` and `counterfeit` block the pack, `genuine`
-    releases it."""
+    """Respond to a verification request, as the manufacturer.
+
+    `suspect` and `counterfeit` block the pack; `genuine` unblocks it.
+    """
     wanted = identifier(verification_id, ID_BYTES, "VERIFICATION")
     words = read_note(note_file)
 
@@ -443,7 +465,7 @@ def respond(
 @verification.command("list")
 @member_command
 def verifications_command(invocation: Invocation) -> None:
-    """List the requests and their answers."""
+    """List verification requests and their verdicts."""
 
     async def act(session: Session) -> list[dict[str, Any]]:
         return [to_document(each) async for each in session.api.items(endpoints.VERIFICATIONS)]

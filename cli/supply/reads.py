@@ -1,4 +1,4 @@
-"""`medlock supply locate|trace|alerts`: the location, history and state of goods."""
+"""`medlock supply locate`, `trace` and `alerts`: query the location, history and state of goods."""
 
 from collections.abc import Awaitable, Iterator
 from typing import Any, Final
@@ -18,27 +18,27 @@ from client.supply_text import HOLDS, format_expiry
 from node.operator.errors import NotFound
 
 ALERTS: Final = {
-    "recall.held": "you hold recalled goods",
-    "recall.incoming": "recalled goods are on their way to you",
+    "recall.held": "you have recalled goods",
+    "recall.incoming": "recalled goods are in transit to you",
     "recall.outgoing": "recalled goods that you sent are in transit",
     "recall.dispensed": "you dispensed recalled goods: see medlock supply recall patients",
-    "recall.unclear": "the recall covers too many items to check here: check your own stock",
-    "shipment.overdue": "not received in time",
-    "shipment.incomplete": "only partly received",
-    "lot.expired": "you hold some of it, and it has expired",
-    "lot.expires_within_30_days": "you hold some of it, and it expires within 30 days",
-    "lot.expires_within_90_days": "you hold some of it, and it expires within 90 days",
-    "quarantine": "it is in quarantine",
-    "excursion": "it was outside its temperature range, and its manufacturer has not decided",
-    "excursion.destroy": "its manufacturer has ordered its destruction",
-    "suspect": "it is reported as suspect",
-    "verification": "you, its manufacturer, are asked whether it is genuine",
+    "recall.unclear": "the recall is too large to check here: check your own stock",
+    "shipment.overdue": "the shipment was not received in time",
+    "shipment.incomplete": "the shipment was only partly received",
+    "lot.expired": "you have stock of this lot, and it has expired",
+    "lot.expires_within_30_days": "you have stock of this lot, and it expires within 30 days",
+    "lot.expires_within_90_days": "you have stock of this lot, and it expires within 90 days",
+    "quarantine": "the goods are in quarantine",
+    "excursion": "a temperature excursion is awaiting the manufacturer's decision",
+    "excursion.destroy": "the manufacturer has ordered the goods destroyed",
+    "suspect": "the goods were reported as suspect",
+    "verification": "a member is asking you whether this pack is genuine",
 }
-"""Alerts of an organization, as text."""
+"""The description of each kind of alert."""
 MILLI: Final = 1_000
 THINGS_SHOWN_MAX: Final = 3
-"""How many items of an attempt are printed; the JSON output has all of them."""
-NOT_OPENED: Final = "its document is not readable with this wallet, or was erased"
+"""The number of items printed per attempt. The JSON output has all of them."""
+NOT_OPENED: Final = "this wallet cannot decrypt the document, or it was erased"
 NOT_THERE: Final = frozenset({"item.unknown", "lot.unknown"})
 
 
@@ -46,7 +46,10 @@ NOT_THERE: Final = frozenset({"item.unknown", "lot.unknown"})
 @click.argument("item_or_lot")
 @member_command
 def locate(invocation: Invocation, item_or_lot: str) -> None:
-    """Show the custodian, containers and state of an item, or the holders of a lot or a product."""
+    """Show where an item is, or who has a lot or a product.
+
+    For an item, shows its custodian, containers and status.
+    """
     found = scanned(item_or_lot, "ITEM_OR_LOT")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -64,7 +67,7 @@ def locate(invocation: Invocation, item_or_lot: str) -> None:
 @click.command()
 @click.argument("item_or_lot")
 @click.option(
-    "--documents", is_flag=True, help="Show the documents of events that the wallet can open."
+    "--documents", is_flag=True, help="Include the event documents that the wallet can decrypt."
 )
 @click.option(
     "--after",
@@ -74,8 +77,11 @@ def locate(invocation: Invocation, item_or_lot: str) -> None:
 )
 @member_command
 def trace(invocation: Invocation, item_or_lot: str, documents: bool, after: int) -> None:  # noqa: FBT001 - click's
-    """Show the history of an item or a lot: handovers, packing, transformation, temperatures. Every
-    step has the id of its transaction, for which medlock receipt get fetches a proof."""
+    """Show the history of an item or a lot.
+
+    Includes handovers, packing, transformations and temperatures. Each step has a transaction ID;
+    pass it to `medlock receipt get` for a proof.
+    """
     thing = scanned(item_or_lot, "ITEM_OR_LOT")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -90,14 +96,17 @@ def trace(invocation: Invocation, item_or_lot: str, documents: bool, after: int)
 
 
 @click.command()
-@click.option("--since", type=click.IntRange(min=0), help="Show attempts from this height on.")
 @click.option(
-    "--of", "organization", help="The organization whose alerts are shown (default: your own)."
+    "--since", type=click.IntRange(min=0), help="Show rejected attempts starting at this height."
 )
+@click.option("--of", "organization", help="Show this organization's alerts (default: your own).")
 @member_command
 def alerts(invocation: Invocation, since: int | None, organization: str | None) -> None:
-    """Show rejected attempts of all members, and the alerts for your organization: recalls, overdue
-    shipments, expiry, temperature excursions, suspect goods, open verification requests."""
+    """Show your organization's alerts and all members' rejected attempts.
+
+    Alerts cover recalls, overdue shipments, expiry, temperature excursions, suspect goods and open
+    verification requests.
+    """
 
     async def act(session: Session) -> dict[str, Any]:
         if organization is not None:
@@ -109,16 +118,16 @@ def alerts(invocation: Invocation, since: int | None, organization: str | None) 
 
 
 async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
-    """The result of `query`; E034 if the ledger does not know `name`."""
+    """Awaits `query`. Raises `NotFound` if `name` is not on the ledger."""
     try:
         return dict(to_document(await query))
     except ApiError as error:
         if error.code not in NOT_THERE:
             raise
         raise NotFound(
-            f"{error.code}: the ledger knows no {name}",
+            f"{error.code}: {name} is not on the ledger",
             why="its manufacturer has not commissioned it, or this node has not caught up",
-            fix="check the number, and the node's height with medlock status",
+            fix="check the identifier, and check the node's height with medlock status",
         ) from None
 
 
@@ -137,7 +146,7 @@ def _item_text(found: dict[str, Any]) -> str:
             )
         )
     rows += [("inside of", each) for each in found["containers"]]
-    times = f", in use: given in part {found['uses']} times" if found["uses"] else ""
+    times = f", partially dispensed {found['uses']} times" if found["uses"] else ""
     rows.append(("status", found["status"] + times))
     rows += [("held", _reason_words(each)) for each in found["reasons"]]
     rows += [("contains", _content_words(each)) for each in found["contents"]]
@@ -167,9 +176,9 @@ def _event_words(each: dict[str, Any]) -> str:
 def _step_word(event: dict[str, Any]) -> str:
     words = event["step"] if event["step"] != "other" else event["kind"]
     if event["declares_error"]:
-        words += " taken back"
+        words += " reversed"
     elif event["error"] is not None:
-        words += " (taken back later)"
+        words += " (reversed later)"
     return str(words if event["binding"] else f"{words} (recorded only)")
 
 
@@ -179,9 +188,9 @@ def _lot_text(found: dict[str, Any]) -> str:
     if lot is not None:
         head += f": GTIN {lot['gtin']}, {format_expiry(lot['expires_ms'])}"
     if found["holds"]:
-        head += "\nmay not go on: " + ", ".join(HOLDS[each] for each in found["holds"])
+        head += "\nblocked: " + ", ".join(HOLDS[each] for each in found["holds"])
     if not found["holders"]:
-        return f"{head}\nnobody holds any of it"
+        return f"{head}\nno member has any of it"
     if lot is not None:
         rows = [_holder_cells(each) for each in found["holders"]]
         return f"{head}\n{table(('who', 'state', 'pieces', 'amount'), rows)}"
@@ -213,8 +222,7 @@ def _content_words(each: dict[str, Any]) -> str:
 
 
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
-    """One item's part of the history, after the items that it was made of and before those that it
-    went into."""
+    """Yields one item's history, with its ingredients before it and its products after it."""
     leg = found["legs"][number]
     yield f"{indent}{leg['thing']}"
     yield from _hanging(found, number, "origin", f"{indent}├ made of", indent)
@@ -223,7 +231,7 @@ def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[st
     yield from _hanging(found, number, "outcome", f"{indent}├ went into", indent)
     if leg["cut"]:
         more = found["after"] if number == 0 else None
-        yield f"{indent}└ cut here" + ("" if more is None else f"; continue with --after {more}")
+        yield f"{indent}└ truncated" + ("" if more is None else f"; continue with --after {more}")
 
 
 def _hanging(
@@ -254,7 +262,7 @@ def _measured(event: dict[str, Any]) -> str:
 def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
     since = f"since height {result['from_height']}"
     if result["attempts"]:
-        yield f"attempts against the rules {since}:"
+        yield f"rejected attempts {since}:"
         rows = [
             (
                 each["kind"],
@@ -267,7 +275,7 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
         ]
         yield table(("attempt", "rule", "by", "when", "about"), rows)
     else:
-        yield f"no attempts against the rules {since}"
+        yield f"no rejected attempts {since}"
     if result["alerts"]:
         yield f"alerts for {result['organization']}:"
         alerts = [
@@ -284,7 +292,7 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
     else:
         yield f"no alerts for {result['organization']}"
     if result["cut"]:
-        yield "there are more alerts than are listed"
+        yield "the list of alerts is truncated"
 
 
 def _things_words(things: list[str]) -> str:

@@ -42,29 +42,33 @@ def product() -> None:
     type=click.FloatRange(0, 8_760),
     default=0.0,
     show_default=True,
-    help="How many hours in total an item may be outside the range.",
+    help="Total hours that an item may spend outside the range.",
 )
 @click.option(
     "--gap-hours",
     type=click.FloatRange(0, 8_760),
-    help="How many hours may pass between two measurements.",
+    help="Maximum hours between two measurements.",
 )
 @click.option(
     "--shelf-life-days",
     type=click.IntRange(1, 36_500),
-    help="How many days ahead a lot's expiry may be.",
+    help="Maximum days until a lot's expiry date.",
 )
 @click.option(
     "--no-expiry",
     is_flag=True,
-    help="Packs may have serial numbers without a lot and an expiry date, as those of some "
-    "devices. Medicines need both.",
+    help=(
+        "Allow serialized packs without a lot and an expiry date, as for some medical "
+        "devices. Medicines need both."
+    ),
 )
 @click.option(
     "--hidden",
     is_flag=True,
-    help="Keep serial numbers off the chain: only members with the product's "
-    "key can follow a pack.",
+    help=(
+        "Keep serial numbers off the chain, so that only members with the product's key can "
+        "track a pack."
+    ),
 )
 @member_command
 def register(  # noqa: PLR0913 - one for each option
@@ -78,7 +82,10 @@ def register(  # noqa: PLR0913 - one for each option
     no_expiry: bool,
     hidden: bool,
 ) -> None:
-    """Register a GTIN as your product, as a manufacturer. This cannot be changed later."""
+    """Register a GTIN as your product, as a manufacturer.
+
+    The registration cannot be changed later.
+    """
     wanted = _gtin(gtin)
     action = ProductRegister(
         wanted,
@@ -106,7 +113,7 @@ def register(  # noqa: PLR0913 - one for each option
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
-    """The wallet's organization, and the wallet itself if it is not the organization's service."""
+    """Returns the wallet's organization and, unless it is the service, the wallet itself."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization
@@ -119,8 +126,11 @@ async def _own_readers(session: Session) -> tuple[Recipient, ...]:
 @click.argument("member")
 @member_command
 def share(invocation: Invocation, gtin: str, member: str) -> None:
-    """Give MEMBER the key of a product's hidden serial numbers, as its manufacturer. This cannot be
-    revoked: with the key, the member can identify all present and future packs that they see."""
+    """Share the key to a product's hidden serial numbers with MEMBER.
+
+    Only the manufacturer can do this, and it cannot be revoked. With the key, the member can
+    identify every current and future pack that it sees.
+    """
     wanted = _gtin(gtin)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -153,7 +163,7 @@ def share(invocation: Invocation, gtin: str, member: str) -> None:
 @click.argument("gtin")
 @member_command
 def show_product(invocation: Invocation, gtin: str) -> None:
-    """Show a product: manufacturer, limits, recalls, and who has the key of its serial numbers."""
+    """Show a product's manufacturer, limits, recalls and serial number key holders."""
     wanted = _gtin(gtin)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -164,14 +174,14 @@ def show_product(invocation: Invocation, gtin: str) -> None:
 
 @click.group()
 def party() -> None:
-    """Register Global Location Numbers, and look up their owners."""
+    """Register Global Location Numbers and look up their owners."""
 
 
 @party.command("register")
 @click.argument("gln")
 @administrator_command
 def register_party(invocation: Invocation, gln: str) -> None:
-    """Register a Global Location Number of your organization, as its administrator."""
+    """Register a Global Location Number for your organization. Requires an administrator."""
     wanted = _gln(gln)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -191,7 +201,7 @@ def register_party(invocation: Invocation, gln: str) -> None:
 @click.argument("gln")
 @member_command
 def show_party(invocation: Invocation, gln: str) -> None:
-    """Show the organization to which a Global Location Number belongs."""
+    """Show the organization that owns a Global Location Number."""
     wanted = _gln(gln)
 
     async def act(session: Session) -> dict[str, Any]:
@@ -204,23 +214,23 @@ def show_party(invocation: Invocation, gln: str) -> None:
 
 
 def _gtin(text: str) -> str:
-    """The 14 digits of a GTIN that is given with 8 to 14 digits, or as a scanned barcode."""
+    """Normalizes a GTIN of 8 to 14 digits, or a scanned barcode, to 14 digits."""
     bare = text.isascii() and text.isdigit() and len(text) <= 14
     found = scanned(f"01/{text}" if bare else text, "GTIN").identifier.gtin
     if not found:
-        raise InvalidArgument("GTIN is invalid: it does not identify a product")
+        raise InvalidArgument("invalid GTIN: it does not identify a product")
     return found
 
 
 def _gln(text: str) -> str:
-    """The 13 digits of a GLN that is given as digits, or as a scanned barcode."""
+    """Returns the 13 digits of a GLN that is given as digits or as a scanned barcode."""
     bare = text.isascii() and text.isdigit() and len(text) == GLN_DIGITS
     try:
         found = scan(f"417/{text}" if bare else text, 2000).identifier.gln
     except InvalidMessage as refusal:
-        raise InvalidArgument(f"GLN is invalid: {refusal.code}: {refusal.cause}") from None
+        raise InvalidArgument(f"invalid GLN: {refusal.code}: {refusal.cause}") from None
     if not found:
-        raise InvalidArgument("GLN is invalid: it does not identify a party or a location")
+        raise InvalidArgument("invalid GLN: it does not identify a party or a location")
     return found
 
 

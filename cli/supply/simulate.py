@@ -1,5 +1,4 @@
-"""`medlock supply simulate`: sends realistic volumes of goods through a running test network, and
-measures the rates."""
+"""`medlock supply simulate`: measures a test network's throughput with realistic shipments."""
 
 import asyncio
 import os
@@ -33,21 +32,20 @@ from testnet.goods.volumes import Capture, Round, Route, Volumes, rounds
 from testnet.state import DEFAULT_DIRECTORY, Testnet, load_testnet
 
 PRODUCT_NUMBER: Final = 20_000
-"""The number of the fictitious product."""
+"""The item reference of the fictitious product."""
 TIMEOUT_S: Final = 120.0
 TOGETHER_MAX: Final = 256
 
 
 @dataclass(slots=True)
 class Tally:
-    """The number of events and the duration of one step, over all rounds."""
+    """The events, packs and time of one step, summed over all rounds."""
 
     events: int = 0
     packs: int = 0
     seconds: float = 0.0
 
     def document(self, step: str) -> dict[str, Any]:
-        """As `--json` prints it."""
         return {
             "step": step,
             "events": self.events,
@@ -60,7 +58,7 @@ class Tally:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An organization that captures: its wallet, at its node."""
+    """An organization's connection to its node, with the key that encrypts its events."""
 
     endpoint: Endpoint
     api: Client
@@ -69,11 +67,9 @@ class Member:
 
     @property
     def wallet(self) -> Wallet:
-        """Who signs."""
         return self.endpoint.unlocked.wallet
 
     def builder(self) -> TransactionBuilder:
-        """An empty transaction."""
         return TransactionBuilder(self.network, self.wallet, os.urandom)
 
 
@@ -110,13 +106,15 @@ class Member:
     show_default=True,
     help="Packs per pallet that are dispensed to patients.",
 )
-@click.option("--seed", type=click.IntRange(0, 2**32 - 1), help="Generate the same goods again.")
+@click.option(
+    "--seed", type=click.IntRange(0, 2**32 - 1), help="Seed for generating the same goods again."
+)
 @click.option(
     "--together",
     type=click.IntRange(1, TOGETHER_MAX),
     default=16,
     show_default=True,
-    help="Transactions submitted at the same time.",
+    help="Number of concurrent transactions.",
 )
 @json_option
 def simulate(  # noqa: PLR0913 - one a flag, called by click
@@ -130,8 +128,10 @@ def simulate(  # noqa: PLR0913 - one a flag, called by click
     seed: int | None,
     together: int,
 ) -> None:
-    """Simulate goods on a running test network: commission, pack, ship, receive, unpack and
-    dispense them."""
+    """Send simulated goods through a running test network.
+
+    Commissions, packs, ships, receives, unpacks and dispenses them, and prints the rates.
+    """
     chosen = int.from_bytes(os.urandom(4), "big") if seed is None else seed
     volumes = Volumes(lots, pallets, cases, packs, min(dispense, cases * packs))
     done = asyncio.run(run_simulation(load_testnet(path), volumes, chosen, together))
@@ -151,7 +151,7 @@ def simulate(  # noqa: PLR0913 - one a flag, called by click
 async def run_simulation(
     testnet: Testnet, volumes: Volumes, seed: int, together: int
 ) -> dict[str, Any]:
-    """Runs all rounds; what they took."""
+    """Runs all rounds and returns their counts and durations."""
     product = names.gtin(PRODUCT_NUMBER)
     route = Route()
     tallies: dict[str, Tally] = {}
@@ -213,7 +213,7 @@ async def _commit(api: Client, builder: TransactionBuilder) -> None:
     built = builder.sign(await validity_end_ms(api))
     submitted = await api.submit(built.raw, built.attachments)
     if submitted.result is None:
-        raise CommitTimeout(f"transaction {built.id.hex()} is not committed in time")
+        raise CommitTimeout(f"timed out waiting for transaction {built.id.hex()}")
     if not submitted.result.ok:
         raise refused(submitted.result.code, submitted.result.field)
 
@@ -221,7 +221,7 @@ async def _commit(api: Client, builder: TransactionBuilder) -> None:
 async def _registered(
     testnet: Testnet, product: str, route: Route, stack: AsyncExitStack
 ) -> LedgerContext:
-    """Registers the parties and the product, unless they are registered."""
+    """Registers the parties and the product if they are not registered yet."""
     members = (route.manufacturer, route.wholesaler, route.hospital)
     for member in members:
         endpoint = _endpoint(testnet, member + ADMINISTRATOR)
@@ -253,7 +253,7 @@ async def _is_known(options: Any) -> bool:
 
 @asynccontextmanager
 async def _member(testnet: Testnet, member: str, context: LedgerContext) -> AsyncIterator[Member]:
-    """A member's session at its own node, with the key for its events."""
+    """Connects a member to its own node, and finds or creates the key for its events."""
     endpoint = _endpoint(testnet, member)
     network = _network(testnet)
     async with endpoint.connect() as (api, _):

@@ -1,4 +1,4 @@
-"""`medlock supply`: goods in the supply chain, from the manufacturer to the patient."""
+"""`medlock supply`: tracks goods from the manufacturer to the patient."""
 
 import click
 

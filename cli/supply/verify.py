@@ -1,4 +1,4 @@
-"""`medlock supply verify`: what a pharmacist is told about the pack in their hand."""
+"""`medlock supply verify`: tells a pharmacist whether a pack may be dispensed."""
 
 import sys
 from typing import Any
@@ -17,8 +17,10 @@ from node.operator.errors import Exit
 @click.argument("item")
 @member_command
 def verify(invocation: Invocation, item: str) -> None:
-    """Check whether a pack, or something of a lot without serial numbers, may be dispensed; exit
-    with code 1 if it may not."""
+    """Check whether a pack, or unserialized goods from a lot, may be dispensed.
+
+    Exits with code 1 if not.
+    """
     label = scanned(item, "ITEM")
 
     async def act(session: Session) -> dict[str, Any]:
@@ -39,7 +41,9 @@ def verify(invocation: Invocation, item: str) -> None:
         missing = " and ".join(result["not_compared"])
         lines.append(f"  not compared with the label: {missing}; scan the full barcode to compare")
     if not result["current"]:
-        lines.append("  this node is cut off or catching up: it may not know of a recent recall")
+        lines.append(
+            "  this node is disconnected or catching up, so it may not know about a recent recall"
+        )
     print_document(result, "\n".join(lines))
     if not result["dispensable"]:
         sys.exit(Exit.CHECK_FAILED)
