@@ -94,7 +94,7 @@ def test_the_bugs_and_stories_that_show_a_rule_exist() -> None:
         for number in re.findall(r"^def test_r(\d+)_", path.read_text(), re.MULTILINE)
     }
     for rule, text in sections():
-        _, _, shown = text.partition("Shown by: ")
+        _, _, shown = text.partition("Tested by: ")
         shown = " ".join(shown.partition("\n\n")[0].split())
         assert shown, f"nothing shows rule {rule}"
         for name in _BUG.findall(shown):
