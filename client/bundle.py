@@ -1,7 +1,7 @@
-"""Reads what a hospital's own system exports: a FHIR bundle, or a single resource.
+"""Parses a FHIR bundle or single resource exported by a hospital's own system.
 
-Returns the resources in their canonical bytes, and their patient. It does not validate clinical
-content, and never repeats any: errors contain pointers ("entry[3].resource.id").
+Clinical content is not validated and never appears in errors, which only point to a position such
+as "entry[3].resource.id".
 """
 
 import re
@@ -18,14 +18,13 @@ ENTRIES_MAX: Final = 512
 RESOURCE_BYTES_MAX: Final = 8 << 20
 
 _BUNDLE_TYPES: Final = ("transaction", "collection")
-"""Bundles whose entries are all to be stored. A batch may succeed in part, and a searchset is a
-response."""
+"""Bundle types whose entries are all stored. A batch may partly fail; a searchset is a response."""
 _METHODS: Final = ("POST", "PUT")
 _TYPE_NAME: Final = re.compile(r"[A-Z][A-Za-z]{1,63}\Z")
 _ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 """FHIR R4 §2.24.0.1, id."""
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
-"""The elements by which FHIR R4 says whom a resource is about."""
+"""The elements that FHIR R4 uses to identify the subject of a resource."""
 PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     {
         "Appointment": ("participant.actor",),
@@ -34,15 +33,15 @@ PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
         "List": ("entry.item",),
     }
 )
-"""Elements that can refer to many things. If to a patient, the resource is about them."""
+"""Elements with many possible target types. A Patient target makes that patient the subject."""
 _RELATIVE: Final = re.compile(
     r"(Patient/[A-Za-z0-9\-.]{1,64})(?:/_history/[A-Za-z0-9\-.]{1,64})?\Z"
 )
 _CONDITIONAL: Final = "Patient?identifier="
 _PSEUDONYM: Final = re.compile(r"Patient/([0-9a-f]{32})(?:[0-9a-f]{32})?\Z")
-"""A patient by pseudonym, or by the id of one of their records, which begins with it."""
+"""Matches a reference to a patient by pseudonym, or by a record id, which starts with it."""
 _DISTINGUISHING: Final = ("resourceType", "identifier", "name", "gender", "birthDate")
-_ONE_PATIENT: Final = "a file may have one patient: split it"
+_ONE_PATIENT: Final = "a file may contain only one patient; split it into one file per patient"
 ADMINISTRATIVE_TYPES: Final = frozenset(
     {
         "CapabilityStatement",
@@ -64,8 +63,8 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
         "ValueSet",
     }
 )
-"""Resources that are never about a patient. In a file, only these may belong to an organization,
-whose records every member can open; all other types need a patient."""
+"""Resource types that are never about a patient. In a file, only these may belong to an
+organization, whose records every member can open. All other types need a patient."""
 _RECORD_NUMBER: Final[Value] = {
     "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
 }
@@ -73,7 +72,7 @@ _RECORD_NUMBER: Final[Value] = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Resource:
-    """`content` is the canonical JSON; `pointer` is its position in the file."""
+    """One resource of a file. `content` is its canonical JSON and `pointer` its position."""
 
     type: str
     id: str | None
@@ -83,8 +82,7 @@ class Resource:
     pointer: str
 
     def content_for(self, patient: bytes) -> bytes:
-        """`content`, in which a number as the reference to its patient has become their
-        pseudonym."""
+        """Returns `content` with references by patient number replaced by the pseudonym."""
         reference = f"Patient/{patient.hex()}"
         members = {
             name: _referring(value, reference) if name in SUBJECT_ELEMENTS else value
@@ -98,10 +96,10 @@ class Resource:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Bundle:
-    """The resources of a file in their order, all with the same owner.
+    """The resources of a file, in order. They all have the same owner.
 
-    `patient` is the Patient among them. `subject` is the patient whom they are about if there is no
-    Patient. Without both, the resources belong to the organization.
+    `patient` is the Patient among them. If there is none, `subject` identifies the patient that
+    they refer to. If both are None, the resources belong to the organization.
     """
 
     resources: tuple[Resource, ...]
@@ -110,13 +108,12 @@ class Bundle:
 
     @property
     def pseudonym(self) -> bytes | None:
-        """The patient's, if the resources refer to the patient by it."""
+        """The patient's pseudonym, if the resources use it to refer to the patient."""
         named = _PSEUDONYM.match(self.subject or "")
         return None if named is None else bytes.fromhex(named.group(1))
 
     def identity(self) -> dict[str, Value] | None:
-        """A Patient with what tells the patient apart from others; None if the resources say
-        nothing of the kind."""
+        """Returns a Patient with only the identifying details, or None if the file has none."""
         if self.patient is not None:
             said = self.patient.value
             return {name: said[name] for name in _DISTINGUISHING if name in said}
@@ -128,8 +125,8 @@ class Bundle:
 
     @property
     def digest(self) -> bytes:
-        """Identifies the content of the file, however it was written. Only for its author: whoever
-        guesses the content can verify the guess."""
+        """A hash of the file's content that ignores formatting. Keep it private: anyone who has it
+        can confirm a guess about the content."""
         seen = sha256()
         for each in self.resources:
             seen.update(sha256(each.content).digest())
@@ -140,11 +137,10 @@ class Bundle:
 
 
 def read_bundle(raw: bytes) -> Bundle:
-    """The bundle in `raw`; a single resource is a bundle of one.
+    """Parses `raw` as a bundle. A single resource is treated as a bundle with one entry.
 
-    Raises `InvalidMessage` (`json.*`, `bundle.*`) with a pointer. A transaction has one owner: a
-    bundle with more than one patient is refused, and so are resources that may be about a patient
-    without naming one.
+    Raises `InvalidMessage` (`json.*`, `bundle.*`) with a pointer. A transaction has one owner, so
+    several patients are rejected, as are clinical resources that name no patient.
     """
     document = _object(parse(raw), "")
     if document.get("resourceType") == "Bundle":
@@ -161,7 +157,7 @@ def read_bundle(raw: bytes) -> Bundle:
 
 
 def _check_all_about(patient: Resource, resources: tuple[Resource, ...]) -> None:
-    """Checks that nothing is about another patient: this one will be able to open all of it."""
+    """Rejects resources about other patients, because `patient` can open the whole bundle."""
     names = set(_names_of(patient))
     others = {each.full_url for each in resources if each is not patient}
     for resource in resources:
@@ -171,7 +167,7 @@ def _check_all_about(patient: Resource, resources: tuple[Resource, ...]) -> None
 
 
 def _common_subject(resources: tuple[Resource, ...]) -> str | None:
-    """The patient whom all resources are about; None if it is certain that there is none."""
+    """Returns the patient that all resources are about, or None if all are administrative."""
     found = [each for resource in resources for each in _subjects(resource)]
     for pointer, subject in found:
         if subject != found[0][1]:
@@ -183,19 +179,23 @@ def _common_subject(resources: tuple[Resource, ...]) -> str | None:
             raise InvalidMessage(
                 "bundle.no_patient",
                 resource.pointer,
-                "a resource of this type needs a patient: one here, or a reference to one",
+                "this resource type needs a patient; include a Patient or a reference to one",
             )
     return None
 
 
 def _entries(document: dict[str, Value]) -> Iterator[Resource]:
     if document.get("type") not in _BUNDLE_TYPES:
-        raise InvalidMessage("bundle.unsupported_type", "type", "transaction or collection")
+        raise InvalidMessage(
+            "bundle.unsupported_type", "type", "expected transaction or collection"
+        )
     entries = document.get("entry")
     if not isinstance(entries, list) or not entries:
-        raise InvalidMessage("bundle.no_entries", "entry", "an array with resources expected")
+        raise InvalidMessage("bundle.no_entries", "entry", "expected an array of resources")
     if len(entries) > ENTRIES_MAX:
-        raise InvalidMessage("bundle.too_many", "entry", f"at most {ENTRIES_MAX} resources")
+        raise InvalidMessage(
+            "bundle.too_many", "entry", f"at most {ENTRIES_MAX} resources are allowed"
+        )
     seen: set[str] = set()
     for index, each in enumerate(entries):
         here = f"entry[{index}]"
@@ -219,30 +219,32 @@ def _check_request(entry: dict[str, Value], field: str) -> None:
         return
     here = f"{field}.request"
     if _object(entry["request"], here).get("method") not in _METHODS:
-        raise InvalidMessage("bundle.unsupported_method", f"{here}.method", "POST or PUT")
+        raise InvalidMessage("bundle.unsupported_method", f"{here}.method", "expected POST or PUT")
 
 
 def _resource(value: dict[str, Value], full_url: str | None, field: str) -> Resource:
     kind = value.get("resourceType")
     if not isinstance(kind, str) or not _TYPE_NAME.match(kind):
         raise InvalidMessage(
-            "bundle.no_type", below(field, "resourceType"), "the name of a resource expected"
+            "bundle.no_type", below(field, "resourceType"), "expected a resource type name"
         )
     if kind == "Bundle":
-        raise InvalidMessage("bundle.nested", field, "a bundle inside of a bundle")
+        raise InvalidMessage("bundle.nested", field, "bundles cannot be nested")
     resource_id = _text(value, "id", field)
     if resource_id is not None and not _ID.match(resource_id):
-        raise InvalidMessage("bundle.wrong_id", below(field, "id"), "1 to 64 of A-Z a-z 0-9 - .")
+        raise InvalidMessage(
+            "bundle.wrong_id", below(field, "id"), "expected 1 to 64 of A-Z a-z 0-9 - ."
+        )
     content = canonical(value)
     if len(content) > RESOURCE_BYTES_MAX:
         raise InvalidMessage(
-            "bundle.resource_too_large", field, f"at most {RESOURCE_BYTES_MAX} bytes"
+            "bundle.resource_too_large", field, f"at most {RESOURCE_BYTES_MAX} bytes are allowed"
         )
     return Resource(kind, resource_id, full_url, value, content, field)
 
 
 def _names_of(patient: Resource) -> Iterator[str]:
-    """How other resources of the file can refer to `patient`."""
+    """Yields every name by which other resources in the file can refer to `patient`."""
     if patient.id:
         yield f"Patient/{patient.id}"
     if patient.full_url:
@@ -254,7 +256,7 @@ def _names_of(patient: Resource) -> Iterator[str]:
 
 
 def _referring(value: Value, reference: str) -> Value:
-    """References to a patient by number, replaced by `reference`."""
+    """Replaces references by patient number in `value` with `reference`."""
     if isinstance(value, list):
         return [_referring(each, reference) for each in value]
     text = value.get("reference") if isinstance(value, dict) else None
@@ -264,12 +266,12 @@ def _referring(value: Value, reference: str) -> Value:
 
 
 def _subjects(resource: Resource) -> Iterator[tuple[str, str]]:
-    """The patients whom a resource is about: (pointer, name)."""
+    """Yields (pointer, patient name) for each patient that `resource` is about."""
     for element in (*SUBJECT_ELEMENTS, *PARTY_ELEMENTS.get(resource.type, ())):
         for _, reference in objects_at(resource.value, (element,)):
             target = reference.get("reference")
             subject = _patient_name(target) if isinstance(target, str) else None
-            # Among parties, a URN is any other entry of the file.
+            # In `PARTY_ELEMENTS`, a URN can point to any entry of the file, not only a patient.
             if subject and (element in SUBJECT_ELEMENTS or not str(target).startswith("urn:")):
                 yield below(resource.pointer, element.partition(".")[0]), subject
 
@@ -277,7 +279,7 @@ def _subjects(resource: Resource) -> Iterator[tuple[str, str]]:
 def objects_at(
     value: dict[str, Value], paths: Iterable[str]
 ) -> Iterator[tuple[str, dict[str, Value]]]:
-    """The objects at `paths` such as "entry.item", each with its place: "entry[2].item"."""
+    """Yields each object at `paths` ("entry.item") with its position ("entry[2].item")."""
     for path in paths:
         name, _, rest = path.partition(".")
         member = value.get(name)
@@ -292,9 +294,9 @@ def objects_at(
 
 
 def _patient_name(reference: str) -> str | None:
-    """The patient whom `reference` denotes, None if it is not a patient.
+    """Returns the patient that `reference` points to, or None if the target is not a patient.
 
-    FHIR R4 §2.3.0.5: relative, absolute, within the bundle, or conditional.
+    The reference may be relative, absolute, within the bundle, or conditional (FHIR R4 §2.3.0.5).
     """
     if match := _RELATIVE.match(reference):
         return match.group(1)
@@ -307,12 +309,12 @@ def _patient_name(reference: str) -> str | None:
 
 def _object(value: Value, field: str) -> dict[str, Value]:
     if not isinstance(value, dict):
-        raise InvalidMessage("bundle.wrong_type", field, "an object expected")
+        raise InvalidMessage("bundle.wrong_type", field, "expected an object")
     return value
 
 
 def _text(value: dict[str, Value], key: str, field: str) -> str | None:
     text = value.get(key)
     if text is not None and not isinstance(text, str):
-        raise InvalidMessage("bundle.wrong_type", below(field, key), "a string expected")
+        raise InvalidMessage("bundle.wrong_type", below(field, key), "expected a string")
     return text

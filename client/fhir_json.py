@@ -1,11 +1,11 @@
-"""FHIR JSON with its values unchanged, in one canonical form.
+"""Parses FHIR JSON without altering its values, and serializes it in canonical form.
 
-Keys are sorted by code point, without white space, UTF-8 without unnecessary escapes; numbers keep
-every character, because in FHIR "1.10" and "1.1" differ in precision (FHIR R4 §2.24.0.1, decimal).
-These bytes are sealed, and returned when opened. Must not know resources.
+The canonical form is UTF-8 with keys sorted by code point, no whitespace and no unnecessary
+escapes. Numbers keep their text, because "1.10" and "1.1" differ in precision (FHIR R4 §2.24.0.1).
+These are the bytes that are sealed. This module knows nothing about resource types.
 
-Errors contain pointers and never repeat content: exceptions of the JSON library include the whole
-document, so none of them is kept as a context.
+Errors contain pointers, never content. Exceptions from `json` include the whole document, so they
+are never chained.
 """
 
 import json
@@ -21,23 +21,22 @@ DEPTH_MAX: Final = 64
 VALUES_MAX: Final = 1_000_000
 VALUES_FREE: Final = 10_000
 VALUE_BYTES_MIN: Final = 8
-"""Beyond `VALUES_FREE` of them, values have at least this many bytes on average, names and
-punctuation included: those of real resources and events have more than 13. A document of shorter
-ones would take many times its size in memory."""
+"""The minimum average size of a value, including its name and punctuation, once a document has more
+than `VALUES_FREE` values. Real resources and events average more than 13 bytes. A document of tiny
+values would take many times its size in memory."""
 NUMBER_TEXT_MAX: Final = 64
 
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,39}\Z")
 _BEFORE_VALUE: Final = re.compile(
     rb'(?:[^"\[{,]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"?)*+(?:[\[{,]|\Z)', re.DOTALL
 )
-"""Up to the next comma or bracket that is in no text. It matches wherever it begins, a text without
-an end included: a search that had to begin again behind it would take quadratic time."""
+"""Matches up to the next comma or opening bracket outside a string. It matches at any position,
+even in an unterminated string, because retrying after a failed match would take quadratic time."""
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
 class Number:
-    """A JSON number as its text. It is never converted to a float, so it is not rounded or
-    reformatted."""
+    """A JSON number kept as text, so that it is never rounded or reformatted."""
 
     __slots__ = ("text",)
 
@@ -62,18 +61,18 @@ class _RepeatedKey:
 
 
 class _ConstantFound(Exception):  # noqa: N818 - a signal inside this module
-    """NaN or an infinity: JavaScript, not JSON."""
+    """Raised for NaN and Infinity, which are JavaScript but not JSON."""
 
 
 def parse(raw: bytes, field: str = "") -> Value:
-    """The value in `raw`; raises `InvalidMessage` (`json.*`) with a pointer below `field`.
+    """Parses `raw`, or raises `InvalidMessage` (`json.*`) with a pointer below `field`.
 
-    Refuses what is not UTF-8, not JSON (RFC 8259), larger than `DOCUMENT_BYTES_MAX` or deeper than
-    `DEPTH_MAX`, too many values, objects with repeated keys, and lone surrogates.
+    Rejects invalid UTF-8, invalid JSON (RFC 8259), documents beyond `DOCUMENT_BYTES_MAX` or
+    `DEPTH_MAX`, too many values, duplicate keys, and lone surrogates.
     """
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise InvalidMessage(
-            "json.too_large", field, f"{len(raw)} bytes, at most {DOCUMENT_BYTES_MAX}"
+            "json.too_large", field, f"{len(raw)} bytes exceeds the limit of {DOCUMENT_BYTES_MAX}"
         )
     check_values(raw, field)
     value, refusal = _load(raw)
@@ -84,31 +83,33 @@ def parse(raw: bytes, field: str = "") -> Value:
 
 
 def check_values(raw: bytes, field: str = "") -> None:
-    """`InvalidMessage` where the document in `raw` has too many values; none of them is built."""
+    """Raises `InvalidMessage` if `raw` has too many values, without parsing any of them."""
     allowed = min(VALUES_MAX, VALUES_FREE + len(raw) // VALUE_BYTES_MIN)
     if values_at_most(raw) <= allowed:
-        return  # as nearly always, and far quicker than to tell texts from values
+        return  # the common case, and much faster than skipping over strings
     if next(islice(_BEFORE_VALUE.finditer(raw), allowed + 1, None), None) is not None:
         raise InvalidMessage(
-            "json.too_many_values", field, f"at most {allowed} values in {len(raw)} bytes"
+            "json.too_many_values",
+            field,
+            f"at most {allowed} values are allowed in {len(raw)} bytes",
         )
 
 
 def values_at_most(raw: bytes) -> int:
-    """No document in `raw` has more values: each but the first follows a comma or begins what
-    is in an array or object. Texts with commas in them make the number larger than it is."""
+    """Returns an upper bound on the number of values in `raw`. Every value but the first follows a
+    comma or an opening bracket; those inside strings inflate the count."""
     return 1 + raw.count(b",") + raw.count(b"[") + raw.count(b"{")
 
 
 def canonical(value: Value) -> bytes:
-    """The canonical form of `value`."""
+    """Serializes `value` in canonical form."""
     pieces: list[str] = []
     _write(value, pieces)
     return "".join(pieces).encode()
 
 
 def below(field: str, key: str) -> str:
-    """The pointer to member `key` of the object at `field`; unusual keys are not repeated."""
+    """Returns the pointer to `key` in the object at `field`. An unusual key is shown as "?"."""
     name = key if _PLAIN_KEY.match(key) else "?"
     return f"{field}.{name}" if field else name
 
@@ -117,15 +118,18 @@ def _load(raw: bytes) -> tuple[Value, tuple[str, str] | None]:
     try:
         text = raw.decode("utf-8")
     except UnicodeDecodeError as error:
-        return None, ("json.not_utf8", f"byte {error.start} is not UTF-8")
+        return None, ("json.not_utf8", f"invalid UTF-8 at byte {error.start}")
     try:
         return _DECODER.decode(text), None
     except json.JSONDecodeError as error:
-        return None, ("json.malformed", f"not JSON at line {error.lineno}, column {error.colno}")
+        return None, (
+            "json.malformed",
+            f"invalid JSON at line {error.lineno}, column {error.colno}",
+        )
     except RecursionError:
-        return None, ("json.too_deep", f"at most {DEPTH_MAX} levels")
+        return None, ("json.too_deep", f"nested more than {DEPTH_MAX} levels deep")
     except _ConstantFound:
-        return None, ("json.malformed", "NaN and infinities are not JSON")
+        return None, ("json.malformed", "NaN and Infinity are not valid JSON")
 
 
 def _object(pairs: list[tuple[str, Value]]) -> object:
@@ -144,7 +148,7 @@ _DECODER: Final = json.JSONDecoder(
 
 def _check(value: object, field: str, depth: int) -> None:
     if depth > DEPTH_MAX:
-        raise InvalidMessage("json.too_deep", field, f"at most {DEPTH_MAX} levels")
+        raise InvalidMessage("json.too_deep", field, f"nested more than {DEPTH_MAX} levels deep")
     match value:
         case dict():
             for key, member in value.items():
@@ -159,17 +163,19 @@ def _check(value: object, field: str, depth: int) -> None:
         case Number():
             if len(value.text) > NUMBER_TEXT_MAX:
                 raise InvalidMessage(
-                    "json.number_too_long", field, f"at most {NUMBER_TEXT_MAX} characters"
+                    "json.number_too_long",
+                    field,
+                    f"the number exceeds {NUMBER_TEXT_MAX} characters",
                 )
         case _RepeatedKey():
-            raise InvalidMessage("json.repeated_key", field, "an object with a repeated key")
+            raise InvalidMessage("json.repeated_key", field, "the object has a duplicate key")
         case _:
             pass
 
 
 def _check_text(text: str, field: str) -> None:
     if not text.isascii() and _SURROGATE.search(text):
-        raise InvalidMessage("json.lone_surrogate", field, "half of a surrogate pair")
+        raise InvalidMessage("json.lone_surrogate", field, "the string has an unpaired surrogate")
 
 
 def _write(value: Value, pieces: list[str]) -> None:

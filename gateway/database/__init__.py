@@ -1,6 +1,6 @@
 """The gateway's database: encrypted SQLite or PostgreSQL behind one interface (ADR 0043).
 
-Each package declares its own tables. Must not know what is in them.
+Other packages declare their own tables; this one knows nothing about their content.
 """
 
 from gateway.database.database import Database, Rows

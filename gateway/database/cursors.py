@@ -1,15 +1,15 @@
-"""How far each block consumer is. A cursor can move in the transaction of the rows it covers."""
+"""The progress of each block consumer, which can be saved in the same transaction as its rows."""
 
 from gateway.database.database import Database, Rows
 
 
 def height(rows: Rows, name: str) -> int:
-    """The height up to which `name` is done; 0 for a new one."""
+    """Returns the last height that consumer `name` has processed, or 0 for a new consumer."""
     return rows.value("SELECT height FROM cursor WHERE name = ?", (name,)) or 0
 
 
 def advance(rows: Rows, name: str, height: int) -> None:
-    """`name` is done up to `height`. A height below the current one has no effect."""
+    """Records that consumer `name` has processed `height`. The cursor never moves backward."""
     rows.run(
         "INSERT INTO cursor VALUES (?, ?) ON CONFLICT (name) "
         "DO UPDATE SET height = excluded.height WHERE cursor.height < excluded.height",
@@ -18,12 +18,12 @@ def advance(rows: Rows, name: str, height: int) -> None:
 
 
 def rewind(rows: Rows, name: str) -> None:
-    """`name` starts again at the first block."""
+    """Makes consumer `name` start again from the first block."""
     rows.run("DELETE FROM cursor WHERE name = ?", (name,))
 
 
 class Cursors:
-    """The same, each call in a transaction of its own."""
+    """Reads and moves cursors, using a separate transaction for each call."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

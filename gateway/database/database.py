@@ -1,4 +1,4 @@
-"""Transactions, connections and the creation of tables: what both engines share."""
+"""Transactions, connection pooling and table creation, shared by both database engines."""
 
 import logging
 import secrets
@@ -25,78 +25,76 @@ _COUNT_COMMIT: Final = (
 
 
 class Rows(ABC):
-    """Runs statements in one transaction. `?` stands for an argument, and for nothing else: an
-    integer of 64 bits, text without NUL, bytes or None."""
+    """Runs statements in one transaction. In SQL, `?` is always a placeholder for an argument: a
+    64-bit integer, a string without NUL, bytes, or None."""
 
     @abstractmethod
     def all(self, sql: str, arguments: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
-        """All rows of the result."""
+        """Runs a query and returns all of its rows."""
 
     @abstractmethod
     def run(self, sql: str, arguments: Sequence[Any] = ()) -> int:
-        """Runs a statement without a result; returns how many rows it changed."""
+        """Runs a statement that has no result, and returns the number of rows changed."""
 
     @abstractmethod
     def many(self, sql: str, rows: Iterable[Sequence[Any]]) -> None:
-        """Runs a statement once for each of `rows`."""
+        """Runs a statement once for each argument list in `rows`."""
 
     def one(self, sql: str, arguments: Sequence[Any] = ()) -> tuple[Any, ...] | None:
-        """The row of a result that has at most one."""
+        """Runs a query and returns its first row, or None."""
         return next(iter(self.all(sql, arguments)), None)
 
     def value(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
-        """The first column of `one`; None without a row."""
+        """Runs a query and returns the first column of its first row, or None."""
         row = self.one(sql, arguments)
         return None if row is None else row[0]
 
 
 class Connection(Rows):
-    """What an engine provides. One thread at a time."""
+    """A connection to a database engine. Only one thread may use it at a time."""
 
     deadline_s: float | None = None
-    """When statements are stopped, by `time.monotonic`."""
+    """The `time.monotonic` time at which statements are interrupted."""
     changed = False
     """Whether the transaction has changed a row."""
 
     @abstractmethod
     def begin(self, *, writes: bool) -> None:
-        """Starts a transaction; one that `writes` excludes all others that do."""
+        """Starts a transaction. Only one transaction with `writes` runs at a time."""
 
     @abstractmethod
     def commit(self) -> None:
-        """Ends the transaction durably."""
+        """Commits the transaction durably."""
 
     @abstractmethod
     def rollback(self) -> None:
-        """Undoes the transaction, if there is one."""
+        """Rolls back the open transaction, if any."""
 
     @abstractmethod
     def close(self) -> None:
-        """Disconnects, which undoes an open transaction."""
+        """Disconnects and rolls back any open transaction."""
 
     def check_deadline(self) -> None:
-        """Raises `TooCostly` after the deadline."""
+        """Raises `TooCostly` if the deadline has passed."""
         if self.is_late():
             raise TooCostly
 
     def is_late(self) -> bool:
-        """True after the deadline."""
         return self.deadline_s is not None and time.monotonic() >= self.deadline_s
 
 
 class _Open(threading.local):
-    """The transactions that a thread has open."""
+    """The transactions that the current thread has open."""
 
     reading: Connection | None = None
     writing: Connection | None = None
 
 
 class Database(ABC):
-    """Any number of threads. Transactions block, raise `DatabaseProblem`, and must not span an
+    """A thread-safe database. Transactions block, may raise `DatabaseProblem`, and must not span an
     `await`.
 
-    Connects at first use and again after a problem, so a node starts without its database and
-    recovers by itself.
+    It connects on first use and after a problem, so a node starts without it and recovers unaided.
     """
 
     engine: Engine
@@ -104,12 +102,12 @@ class Database(ABC):
     def __init__(self, keys: Keys) -> None:
         self.keys = keys
         self.problem: DatabaseProblem | None = None
-        """The last problem, until something has succeeded that shows it to be over."""
+        """The most recent problem, until a successful transaction shows that it is over."""
         self._schemas = {_CORE.name: _CORE}
         self._prepared = 0
         self._instance: int | None = None
         self._commits = 0
-        """How many transactions are known to have changed the database."""
+        """The number of transactions known to have changed the database."""
         self._open = _Open()
         self._write_lock = threading.RLock()
         self._pool_lock = threading.Lock()
@@ -118,14 +116,14 @@ class Database(ABC):
         self._is_connecting = False
 
     def declare(self, schema: Schema) -> None:
-        """Has the tables created or checked before the next transaction. Does not block."""
+        """Registers tables to create or check before the next transaction. Does not block."""
         known = self._schemas.setdefault(schema.name, schema)
-        assert known == schema, "each schema has a name of its own"
+        assert known == schema, "schema names are unique"
 
     @contextmanager
     def reading(self, limit_s: float | None = None) -> Iterator[Rows]:
-        """One snapshot, or the transaction that this thread has open. Statements raise `TooCostly`
-        once `limit_s` seconds have passed."""
+        """Opens a read snapshot, or joins this thread's open transaction. Statements raise
+        `TooCostly` after `limit_s` seconds."""
         if (joined := self._open.writing or self._open.reading) is not None:
             with _limited(joined, limit_s):
                 yield joined
@@ -140,8 +138,8 @@ class Database(ABC):
 
     @contextmanager
     def writing(self) -> Iterator[Rows]:
-        """One transaction, durable at exit and undone by an exception; one at a time. Within
-        another `writing` of this thread, it is a part of that one."""
+        """Opens a write transaction that commits durably on exit and rolls back on an exception.
+        Writers run one at a time. A nested call joins the outer transaction."""
         if self._open.writing is not None:
             yield self._open.writing
             return
@@ -155,38 +153,37 @@ class Database(ABC):
 
     @abstractmethod
     def purge(self) -> None:
-        """Removes what is left of deleted rows, as far as the engine can. Call it outside
-        transactions."""
+        """Erases traces of deleted rows, if the engine can. Call it outside a transaction."""
 
     def is_unreachable(self) -> bool:
-        """True if the last attempt to use the server failed."""
+        """Returns whether the last attempt to reach the server failed."""
         problem = self.problem
         return problem is not None and problem.code == "database.unreachable"
 
     def probe(self) -> None:
-        """Writes a row, to find out whether a problem is over."""
+        """Writes a row to find out whether the database has recovered."""
         with self.writing() as rows:
             rows.run(_COUNT_COMMIT)
 
     def status(self) -> dict[str, Any]:
-        """For `status`. Does not block."""
+        """Returns the engine and current problem for `medlock status`. Does not block."""
         problem = self.problem
         shown = problem and {"code": problem.code, "cause": problem.description, "fix": problem.fix}
         return {"engine": self.engine, "problem": shown}
 
     def close(self) -> None:
-        """Waits for the writer. Readers' connections are closed when they are done."""
+        """Waits for the writer and disconnects. Active readers disconnect when they finish."""
         with self._write_lock:
             self._closed = True
             self._disconnect()
 
     @abstractmethod
     def _connect(self, *, writes: bool) -> Connection:
-        """A new connection."""
+        """Opens a new connection."""
 
     def _prepare(self) -> None:
         if self._is_connecting and self.is_unreachable():
-            # An attempt may take seconds: one thread waits for it, not all.
+            # Connecting can take seconds, so only one thread waits for it.
             raise DatabaseProblem("database.unreachable")
         if self._prepared == len(self._schemas):
             return
@@ -200,7 +197,7 @@ class Database(ABC):
             self._instance, self._prepared = instance, len(schemas)
 
     def _create(self, rows: Rows, schemas: Sequence[Schema]) -> int:
-        """Creates the tables that are missing; returns the random number of this database."""
+        """Creates missing tables and returns the random number that identifies this database."""
         rows.run("CREATE TABLE IF NOT EXISTS medlock (name text PRIMARY KEY, value bigint)")
         stored = rows.all("SELECT name, value FROM medlock")
         found: dict[str, int] = {row[0]: row[1] for row in stored}
@@ -237,8 +234,8 @@ class Database(ABC):
             self._release(connection, writes=writes)
 
     def _commit(self, connection: Connection) -> None:
-        # Counting also raises after a failed statement, where PostgreSQL would answer the COMMIT
-        # with a rollback and without an error.
+        # The counting statement also fails if an earlier statement did. Without it, PostgreSQL
+        # would silently turn the COMMIT into a rollback.
         commits = connection.value(_COUNT_COMMIT) if connection.changed else None
         connection.commit()
         if commits is not None:
@@ -254,7 +251,7 @@ class Database(ABC):
                 with _closed_on_error(idle):
                     idle.begin(writes=writes)
             except DatabaseProblem as problem:
-                # A server that was restarted has dropped the idle connections, and takes new ones.
+                # A restarted server has dropped the idle connections but accepts new ones.
                 if problem.code != "database.unreachable":
                     raise
             else:
@@ -265,10 +262,10 @@ class Database(ABC):
         finally:
             self._is_connecting = False
         with _closed_on_error(connection):
-            commits = self._commits  # Before the snapshot begins, which then has them all.
+            commits = self._commits  # Read first, so that the snapshot includes these commits.
             connection.begin(writes=writes)
-            # The consumers know how far they are: they would leave a gap in another database, or
-            # in an older copy of this one.
+            # Consumers keep their position in memory, so they would skip blocks if the database
+            # were swapped for another one or for an older copy.
             asked = "SELECT value FROM medlock WHERE name = ?"
             if self._instance is not None and (
                 connection.value(asked, ("instance",)) != self._instance
@@ -292,7 +289,7 @@ class Database(ABC):
 
     @contextmanager
     def _watched(self) -> Iterator[None]:
-        """Keeps a problem for `status`, and logs it once."""
+        """Records a `DatabaseProblem` for `status`, and logs it once."""
         try:
             yield
         except DatabaseProblem as problem:
@@ -303,13 +300,14 @@ class Database(ABC):
             raise
 
     def _succeeded(self, *, changed: bool) -> None:
-        """A damaged page stays damaged while others are read, and a full disk can still be read."""
+        """Clears the recorded problem if this transaction shows that it is over. Success elsewhere
+        does not repair a damaged page, and a full disk can still be read."""
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return
         if changed or problem.code not in ("database.full", "database.not_writable"):
             self.problem = None
-            _LOG.info("the gateway's database works again")
+            _LOG.info("the gateway's database has recovered")
 
 
 @contextmanager

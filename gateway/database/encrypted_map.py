@@ -1,4 +1,4 @@
-"""Values by name, sealed in the database. Must not know what the values are."""
+"""An encrypted key-value map of opaque bytes, stored in the gateway's database."""
 
 from typing import Final
 
@@ -16,23 +16,22 @@ SCHEMA: Final = Schema(
 
 
 class EncryptedMap:
-    """Any number of threads. Every method blocks and raises `DatabaseProblem`."""
+    """A thread-safe map. Its methods block and may raise `DatabaseProblem`."""
 
     def __init__(self, database: Database, namespace: str) -> None:
-        """`shelf` tells this map from the others in `database`. Does not block."""
+        """`namespace` separates this map from the others in `database`. Does not block."""
         database.declare(SCHEMA)
         self._database = database
         self._namespace = namespace
 
     def get(self, name: bytes) -> bytes | None:
-        """The value of `name`."""
         place = self._place(name)
         with self._database.reading() as rows:
             row = rows.one("SELECT tag, sealed FROM item WHERE shelf = ? AND tag = ?", place)
             return None if row is None else self._opened(place[1], row[1])[1]
 
     def items(self) -> list[tuple[bytes, bytes]]:
-        """All names with their values, in the order in which the names were first written."""
+        """Returns all (name, value) pairs in insertion order."""
         with self._database.reading() as rows:
             asked = "SELECT tag, sealed FROM item WHERE shelf = ? ORDER BY number"
             return [self._opened(*row) for row in rows.all(asked, (self._namespace,))]
@@ -42,7 +41,7 @@ class EncryptedMap:
             return int(rows.value("SELECT count(*) FROM item WHERE shelf = ?", (self._namespace,)))
 
     def put(self, name: bytes, content: bytes) -> None:
-        """Sets the value of `name`, durable at return."""
+        """Durably sets the value of `name`."""
         place = self._place(name)
         sealed = self._database.keys.seal(len(name).to_bytes(4) + name + content, "item", *place)
         with self._database.writing() as rows:
@@ -53,13 +52,13 @@ class EncryptedMap:
             )
 
     def update(self, name: bytes, content: bytes) -> None:
-        """As `put`, but does not bring back a name that has been removed."""
+        """Durably sets the value of `name`, unless `name` has been removed."""
         with self._database.writing():
             if self.get(name) is not None:
                 self.put(name, content)
 
     def remove(self, name: bytes) -> None:
-        """Removes `name`, durable at return."""
+        """Durably removes `name`."""
         with self._database.writing() as rows:
             rows.run("DELETE FROM item WHERE shelf = ? AND tag = ?", self._place(name))
 

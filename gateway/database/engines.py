@@ -1,4 +1,4 @@
-"""Chooses the engine that the configuration names."""
+"""Opens the database engine that the configuration selects."""
 
 from pathlib import Path
 
@@ -9,8 +9,6 @@ from gateway.database.sqlite import DATABASE_FILE, SqliteDatabase
 
 
 class PostgresqlDatabase(Database):
-    """A database on a server."""
-
     engine = "postgresql"
 
     def __init__(self, url: str, keys: Keys) -> None:
@@ -18,7 +16,7 @@ class PostgresqlDatabase(Database):
         self._url = url
 
     def purge(self) -> None:
-        """Does nothing: a client cannot reach the server's files, log and backups."""
+        """Does nothing, because a client cannot reach the server's files, log or backups."""
 
     def _connect(self, *, writes: bool) -> Connection:  # noqa: ARG002 - sessions are all alike
         try:
@@ -29,8 +27,8 @@ class PostgresqlDatabase(Database):
 
 
 def open_database(folder: Path, key: bytes, url: str | None = None) -> Database:
-    """The PostgreSQL database at `url`, or else the SQLite database in `folder`, under the vault
-    key. Does not connect yet."""
+    """Returns the PostgreSQL database at `url`, or the SQLite database in `folder` if there is no
+    URL. `key` is the vault key. Does not connect yet."""
     if url is None:
         return SqliteDatabase(folder / DATABASE_FILE, Keys(key))
     return PostgresqlDatabase(url, Keys(key))

@@ -1,4 +1,4 @@
-"""Keyed hashes and sealing, for values that whoever runs the database must not read."""
+"""Keyed hashing and encryption for values that the database administrator must not read."""
 
 import os
 from hashlib import blake2b
@@ -13,7 +13,7 @@ _NONCE_BYTES: Final = bindings.crypto_aead_xchacha20poly1305_ietf_NPUBBYTES
 
 
 class Keys:
-    """Everything that is derived from the vault key (32 bytes)."""
+    """The keys derived from the 32-byte vault key."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
@@ -21,29 +21,29 @@ class Keys:
         self._sealing = self.derive(b"seal")
 
     def derive(self, purpose: bytes) -> bytes:
-        """The 32-byte key for `purpose` (at most 16 bytes)."""
+        """Returns the 32-byte key for `purpose`, a label of at most 16 bytes."""
         return blake2b(key=self._secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
-        """A keyed hash of 16 bytes. The boundaries between `parts` count."""
+        """Returns a 16-byte keyed hash. Parts are length-prefixed, so their boundaries matter."""
         state = self._hash.copy()
         state.update(_joined(parts))
         return state.digest()
 
     def number(self, *parts: bytes | str) -> int:
-        """A keyed hash of 63 bits, which fits a `bigint`."""
+        """Returns a 63-bit keyed hash, which fits in a `bigint` column."""
         return int.from_bytes(self.tag(*parts)[:8]) >> 1
 
     def seal(self, plain: bytes, *context: bytes | str) -> bytes:
-        """Encrypts with XChaCha20-Poly1305. `context` names the row, so that the value cannot be
-        moved to another."""
+        """Encrypts `plain` with XChaCha20-Poly1305. `context` identifies the row, so that the value
+        cannot be moved to another one."""
         nonce = os.urandom(_NONCE_BYTES)
         return nonce + bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(
             plain, _joined(context), nonce, self._sealing
         )
 
     def open(self, sealed: bytes, *context: bytes | str) -> bytes:
-        """Reverses `seal`. Raises `DatabaseProblem` if the value was changed or moved."""
+        """Decrypts the result of `seal`. Raises `DatabaseProblem` if it was altered or moved."""
         try:
             return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
                 sealed[_NONCE_BYTES:], _joined(context), sealed[:_NONCE_BYTES], self._sealing

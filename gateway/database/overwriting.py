@@ -1,11 +1,10 @@
-"""Overwrites the two places in which SQLite leaves deleted data in spite of `secure_delete`.
+"""Overwrites deleted data that SQLite leaves behind despite `secure_delete`.
 
-When SQLite rebalances a b-tree, copies of the rows that it moved stay in the unallocated part of
-their old page. And it truncates its log without overwriting it. No setting changes either, so two
-methods of the open log file are wrapped during checkpoints
-(https://sqlite.org/c3ref/io_methods.html). This needs ctypes, because it has to happen above the
-cipher. Never wrap the methods of the main file: the cipher recognises a database by them, and would
-leave its log unencrypted.
+Rebalancing a b-tree leaves copies of moved rows in the unallocated part of their old page, and the
+write-ahead log is truncated without being overwritten. No setting prevents either, so two methods
+of the open log file are wrapped during checkpoints (https://sqlite.org/c3ref/io_methods.html). This
+needs ctypes because it must happen above the cipher. Never wrap the main file's methods: the cipher
+recognizes a database by them, and would leave the log unencrypted.
 """
 
 import ctypes
@@ -21,10 +20,10 @@ import apsw
 
 PAGE_BYTES: Final = 8_192
 PAGES_MAX: Final = (2 << 24) - 1
-"""Overflow and freelist pages begin with a page number. Up to here its first byte is 0 or 1, and
-cannot be mistaken for the type of a b-tree page."""
+"""Overflow and freelist pages start with a page number. Up to this limit its first byte is 0 or 1,
+so it cannot be mistaken for a b-tree page type."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
-"""By type of b-tree page (https://sqlite.org/fileformat2.html, section 1.6)."""
+"""The header size of each b-tree page type (https://sqlite.org/fileformat2.html, section 1.6)."""
 _HEADER: Final = struct.Struct(">B2xHH")
 _ZEROS_BYTES: Final = 1 << 20
 _READ: Final = CFUNCTYPE(c_int, c_void_p, c_void_p, c_int, c_int64)
@@ -32,7 +31,7 @@ _TRUNCATE: Final = CFUNCTYPE(c_int, c_void_p, c_int64)
 
 
 class _Methods(Structure):
-    """`sqlite3_io_methods`, version 3."""
+    """SQLite's `sqlite3_io_methods` struct, version 3."""
 
     _fields_ = (
         ("version", c_int),
@@ -46,14 +45,14 @@ class _Methods(Structure):
 
 @contextmanager
 def overwriting(raw: apsw.Connection) -> Iterator[None]:
-    """For a checkpoint of `raw`, which has read from the database. Zeroes the unallocated part of
-    each page on its way from the log to the database, and the log before it is truncated, while
-    SQLite's locks keep everybody else out."""
+    """Wraps a checkpoint so that it zeroes the unallocated part of each page it copies, and the log
+    before truncating it. SQLite's locks keep other connections out meanwhile. `raw` must already
+    have read from the database."""
     path, log = Path(raw.filename_wal), c_void_p()
     raw.file_control("main", apsw.SQLITE_FCNTL_JOURNAL_POINTER, ctypes.addressof(log))
     slot = c_void_p.from_address(_not_null(log))
     original = _Methods.from_address(_not_null(slot))
-    assert original.version == 3, "the version of SQLite is pinned"
+    assert original.version == 3, "the SQLite version is pinned"
 
     def read(file: int, buffer: int, size: int, offset: int) -> int:
         result: int = original.read(file, buffer, size, offset)
@@ -85,7 +84,7 @@ def _for_c(method: Callable[..., int]) -> Callable[..., int]:
 
 
 def _clear(page: int) -> None:
-    """Leaves other pages alone, and so the first one, which holds only the schema."""
+    """Zeroes the unallocated part of a b-tree page. Skips page 1, which has only the schema."""
     kind, cells, content = _HEADER.unpack(ctypes.string_at(page, _HEADER.size))
     if kind in _HEADER_BYTES:
         start = _HEADER_BYTES[kind] + 2 * cells
@@ -97,7 +96,7 @@ def _overwrite(path: Path, start: int) -> None:
     size = path.stat().st_size
     with path.open("r+b") as file:
         file.seek(start)
-        # The header first: with a valid one, a crash would have the log's older half replayed.
+        # Zero the header first. If it stayed valid, a crash would replay the older half of the log.
         for end in (min(start + 32, size), size):
             while file.tell() < end:
                 file.write(bytes(min(_ZEROS_BYTES, end - file.tell())))

@@ -1,4 +1,4 @@
-"""PostgreSQL through psycopg. Imported only where it is configured: the driver is optional."""
+"""The PostgreSQL engine. The psycopg driver is optional, so import this only when configured."""
 
 import time
 from collections.abc import Iterable, Sequence
@@ -18,7 +18,7 @@ _DEFAULTS: Final = {
     "keepalives_count": 3,
     "tcp_user_timeout": 10_000,
 }
-"""A server that has vanished is noticed within seconds. The URL may set other values."""
+"""Connection options that detect a lost server within seconds. The URL can override them."""
 _SESSION: Final = """
     SET client_encoding = UTF8; SET lock_timeout = '10s'; SET tcp_keepalives_idle = 10;
     SET tcp_keepalives_interval = 5; SET jit = off; SET join_collapse_limit = 1;
@@ -27,14 +27,14 @@ _SESSION: Final = """
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') = 'off'
 """
-"""Joins run in the order in which they are written, whatever the statistics say."""
+"""Session settings that make joins run in the order written, regardless of table statistics."""
 _BEGIN_WRITING: Final = """
     BEGIN ISOLATION LEVEL READ COMMITTED;
     SELECT pg_advisory_xact_lock(hashtext('medlock'), hashtext(current_schema()))
 """
 _BEGIN_READING: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 _TIMEOUT_SLACK_S: Final = 0.1
-"""How far a statement may run past the deadline; saves setting the timeout before each one."""
+"""How far a statement may overrun its deadline. This avoids setting a timeout for every one."""
 _PROBLEMS: Final = {
     "53100": "database.full",
     "55P03": "database.locked",
@@ -50,15 +50,13 @@ _PROBLEMS: Final = {
     "57": "database.unreachable",
     "58": "database.not_writable",
 }
-"""By SQLSTATE or its class (PostgreSQL's manual, appendix A)."""
+"""Problem codes by SQLSTATE or SQLSTATE class (PostgreSQL manual, appendix A)."""
 
 
 class PostgresqlConnection(Connection):
-    """One session."""
-
     def __init__(self, url: str) -> None:
         self._timeout: tuple[float | None, float] = (None, 0.0)
-        """The deadline that the server knows, and when it was told."""
+        """The deadline last sent to the server, and the time at which it was sent."""
         try:
             options: dict[str, Any] = {**_DEFAULTS, **conninfo_to_dict(url)}
             self._raw = psycopg.connect(make_conninfo(**options), autocommit=True)
@@ -130,7 +128,7 @@ class PostgresqlConnection(Connection):
         code = _PROBLEMS.get(state) or _PROBLEMS.get(state[:2])
         if code is not None or self._raw.closed:
             return DatabaseProblem(code or "database.unreachable")
-        # Only messages about syntax (class 42) are free of data.
+        # Only syntax errors (class 42) are certain not to quote data.
         detail = error.diag.message_primary if state.startswith("42") else state
         return StatementError(f"{type(error).__name__}: {detail}")
 

@@ -1,4 +1,4 @@
-"""For background tasks, which wait for the database instead of ending the node."""
+"""Helpers that let background tasks wait for the database instead of stopping the node."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 async def watch(backend: Backend, database: Database) -> None:
-    """Notices the end of a problem even if nobody uses the database. Runs until cancelled."""
+    """Probes a failed database until it recovers, even if it is otherwise idle. Runs forever."""
     while True:
         await asyncio.sleep(RETRY_S_MAX)
         if (problem := database.problem) is not None and problem.code != "database.damaged":
@@ -23,8 +23,8 @@ async def watch(backend: Backend, database: Database) -> None:
 
 
 async def run_with_retries(backend: Backend, work: Callable[[], T]) -> T:
-    """Runs `work` in a thread, and again after each `DatabaseProblem`, which the database itself
-    reports in the log and in `status`."""
+    """Runs `work` in a thread, retrying with backoff after each `DatabaseProblem`. The database
+    reports the problem itself, in the log and in its status."""
     pause_s = RETRY_S_MIN
     while True:
         try:

@@ -1,4 +1,4 @@
-"""How a package declares its tables once for both engines."""
+"""Table declarations that work for both SQLite and PostgreSQL."""
 
 import re
 from dataclasses import dataclass
@@ -27,13 +27,12 @@ _WORD: Final = re.compile(r"\{(\w+)(?::([^}]*))?\}")
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """The tables of one package. Raise `version` when they or their meaning change: a database
-    with another version is refused.
+    """The tables of one package. Increment `version` when they or their meaning change; a database
+    with a different version is rejected.
 
-    `statements` may use `{id}` (a 64-bit primary key), `{bytes}`, `{text}` (sorted by bytes),
-    `{clustered}` (after a table that is stored in the order of its primary key) and
-    `{include:a, b}` (after such a key: the other columns that its index carries). `sqlite` and
-    `postgresql` run afterwards, on that engine only.
+    `statements` may use `{id}` (a 64-bit primary key), `{bytes}`, `{text}` (sorted bytewise),
+    `{clustered}` (after a table, to store it in primary key order) and `{include:a, b}` (after that
+    key, to add columns to its index). `sqlite` and `postgresql` run last, on that engine only.
     """
 
     name: str
@@ -43,7 +42,7 @@ class Schema:
     postgresql: tuple[str, ...] = ()
 
     def statements_for(self, engine: Engine) -> list[str]:
-        """The statements in the dialect of `engine`."""
+        """Returns the statements in the SQL dialect of `engine`."""
         words = _WORDS[engine]
         own = self.sqlite if engine == "sqlite" else self.postgresql
         return [

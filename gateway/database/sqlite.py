@@ -1,4 +1,4 @@
-"""SQLite, with every page encrypted and authenticated by SQLite3 Multiple Ciphers."""
+"""The SQLite engine. SQLite3 Multiple Ciphers encrypts and authenticates every page."""
 
 import logging
 import os
@@ -18,16 +18,16 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 DATABASE_FILE: Final = "gateway.db"
 LOCK_WAIT_MS: Final = 2_000
 PURGE_WAIT_MS: Final = 10_000
-"""How long a purge holds up the writers while it waits for older readers."""
+"""How long a purge may block writers while it waits for older readers."""
 LOG_PAGES: Final = 4_096
-"""The length of the log at which it is moved into the database."""
+"""The size of the write-ahead log that triggers a checkpoint."""
 LOG_OVERRUN: Final = 16
-"""Readers that overlap keep the log from starting again. Whenever it has grown by this many times
-`LOG_PAGES`, the writer waits for them as a purge does."""
+"""Overlapping readers prevent the log from restarting. Each time it grows by this multiple of
+`LOG_PAGES`, the writer waits for them, as a purge does."""
 WRITER_CACHE_KIB: Final = 32_768
 READER_CACHE_KIB: Final = 8_192
 _STEPS: Final = 100_000
-"""Instructions between two looks at the deadline, each of which needs the interpreter's lock."""
+"""The number of SQLite instructions between deadline checks, each of which takes the GIL."""
 _PROBLEMS: Final[dict[type[Exception], str]] = {
     apsw.NotADBError: "database.wrong_key",
     apsw.CorruptError: "database.damaged",
@@ -47,7 +47,7 @@ def _translated(error: Exception) -> Exception:
     if isinstance(error, OSError):
         return DatabaseProblem("database.not_writable")
     code = _PROBLEMS.get(type(error))
-    # SQLite's messages name tables and columns, never arguments.
+    # SQLite's messages are safe to pass on: they name tables and columns, never values.
     return StatementError(str(error)) if code is None else DatabaseProblem(code)
 
 
@@ -93,7 +93,7 @@ class _Connection(Connection):
 
 
 class _FileConnection(_Connection):
-    """Runs its checkpoints itself, so that all of them are `overwriting`."""
+    """A connection that runs its own checkpoints, so that all of them use `overwriting`."""
 
     def __init__(self, raw: apsw.Connection) -> None:
         super().__init__(raw)
@@ -107,7 +107,7 @@ class _FileConnection(_Connection):
         return apsw.SQLITE_OK
 
     def begin(self, *, writes: bool) -> None:
-        # Not after the commit, which a checkpoint that fails would seem to have undone.
+        # Checkpoint here, not after a commit, where a failure would look like a failed commit.
         if self._log_pages >= LOG_PAGES:
             overruns = self._log_pages // (LOG_OVERRUN * LOG_PAGES)
             if overruns <= self._overruns:
@@ -118,7 +118,7 @@ class _FileConnection(_Connection):
         super().begin(writes=writes)
 
     def empty_log(self, wait_ms: int) -> bool:
-        """False if another connection was in the way for longer than `wait_ms`."""
+        """Truncates the log. Returns False if another connection blocked it for `wait_ms`."""
         self.raw.set_busy_timeout(wait_ms)
         try:
             return self.checkpoint("TRUNCATE")
@@ -126,38 +126,37 @@ class _FileConnection(_Connection):
             self.raw.set_busy_timeout(LOCK_WAIT_MS)
 
     def checkpoint(self, mode: str) -> bool:
-        """False if another connection was in the way."""
-        self.all("PRAGMA schema_version")  # A first read opens the log.
+        """Runs a checkpoint. Returns False if another connection blocked it."""
+        self.all("PRAGMA schema_version")  # The first read opens the log.
         with overwriting(self.raw):
             return not self.value(f"PRAGMA wal_checkpoint({mode})")
 
 
 class SqliteDatabase(Database):
-    """A file with its write-ahead log beside it."""
+    """A database file with a write-ahead log. The file and its folder are created on first use."""
 
     engine = "sqlite"
 
     def __init__(self, path: Path, keys: Keys) -> None:
-        """The file and its folder are created at first use."""
         super().__init__(keys)
         self.path = path
 
     def purge(self) -> None:
-        """Moves the log into the database, and overwrites it."""
+        """Moves the write-ahead log into the database file, then overwrites the log."""
         self._prepare()
         with self._write_lock, self._watched():
             self._empty_log(PURGE_WAIT_MS)
-            # Cached pages still have their unallocated parts, and would carry them into the log.
+            # Cached pages still contain deleted data, which would be written to the log again.
             self._disconnect()
 
     def close(self) -> None:
-        """Empties the log first, so that the file alone is the whole database."""
+        """Empties the log before closing, so that the database file is complete by itself."""
         with self._write_lock:
             try:
                 if self._idle[True] and self._instance is not None:
                     self._empty_log(0)
             except DatabaseProblem as problem:
-                _LOG.info("the database's log is left as it is: %s", problem.code)
+                _LOG.info("could not empty the database's write-ahead log: %s", problem.code)
             finally:
                 super().close()
 
@@ -202,32 +201,32 @@ class SqliteDatabase(Database):
         raw.pragma("key", "raw:" + self.keys.derive(b"pages").hex())
 
     def _check_encrypted(self) -> None:
-        """Plain SQLite ignores a key. The file is read through SQLite, because closing a descriptor
-        of our own would release all of this process's locks on it."""
+        """Verifies that the file is encrypted, because plain SQLite silently ignores a key. Reads
+        through SQLite, since closing our own descriptor would release this process's file locks."""
         with closing(apsw.Connection(str(self.path), flags=apsw.SQLITE_OPEN_READONLY)) as keyless:
             if keyless.read("main", 0, 0, 16)[1] == b"SQLite format 3\0":
                 raise DatabaseProblem("database.not_encrypted")
 
 
 class _MemoryDatabase(Database):
-    """Has a single connection, so readers take turns with the writer."""
+    """An in-memory database with one connection, which readers share with the writer."""
 
     engine = "sqlite"
 
     def purge(self) -> None:
-        """Nothing is on disk."""
+        """Does nothing, because nothing is on disk."""
 
     def _connect(self, *, writes: bool) -> Connection:
-        assert writes, "there is only the writer's connection"
+        assert writes, "readers use the writer's connection"
         return _Connection(apsw.Connection(":memory:"))
 
     @contextmanager
     def _transaction(self, *, writes: bool) -> Iterator[Connection]:
-        assert not (writes and self._open.reading), "one connection cannot write within a read"
+        assert not (writes and self._open.reading), "cannot write inside a read transaction"
         with self._write_lock, super()._transaction(writes=True) as connection:
             yield connection
 
 
 def in_memory(keys: Keys | None = None) -> Database:
-    """An empty database that lasts until it is closed; with random keys unless `keys` are given."""
+    """Returns an empty in-memory database. Its keys are random unless `keys` is given."""
     return _MemoryDatabase(keys or Keys(os.urandom(32)))

@@ -1,1 +1,1 @@
-"""FHIR R4 over HTTP, below /fhir/R4."""
+"""The FHIR R4 REST API, served under /fhir/R4."""

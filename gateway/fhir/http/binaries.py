@@ -1,7 +1,7 @@
-"""Binary (FHIR R4 §2.16): as a resource, or as raw bytes, streamed both ways in bounded memory.
+"""Uploads and downloads of Binary (FHIR R4 §2.16), as a resource or as streamed raw bytes.
 
-The canonical JSON of the Binary is sealed, built and parsed while it is streamed, so `record get`
-and other gateways read it like every other record.
+Even a raw upload is sealed as the Binary's canonical JSON, built and parsed in bounded memory, so
+that `record get` and other gateways can read it like any other record.
 """
 
 import asyncio
@@ -47,9 +47,9 @@ from storage.attachments import AttachmentWriter
 from storage.errors import QuotaExceeded
 
 SECURITY_CONTEXT: Final = "X-Security-Context"
-"""The patient of a Binary that is sent as raw bytes: "Patient/…" (FHIR R4 §2.16.2)."""
+"""The header that names the patient of a raw upload, as "Patient/…" (FHIR R4 §2.16.2)."""
 COMMIT_S: Final = 60.0
-"""How long it may take until a quorum has a large attachment."""
+"""How long to wait for a quorum to receive a large attachment."""
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
@@ -57,14 +57,16 @@ _INERT: Final = {
     "Content-Disposition": "attachment",
     "Content-Security-Policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
 }
-"""Any member can write HTML or SVG, and it is served from the origin of the node's pages."""
+"""Headers that disable active content: any member can upload HTML or SVG, and it is served from the
+same origin as the web app."""
 _GROUP: Final = 3 << 14
-"""A multiple of three, so that the base64 of a group needs no padding."""
+"""The number of bytes encoded at a time. A multiple of three needs no base64 padding."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Uploaded:
-    """A sealed content in the node's attachments, with what the transaction says about it."""
+    """Sealed content in the node's attachment store, with the details that its transaction
+    needs."""
 
     data_key: DataKey
     key: CategoryKey
@@ -73,7 +75,7 @@ class _Uploaded:
 
 
 async def create(context: RequestContext) -> web.Response:
-    """`POST Binary`."""
+    """Handles `POST Binary`."""
     check_query(context)
     media_type = context.request.headers.get("Content-Type", "").strip()
     if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
@@ -101,7 +103,10 @@ async def _create_resource(context: RequestContext) -> web.Response:
 async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     if not _MEDIA_TYPE.match(media_type):
         raise problem(
-            415, "http.media_type", "the media type of the bytes expected", "http.content-type"
+            415,
+            "http.media_type",
+            "expected the media type of the uploaded bytes",
+            "http.content-type",
         )
     if context.request.headers.get("Content-Encoding", "identity").lower() != "identity":
         raise problem(
@@ -134,7 +139,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
 
     def compose(draft: Draft) -> None:
         if draft.key(destination).name != key.name:
-            raise Busy("category.rotated", "the key was rotated meanwhile: send it again")
+            raise Busy("category.rotated", "the key was rotated during the upload; send it again")
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
     async with context.gateway.record_index.being_written([record]):
@@ -149,28 +154,28 @@ async def _announced(context: RequestContext) -> int:
         raise problem(
             411,
             "http.length_required",
-            "the size of the body must be declared",
+            "the request must declare its body size",
             "http.content-length",
-            fix="send Content-Length, and no chunked body",
+            fix="send a Content-Length header instead of a chunked body",
         )
     parameters = await context.in_thread(context.gateway.submitter.parameters)
     whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
     if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
         raise problem(
-            413, "http.body_too_large", "larger than a Binary may be", "http.content-length"
+            413, "http.body_too_large", "the Binary exceeds the size limit", "http.content-length"
         )
     return size
 
 
 async def _resolved(context: RequestContext, resource: Resource) -> Resource:
-    """With the ledger's ids in place of those that clients chose."""
+    """Returns `resource` with client-assigned ids in its references replaced by ledger ids."""
     entry = SingleWrite(0, None, resource, None)
     (resolved,) = await context.in_thread(lambda: resolve_references(context, [entry]))
     return resolved.resource or resource
 
 
 async def _destination(context: RequestContext, resource: Resource) -> Destination:
-    """The patient and category of a Binary, by the same rules as in a transaction."""
+    """Returns the patient and category of a Binary, using the rules for transactions."""
     entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
     return await Composer(context, [entry]).destination()
 
@@ -179,19 +184,16 @@ def _no_owner(status: int) -> FhirProblem:
     return problem(
         status,
         "binary.no_owner",
-        "a reference to a Patient on this server, or to a resource about one, expected",
+        "expected a reference to a Patient on this server, or to a resource about one",
         "http.x-security-context",
         code="required",
     )
 
 
-# Upload
-
-
 async def _upload(
     context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
 ) -> _Uploaded:
-    """Seals the body while it is received, into the node's attachments."""
+    """Seals the request body as it arrives and writes it to the node's attachment store."""
     submitter, backend = context.gateway.submitter, context.call.backend
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
@@ -247,9 +249,7 @@ async def _pump(
 
 
 def _cut() -> FhirProblem:
-    return problem(
-        400, "http.cut_body", "the size of the body differs from the declared one", "http.body"
-    )
+    return problem(400, "http.cut_body", "the body size does not match Content-Length", "http.body")
 
 
 def _finished(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes) -> bytes:
@@ -263,7 +263,7 @@ async def _created(
     context: RequestContext, record: bytes, height: int, key: CategoryKey, described: Resource
 ) -> web.Response:
     block = await context.in_thread(lambda: context.call.backend.store.block(height))
-    assert block is not None, "a committed height has its block"
+    assert block is not None, "a committed height has a block"
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name
@@ -279,11 +279,8 @@ async def _created(
     return resource_response(with_server_elements(shown, fhir_id, 1, at_ms), 201, headers)
 
 
-# Download
-
-
 async def read(context: RequestContext) -> web.StreamResponse:
-    """`GET Binary/id`, also of one version: as a resource if the client asks for FHIR."""
+    """Handles read and vread of a Binary. Returns raw bytes unless the client asks for FHIR."""
     version = version_in_path(context)
     record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
     stream = await context.gateway.reader.stream(context.requester, record, version)
@@ -317,6 +314,6 @@ async def _sent(
                     await response.write(piece[start : start + CHUNK_BYTES])
     except Exception as error:
         # Resetting the connection tells the client that the response is incomplete.
-        raise ConnectionResetError("broken off") from error
+        raise ConnectionResetError("the download was interrupted") from error
     await response.write_eof()
     return response

@@ -1,7 +1,7 @@
-"""Splits a sealed Binary while it is streamed: its media type, its data, its other members.
+"""Splits a streamed Binary into its media type, its data and its other members.
 
-Members of canonical JSON are sorted, so a Binary nearly always begins with "contentType" and
-"data". Any other is read as a whole. Must not know HTTP.
+Canonical JSON sorts members, so a Binary almost always starts with "contentType" and "data". Any
+other Binary is read into memory. This module knows nothing about HTTP.
 """
 
 import base64
@@ -21,7 +21,7 @@ from node.backend import Backend
 _DATA: Final = b'"data":"'
 _HEAD: Final = re.compile(rb'\{"contentType":"([ !#-\[\]-~]{1,255})",' + _DATA)
 _WHITE_SPACE: Final = (b" ", b"\\n", b"\\r", b"\\t")
-"""What base64Binary permits between its characters, as canonical JSON spells it."""
+"""The whitespace that base64Binary allows, as it appears in canonical JSON."""
 _MEDIA_TYPE: Final = re.compile(r"[ -~]{1,255}\Z")
 _FALLBACK: Final = "application/octet-stream"
 
@@ -29,8 +29,7 @@ Resource = dict[str, Value]
 
 
 def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
-    """The canonical JSON of a Binary before and after its base64; `rest` are its members after
-    "data"."""
+    """Returns a Binary's canonical JSON before and after its data. `rest` has the later members."""
     before, _, after = canonical({"contentType": media_type, "data": "", **rest}).partition(
         _DATA + b'"'
     )
@@ -38,18 +37,18 @@ def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
 
 
 class BinaryParts:
-    """One Binary. Call `open`, then `as_bytes` or `as_fhir`, once."""
+    """A reader for one Binary. Call `open`, then either `as_bytes` or `as_fhir` once."""
 
     def __init__(self, pieces: AsyncIterator[bytes], backend: Backend) -> None:
         self._pieces = pieces
         self._backend = backend
         self._members: Resource = {}
-        """Those read so far; never the data that is streamed."""
+        """The members read so far, excluding streamed data."""
         self._begun: bytes | None = None
-        """The beginning of the data; None if the Binary was read as a whole."""
+        """The first chunk of the data, or None if the whole Binary was read into memory."""
 
     async def open(self) -> None:
-        """Reads what comes before the data. Raises `Unreadable` if it is not a Binary."""
+        """Reads up to the start of the data. Raises `Unreadable` if this is not a Binary."""
         first = await anext(self._pieces, b"")
         head = _HEAD.match(first)
         if head is None:
@@ -59,12 +58,11 @@ class BinaryParts:
 
     @property
     def media_type(self) -> str:
-        """The media type of the data."""
         named = self._members.get("contentType")
         return named if isinstance(named, str) and _MEDIA_TYPE.match(named) else _FALLBACK
 
     async def as_bytes(self) -> AsyncIterator[bytes]:
-        """The decoded data."""
+        """Yields the decoded data in chunks."""
         kept = b""
         async for text in self._data():
             decoded, kept = await self._backend.in_thread(partial(_decoded, kept + text))
@@ -73,7 +71,7 @@ class BinaryParts:
             raise Unreadable("fhir.not_base64")
 
     async def as_fhir(self, fhir_id: str, version: int, at_ms: int) -> AsyncIterator[bytes]:
-        """The resource for a response, with its id on this server, its version and time."""
+        """Yields the resource's JSON in chunks, with the server's id, version and timestamp."""
         opening = b"{"
         if self._begun is not None:
             yield canonical(self._members)[:-1] + b"," + _DATA
@@ -84,7 +82,7 @@ class BinaryParts:
         yield opening + (await self._backend.in_thread(lambda: canonical(whole)))[1:]
 
     async def _data(self) -> AsyncIterator[bytes]:
-        """The base64 as JSON spells it; leaves what follows it in `_members`."""
+        """Yields the JSON-escaped base64 text, then reads the remaining members."""
         piece = self._begun
         if piece is None:
             data = self._members.get("data")
@@ -116,7 +114,8 @@ class BinaryParts:
 
 
 def _decoded(text: bytes) -> tuple[bytes, bytes]:
-    """The bytes of the whole groups in `text`, and the rest, which may end inside an escape."""
+    """Decodes the complete base64 groups in `text`. Also returns the rest, which may end in the
+    middle of an escape."""
     for each in _WHITE_SPACE:
         text = text.replace(each, b"")
     text = text.replace(b"\\/", b"/")

@@ -1,7 +1,7 @@
-"""Transactions and batches (FHIR R4 §3.1.0.11).
+"""Transaction and batch bundles (FHIR R4 §3.1.0.11).
 
-A FHIR transaction is one transaction of the ledger: it is never split, and refused as a whole if it
-does not fit (413). Each entry of a batch has a transaction of its own.
+A FHIR transaction becomes exactly one ledger transaction; if it does not fit, all of it is rejected
+(413). Each entry of a batch becomes a separate ledger transaction.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from gateway.fhir.model.outcome import FhirProblem, Issue, outcome, problem
 from gateway.fhir.model.supported import Interaction
 
 BATCH_AT_ONCE_MAX: Final = 8
-"""Entries of a batch that are processed concurrently."""
+"""The number of batch entries processed concurrently."""
 _LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
 _INTERACTIONS: Final[dict[str, Interaction]] = {
     "POST": "create",
@@ -38,7 +38,7 @@ _INTERACTIONS: Final[dict[str, Interaction]] = {
 
 
 async def bundle(context: RequestContext) -> Resource:
-    """`POST` to the base URL."""
+    """Handles `POST` to the base URL."""
     check_query(context)
     value = await context.resource("Bundle")
     asked = await context.in_thread(lambda: read_bundle(value))
@@ -61,9 +61,9 @@ async def _transaction(context: RequestContext, asked: BundleRequest) -> list[En
                 Issue(
                     "not-supported",
                     "bundle.mixed",
-                    "a transaction either writes or reads",
+                    "a transaction cannot mix reads and writes",
                     (each.request_expression("method"),),
-                    "read in a batch",
+                    "send the reads in a batch",
                 )
                 for each in read_entries
             ),
@@ -82,7 +82,7 @@ async def _transaction(context: RequestContext, asked: BundleRequest) -> list[En
 
 
 def _whole(refusal: FhirProblem) -> FhirProblem:
-    """Refusals by the ledger or the network concern the whole bundle."""
+    """Points the issues of a ledger or network error at the whole bundle."""
     issues = (replace(each, expression=("Bundle",)) for each in refusal.issues)
     return FhirProblem(refusal.status, *issues, headers=refusal.headers)
 
@@ -90,7 +90,7 @@ def _whole(refusal: FhirProblem) -> FhirProblem:
 def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
     for each in entries:
         request = each.request
-        assert request is not None, "an entry without a request was refused"
+        assert request is not None, "entries without a request are rejected earlier"
         if request.is_read:
             _reading(context, each)
         else:
@@ -118,7 +118,7 @@ async def _batch(context: RequestContext, asked: BundleRequest) -> list[EntryRes
 
 
 async def _alone(context: RequestContext, entry: Entry) -> EntryResponse:
-    """One entry of a batch; its refusal does not affect the others."""
+    """Executes one batch entry. A failure becomes its response and does not affect the others."""
     try:
         if entry.problem is not None:
             raise entry.problem  # noqa: TRY301 - it is reported like every other refusal
@@ -134,7 +134,7 @@ async def _alone(context: RequestContext, entry: Entry) -> EntryResponse:
 
 
 async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
-    """Several at once, so that their log entries share blocks; raises the first refusal."""
+    """Runs reads concurrently, so that their log entries share blocks. Raises the first error."""
     responses = []
     for start in range(0, len(entries), BATCH_AT_ONCE_MAX):
         some = [_read(context, each) for each in entries[start : start + BATCH_AT_ONCE_MAX]]
@@ -147,7 +147,7 @@ async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[E
 
 async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     request = entry.request
-    assert request is not None, "an entry without a request was refused"
+    assert request is not None, "entries without a request are rejected earlier"
     reading, arguments = _reading(context, entry)
     found = await reading.work(context.for_entry(entry, arguments))
     if isinstance(found, reads.FoundVersion):
@@ -161,8 +161,8 @@ async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
 
 
 def _reading(context: RequestContext, entry: Entry) -> tuple[Reading, Mapping[str, str]]:
-    """The interaction that the entry's URL names, if the token allows it, and its arguments."""
-    assert entry.request is not None, "an entry without a request was refused"
+    """Returns the interaction and path arguments for the entry's URL, after checking scopes."""
+    assert entry.request is not None, "entries without a request are rejected earlier"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"
     for reading in READINGS:
@@ -176,7 +176,7 @@ def _reading(context: RequestContext, entry: Entry) -> tuple[Reading, Mapping[st
     raise problem(
         400,
         "bundle.unsupported_read",
-        "not the URL of a read, search, history or operation, relative to the base",
+        "expected the relative URL of a read, search, history or operation",
         place,
         code="not-supported",
     )

@@ -1,7 +1,7 @@
-"""Turns the entries of a bundle, or a single write, into one transaction of the ledger.
+"""Turns the entries of a bundle, or a single write, into one ledger transaction.
 
-`fhir.planning` determines the steps; here they are checked against the state: ids and owners,
-authors, current versions, keys. Everything that can be refused is refused before anything is sent.
+`model.planning` works out the steps. This module checks their ids, owners, authors, versions and
+keys against the state, so that invalid requests are rejected before anything is submitted.
 """
 
 import logging
@@ -45,12 +45,12 @@ from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 OVERTAKEN: Final = "record.version_out_of_order"
-"""The rejection of a write that another one has preceded."""
+"""The ledger's rejection code for a write that lost a race with another write."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class StepResult:
-    """The outcome of one step. `resource` is as it was sealed; None if nothing was written."""
+    """The result of one step. `resource` is the sealed form, or None if nothing was written."""
 
     step: Step
     status: int
@@ -81,23 +81,23 @@ class Composer:
         self._patients = PatientEntries(context, self._entries)
 
     async def destination(self) -> Destination:
-        """Where the resource belongs that the only entry creates, for a caller that writes it
-        itself. Raises `FhirProblem` as `carry_out` does."""
+        """Returns the owner and category for the single resource being created, for callers that
+        write it themselves. Raises `FhirProblem` like `execute`."""
         found = await matching(self._exchange, lookups(self._entries))
         _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "the entry creates a resource"
         return change.destination
 
     async def carry_out(self) -> list[StepResult]:
-        """Commits what the entries ask for; returns the results in the order of the bundle.
+        """Commits the entries and returns their results in bundle order.
 
-        Raises `FhirProblem` if nothing was done, `Rejected`, `InvalidMessage`, `Busy`, `NoQuorum`.
+        Raises `FhirProblem` (nothing written), `Rejected`, `InvalidMessage`, `Busy` or `NoQuorum`.
         """
         conditions = await self._exchange.in_thread(lambda: lookups(self._entries))
         names = any(each.request and each.request.new_name for each in self._entries)
         async with AsyncExitStack() as held:
             if conditions or names:
-                # The second of two concurrent conditional creates has to find what the first made.
+                # Serialize conditional writes, so that the second one finds what the first created.
                 await held.enter_async_context(self._gateway.record_index.conditional)
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
@@ -115,7 +115,7 @@ class Composer:
         ]
 
     async def _without_effect(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
-        """The results of the updates that need no new version."""
+        """Returns the results of updates that change nothing and so need no new version."""
         updates = [each for each in changes if each.step.action == "update"]
         same = await unchanged(
             self._exchange, {each.record: (each.step.type, each.content) for each in updates}
@@ -125,8 +125,6 @@ class Composer:
             for each in updates
             if (kept := same.get(each.record)) is not None and kept.version == each.version - 1
         }
-
-    # Checks before anything is sent.
 
     def _compose(
         self, found: Mapping[Lookup, Sequence[str]]
@@ -140,7 +138,7 @@ class Composer:
             return self._changes(state, planned.steps)
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
-        """The id of a new resource, which begins with its owner's."""
+        """Returns the id for a new resource. It starts with the owner's id."""
         request, random = entry.request, self._gateway.submitter.random
         if request is not None and request.new_name is not None:
             name = (request.type, request.new_name)
@@ -154,7 +152,7 @@ class Composer:
                     return self._patients.assign(entry)
                 return self._patients.pseudonym(owner.index)
             case KnownPatient():
-                # The check of external references verifies that the patient exists.
+                # `_check_external_references` verifies that the patient exists.
                 return owner.patient
             case OwnOrganization():
                 return self._gateway.submitter.owner
@@ -164,7 +162,7 @@ class Composer:
             Issue(
                 "not-found",
                 "reference.unknown",
-                "the target of the reference does not exist on this server",
+                "the referenced resource does not exist on this server",
                 (each.expression,),
             )
             for each in planned.external
@@ -215,7 +213,7 @@ class Composer:
         return steps, changes, drafts
 
     def _check_put_creates(self, step: Step) -> None:
-        """Checks a PUT that has found nothing to replace."""
+        """Checks a PUT that found no resource to replace."""
         request, place = step.entry.request, step.entry.request_expression
         assert request is not None, "a step has a request"
         if request.new_name is not None:
@@ -225,29 +223,32 @@ class Composer:
                 raise problem(
                     409,
                     "patient.other_id",
-                    "a Patient with this number exists under another id",
+                    "a Patient with this patient number already exists under a different id",
                     place("url"),
-                    fix="update that one: PUT Patient?identifier=system|value",
+                    fix="update that Patient with PUT Patient?identifier=system|value",
                 )
         if step.action == "create" and request.if_match is not None:
             raise problem(
-                412, "record.other_version", "there is no such resource", place("ifMatch")
+                412, "record.other_version", "the resource does not exist", place("ifMatch")
             )
 
     def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
-        assert step.id is not None, "what is created got its id"
-        assert step.resource is not None, "and has a content"
+        assert step.id is not None, "a new resource has an id"
+        assert step.resource is not None, "a new resource has content"
         record = bytes.fromhex(step.id)
         destination = Destination(owner_of(record), chosen[record])
         return _Change(step, record, 1, destination, canonical(step.resource))
 
     def _revision(self, state: DecodedState, step: Step) -> _Change | None:
-        """An update or a retraction; None if the record is already retracted."""
+        """Returns the change for an update or delete, or None if the record is already deleted."""
         record, entry = self._revised(state, step)
         if entry.retracted:
             if step.action == "update":
                 raise problem(
-                    410, "record.retracted", "it is deleted", step.entry.request_expression("url")
+                    410,
+                    "record.retracted",
+                    "the resource has been deleted",
+                    step.entry.request_expression("url"),
                 )
             return None
         request = step.entry.request
@@ -256,24 +257,24 @@ class Composer:
             raise problem(
                 412,
                 "record.other_version",
-                "the resource has been changed since that version",
+                "the resource has changed since the version in If-Match",
                 step.entry.request_expression("ifMatch"),
-                fix="read it again, and apply your change to the current version",
+                fix="read it again and apply your change to the current version",
             )
         if request.based_on not in {None, entry.version}:
             raise Rejected(OVERTAKEN, "version")
         if step.action == "delete":
             return _Change(step, record, entry.version + 1, None, b"")
-        assert step.resource is not None, "an update has a content"
+        assert step.resource is not None, "an update has content"
         self._patients.check_update(step, record, entry.version)
         target = target_of(state, record)
-        assert target is not None, "it stands in the state"
+        assert target is not None, "the record exists in the state"
         destination = Destination(owner_of(record), target.category)
         return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
 
     def _revised(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
-        """The existing record, if our organization may change it."""
-        assert step.id is not None, "an update or a deletion names something"
+        """Returns the record to change. Raises `FhirProblem` unless our organization wrote it."""
+        assert step.id is not None, "an update or delete has a target"
         record = self._record_of(step)
         entry = None if record is None else queries.record(state, record)
         if record is None or entry is None:
@@ -281,9 +282,9 @@ class Composer:
                 raise problem(
                     405,
                     "fhir.update_as_create",
-                    "only the server assigns ids of 32 or 64 hex digits",
+                    "ids of 32 or 64 hex digits are reserved for the server",
                     step.entry.request_expression("url"),
-                    fix="create it with POST, or under an id of another form",
+                    fix="create the resource with POST, or choose a different id",
                 )
             raise problem(
                 404,
@@ -302,7 +303,7 @@ class Composer:
             raise problem(
                 403,
                 "record.not_author",
-                "only the organization that wrote it may change it",
+                "only the organization that wrote this resource may change it",
                 step.entry.request_expression("url"),
             )
         return record, entry
@@ -315,8 +316,6 @@ class Composer:
         with self._gateway.record_index.view(self._exchange.requester) as view:
             found = view.everything(owner, None, ("Patient",))
         return found[0] if found else None
-
-    # The transaction.
 
     async def _commit(
         self, changes: Sequence[_Change], drafts: Sequence[tuple[Step, AccessRequest]]
@@ -353,8 +352,8 @@ class Composer:
         return StepResult(step, 201, fhir_id, kept.version, kept.updated_ms, kept.resource)
 
     def _keep(self, changes: Sequence[_Change], updated_ms: int) -> None:
-        """Updates vault and catalogue. The transaction is committed, so failures here are only
-        logged: the data can be recovered from the chain."""
+        """Updates the vault and the record index. The transaction is already committed, so failures
+        are only logged; the data can be recovered from the chain."""
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
@@ -362,7 +361,7 @@ class Composer:
         except (Busy, OSError) as failure:
             gateway.index_status.note_missed_write()
             _LOG.error(
-                "a write was committed, and will be indexed when the database works again",
+                "a committed write will be indexed once the database recovers",
                 extra={"exception": type(failure).__name__},
             )
 
@@ -373,8 +372,8 @@ class Composer:
         learnt: list[IndexItem] = []
         for each in written:
             target, resource = targets[each.record], each.step.resource
-            assert target is not None, "it was committed"
-            assert resource is not None, "it has a content"
+            assert target is not None, "the record was committed"
+            assert resource is not None, "a written record has content"
             learnt.append(
                 IndexItem(
                     each.record,
@@ -389,8 +388,8 @@ class Composer:
 
 
 def _without_ours(entry: Entry) -> Entry:
-    """Removes what the ledger says about a care plan or a patient, which a client may send back
-    after a read, and which must not be sealed."""
+    """Strips the ledger data that reads add to a Patient, CarePlan or Goal. Clients send it back
+    with their updates, and it must not be sealed."""
     resource = entry.resource
     if resource is not None and resource.get("resourceType") == "Patient":
         return replace(entry, resource=without_links(resource))
@@ -413,7 +412,7 @@ def _add(draft: Draft, change: _Change) -> None:
 
 def _time_of(context: RequestContext, height: int) -> int:
     block = context.call.backend.store.block(height)
-    assert block is not None, "a committed height has its block"
+    assert block is not None, "a committed height has a block"
     return block.header.timestamp_ms
 
 
@@ -425,8 +424,8 @@ def _done(change: _Change, updated_ms: int) -> StepResult:
 
 
 def _unchanged(step: Step) -> StepResult:
-    """The result of a conditional create that found a match, of deleting what is deleted, and of a
-    read, which is carried out elsewhere."""
+    """Returns the result of a step that writes nothing: a conditional create that found a match, a
+    repeated delete, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
 
 

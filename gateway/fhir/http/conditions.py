@@ -20,15 +20,15 @@ from ledger.schema.person import LINKS_MAX
 async def matching(
     context: RequestContext, conditions: Sequence[Lookup]
 ) -> dict[Lookup, tuple[str, ...]]:
-    """The ids of the resources that match each condition, two if there are several, among those
-    that the caller may see. A Patient who is replaced does not count beside others."""
+    """Returns the ids of up to two visible matches for each condition, under the usual search
+    rules. A Patient who was merged into another counts only if nothing else matches."""
 
     def look() -> dict[Lookup, tuple[str, ...]]:
         queries = {each: _query(context, each) for each in conditions}
         with context.gateway.record_index.view(context.requester) as view:
             return {each: _matches(context, view, query) for each, query in queries.items()}
 
-    # Other conditional writes wait for this one, so it must not wait behind its caller's searches.
+    # Other conditional writes are waiting, so do not queue behind the caller's own searches.
     turn = b"conditions " + context.requester.principal
     return await context.gateway.search_executor.run(turn, look, share=1) if conditions else {}
 
@@ -37,7 +37,10 @@ def _query(context: RequestContext, lookup: Lookup) -> Query:
     query = parse_search(context, lookup.type, decode_pairs(lookup.query))
     if not query.criteria:
         raise problem(
-            412, "condition.empty", "the condition matches every resource", "http.condition"
+            412,
+            "condition.empty",
+            "the condition has no criteria and would match every resource",
+            "http.condition",
         )
     check_scopes(context, query)
     return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")

@@ -9,24 +9,25 @@ from gateway.fhir.http.searches import search
 from gateway.fhir.model.outcome import problem
 
 _SUMMARY_OF_CARE: Final = "http://loinc.org|34133-9"
-"""The type that is meant where none is given."""
+"""The default document type for `$docref`."""
 
 
 async def docref(context: RequestContext) -> Resource:
-    """Without `start` and `end`, the most recent current document."""
+    """Handles `DocumentReference/$docref` (US Core 6.1), which finds a patient's documents by type
+    and date. Without `start` and `end`, returns the most recent current document."""
     inputs = await Inputs.of(context, ("patient", "start", "end", "type", "on-demand", "profile"))
     values = inputs.values
     if "patient" not in values:
-        text = "the parameter patient is missing"
+        text = "the patient parameter is required"
         raise problem(400, "fhir.wrong_parameter", text, "http.patient", code="required")
     if values.get("on-demand", "false") != "false" or "profile" in values:
         raise problem(
             400,
             "search.unsupported",
-            "documents are not generated, and not chosen by profile",
+            "documents cannot be generated on demand or selected by profile",
             "http.query",
             code="not-supported",
-            fix="leave out on-demand and profile",
+            fix="remove the on-demand and profile parameters",
         )
     pairs = [
         ("patient", values["patient"]),

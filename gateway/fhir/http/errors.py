@@ -1,7 +1,7 @@
-"""Errors below /fhir/R4 as OperationOutcomes (FHIR R4 §3.1.0.4).
+"""Converts errors under /fhir/R4 to OperationOutcome responses (FHIR R4 §3.1.0.4).
 
-No message repeats what was sent, and none contains clinical data: the sentences are constants, and
-expressions name elements. A denial includes the consents that were considered.
+Messages never echo the request or contain clinical data: their text is constant, and expressions
+only name elements. A denial lists the consents that were considered.
 """
 
 from collections.abc import Mapping
@@ -48,7 +48,7 @@ _CONSIDERED_MAX: Final = 16
 
 
 def respond(error: Exception) -> web.Response:
-    """The response for `error`."""
+    """Returns the OperationOutcome response for `error`."""
     refusal = to_problem(error)
     return web.Response(
         status=refusal.status,
@@ -58,7 +58,7 @@ def respond(error: Exception) -> web.Response:
 
 
 def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
-    """The refusal that tells a FHIR client about `error`; each of its issues has an expression."""
+    """Converts any exception to a `FhirProblem` in which every issue has an expression."""
     match error:
         case FhirProblem():
             return _with_expression(error)
@@ -68,7 +68,7 @@ def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible 
             return problem(
                 400,
                 "search.too_costly",
-                "the search was stopped at its time limit",
+                "the search exceeded its time limit",
                 "http.query",
                 code="too-costly",
                 fix="narrow it by patient, code or _lastUpdated, or add _total=none",
@@ -101,38 +101,37 @@ def _of_read(error: ReadError) -> FhirProblem:
 
 _READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = MappingProxyType(
     {
-        Erased: (410, "deleted", "it is erased", ""),
-        Retracted: (410, "deleted", "it was entered in error, and is deleted", ""),
+        Erased: (410, "deleted", "the resource has been erased", ""),
+        Retracted: (410, "deleted", "the resource was deleted as entered in error", ""),
         TooLarge: (
             413,
             "too-costly",
-            "more than can be read at once",
-            "ask for less: by type, by date, or page by page",
+            "the result is too large to read in one request",
+            "filter by type or date, or request smaller pages",
         ),
         Unreadable: (
             422,
             "processing",
-            "the content that its author sealed cannot be read",
-            "ask its author to amend it",
+            "the stored content of this record cannot be read",
+            "ask the organization that wrote it to correct it",
         ),
     }
 )
 
 
 def unknown(expression: str = "http.id") -> FhirProblem:
-    """No resource of this type has this id; the response reveals nothing else."""
-    return problem(404, "resource.unknown", "no resource of this type has this id here", expression)
+    """Returns a 404 error that reveals nothing about why the resource was not found."""
+    return problem(404, "resource.unknown", "no resource of this type has this id", expression)
 
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
-    """Why a read is denied, with the consents that were considered; the deciding one comes
-    first."""
+    """Returns the error for a denied read, listing the consents considered, deciding one first."""
     refusal = from_denial(decision, expression)
     considered = tuple(
         Issue(
             "suppressed",
             f"consent.{each.effect}",
-            "a consent in force that was considered",
+            "this active consent was considered",
             (f"Consent/{consent_id(each.consent)}",),
             severity="information",
         )
@@ -147,7 +146,7 @@ def _unavailable(code: str, cause: str, retry_s: int = RETRY_S) -> FhirProblem:
 
 
 def _of_problem(found: Problem) -> FhirProblem:
-    """A refusal of the HTTP layer, which is the same for every route."""
+    """Converts a generic API error, which any route can raise, to a `FhirProblem`."""
     reason = found.code
     code = "expired" if reason == "auth.token" else issue_type(found.status)
     fix = found.fix
@@ -158,8 +157,7 @@ def _of_problem(found: Problem) -> FhirProblem:
 
 
 def _place(found: Problem) -> str:
-    """The part of the request: "http." and the name of a header or parameter (FHIR R4
-    §2.28.9.1)."""
+    """Returns the expression for a header or parameter, as "http.<name>" (FHIR R4 §2.28.9.1)."""
     kind, _, name = found.field.partition(".")
     if kind in {"header", "path", "query"} and name:
         return f"http.{name}"
@@ -167,7 +165,7 @@ def _place(found: Problem) -> str:
 
 
 def _with_expression(refusal: FhirProblem) -> FhirProblem:
-    """Points issues without an expression at the body."""
+    """Sets "http.body" as the expression of each issue that has none."""
     if all(each.expression for each in refusal.issues):
         return refusal
     issues = (

@@ -1,7 +1,7 @@
-"""`Patient/{id}/$everything`: all that the caller may see of a patient, logged, then opened.
+"""`Patient/{id}/$everything`, which returns all of a patient's records that the caller may see.
 
-The first request logs one entry for each category and author. Further pages, and the filters, are
-answered from the catalogue, like a search.
+The first request logs one access per category and author before opening anything. Filters and later
+pages are served from the record index, like a search.
 """
 
 from collections.abc import Iterator, Mapping
@@ -40,12 +40,12 @@ _CARE_DATES: Final = (
     "authored",
     "created",
 )
-"""The first of these parameters that a type has says when the care took place."""
+"""The first of these search parameters that a type has gives the date of care."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """`count` is 0 for all at once. `outside` is a search value for the dates that are left out."""
+    """Parsed parameters. `count` 0 means no paging; `outside` matches the dates to exclude."""
 
     owner: bytes
     since_ms: int | None
@@ -56,7 +56,7 @@ class _Parameters:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Page:
-    """One page: the opened records in `records`, of `total`."""
+    """One page of opened records, out of `total`."""
 
     records: tuple[bytes, ...]
     opened: Mapping[bytes, Opened]
@@ -65,7 +65,7 @@ class _Page:
 
 
 async def everything(context: RequestContext) -> Resource:
-    """`Patient/{id}/$everything`, by GET or POST."""
+    """Handles `Patient/{id}/$everything` by GET or POST."""
     fhir_id = await resolved_id(context, "Patient", context.call.arguments["id"])
     record = to_record(fhir_id)
     owner = to_pseudonym(fhir_id) if record is None else owner_of(record)
@@ -96,12 +96,12 @@ async def _page(context: RequestContext, asked: _Parameters, position: Position 
             if not page:
                 context.omitted.raise_if_unavailable()
             return _Page(page, read, len(records), following)
-    raise Unavailable("access.unsettled", "the consents changed while it was read")
+    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
 async def _opened(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
-    """Opens all that the caller may see, with one log entry for each category and author, and adds
-    it to the catalogue. Of a person with several pseudonyms, what the caller may see of each."""
+    """Opens and indexes every record of the patient that the caller may see, including those under
+    merged pseudonyms. Logs one access per category and author."""
     persons = await pseudonyms(context, [owner])
     opened: list[Opened] = []
     denied: list[Denied] = []
@@ -136,7 +136,7 @@ def _records(context: RequestContext, asked: _Parameters) -> tuple[bytes, ...]:
 
 
 def _outside(context: RequestContext, view: View, asked: _Parameters) -> Iterator[bytes]:
-    """The records of care that ended before `start` or began after `end`."""
+    """Yields the records of care that ended before `start` or began after `end`."""
     for each in set(asked.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)
@@ -158,7 +158,7 @@ def _may_read(context: RequestContext, resource_type: str | None) -> bool:
 def _cut(
     records: tuple[bytes, ...], count: int, position: Position | None
 ) -> tuple[tuple[bytes, ...], Position | None]:
-    """The page of `count` records (0: all) after `position`."""
+    """Returns `count` records (0 for all) after `position`, and the next page's position."""
     start = 0
     if position is not None:
         start = position.offset

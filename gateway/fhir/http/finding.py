@@ -1,7 +1,7 @@
-"""Answers a query: opens records that are not in the catalogue yet, searches, logs, then reads.
+"""Runs a query: indexes missing records, searches, logs the access, then opens the results.
 
-A request is decided on one state. If a consent changes before the log entry is committed, the
-request starts again, so that a page never reveals what its reader may no longer see.
+Each request is decided against one state. If a consent changes before the access is logged, the
+request starts over, so a page never reveals records that the reader may no longer see.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -31,13 +31,13 @@ from ledger.ids import owner_of
 from ledger.state import decoded
 
 TRIES_MAX: Final = 3
-"""How often a request starts again because its basis has changed."""
+"""The number of attempts for a request whose consents or records keep changing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The owners and records that a query names. Other records in the catalogue are searched too,
-    but only the records of these are opened for a search."""
+    """The owners and records that a query names. The whole record index is searched, but only their
+    records are opened and added to it first."""
 
     owners: tuple[bytes, ...]
     records: tuple[bytes, ...]
@@ -45,7 +45,7 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Page:
-    """The opened results. `denials` are for patients of whom the requester may see nothing."""
+    """A page of opened results. `denials` covers patients for whom access was denied entirely."""
 
     found: SearchResult
     opened: Mapping[bytes, Opened]
@@ -53,7 +53,7 @@ class Page:
 
 
 def scope_of(query: Query) -> Scope:
-    """The owners and records that `query` names by id."""
+    """Returns the owners and records that `query` names by id."""
     owners: dict[bytes, None] = {}
     records: dict[bytes, None] = {}
     for each in query.criteria:
@@ -66,13 +66,13 @@ def scope_of(query: Query) -> Scope:
             elif record is not None:
                 owners[owner_of(record)] = None
     if "Patient" in (query.type, *query.types):
-        # A search for a Patient by id has to find the Patient even if only other records are known.
+        # A search by id must find the Patient even if only their other records are indexed.
         owners |= dict.fromkeys(owner_of(each) for each in records)
     return Scope(tuple(owners), tuple(records))
 
 
 def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
-    """(type, id): the type is "" for the resource itself, unless it is a Patient."""
+    """Yields (type, id) pairs. The type is "" for `_id` and "Patient" for a patient reference."""
     if not isinstance(criterion, Filter) or criterion.modifier:
         return
     for operand in criterion.operands:
@@ -87,8 +87,7 @@ def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
 
 
 def check_scopes(context: RequestContext, query: Query) -> None:
-    """Raises `FhirProblem` (403) if the query searches types that the token does not permit to
-    search."""
+    """Raises `FhirProblem` (403) unless the token may search every type that `query` uses."""
     context.require("s", query.type, "http.type")
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):
@@ -96,7 +95,7 @@ def check_scopes(context: RequestContext, query: Query) -> None:
 
 
 async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[bytes, ...]:
-    """`owners`, and the patients who were merged with them."""
+    """Returns `owners` together with the patients who were merged with them."""
 
     def look() -> tuple[bytes, ...]:
         state = decoded(context.call.backend.store.state)
@@ -106,10 +105,9 @@ async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[
 
 
 async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
-    """Logs and opens what the requester may see of `owner` and the catalogue does not have.
+    """Logs, opens and indexes the visible records of `owner` that are not indexed yet.
 
-    Raises `Denied` if there are records and the requester may see none of them; `Unknown`,
-    `Erased`.
+    Raises `Unknown`, `Erased`, or `Denied` if there are records but none is visible.
     """
     record_index = context.gateway.record_index
 
@@ -121,8 +119,7 @@ async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Ope
 
 
 async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
-    """Opens `records`, as far as the requester may see them, and adds them to the catalogue.
-    What does not open is noted in `context.omitted`."""
+    """Opens and indexes the visible `records`. Those that fail to open go to `context.omitted`."""
     found: dict[bytes, Opened] = {}
     while records:
         outcomes = await context.gateway.reader.outcomes(context.requester, records)
@@ -131,14 +128,14 @@ async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> d
         found |= opened
         if not opened:
             break
-        # What exceeded the limit of one read is opened in the next round.
+        # Records that exceeded the size limit of one read are opened in the next round.
         pairs = zip(records, outcomes, strict=True)
         records = [record for record, outcome in pairs if isinstance(outcome, TooLarge)]
     return found
 
 
 async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> bool:
-    """Adds opened records to the catalogue; False if it has all of these versions already."""
+    """Adds opened records to the record index. Returns False if all were already indexed."""
     record_index = context.gateway.record_index
 
     def work(part: Sequence[Opened]) -> bool:
@@ -151,7 +148,7 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
         record_index.add(items)
         return bool(items)
 
-    # In parts, so that writes get the database and the threads in between.
+    # Work in batches, so that writers can use the database and threads in between.
     added = False
     for start in range(0, len(opened), BATCH_RECORDS_MAX):
         added |= await context.in_thread(partial(work, opened[start : start + BATCH_RECORDS_MAX]))
@@ -159,7 +156,7 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
 
 
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
-    """The page of `query` at `position`; all of its records are logged and opened."""
+    """Returns the page of `query` at `position`, with all of its records logged and opened."""
     scope = scope_of(query)
     for _ in range(TRIES_MAX):
         opened, denials = await _opened_for(context, scope)
@@ -173,7 +170,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
             if not matches and (found.matches or not found.total):
                 context.omitted.raise_if_unavailable()
             return Page(replace(found, matches=matches, included=included), page, denials)
-    raise Unavailable("access.unsettled", "the consents changed while it was read")
+    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
 async def _opened_for(
@@ -200,7 +197,7 @@ def _found(context: RequestContext, query: Query, position: Position | None) -> 
     with context.view() as view:
         found = patient_searches.find(context, view, query, position)
         known = context.gateway.record_index.known(found.included)
-    # Included resources have to be of types that the token permits to read.
+    # Drop included resources of types that the token may not read.
     kept = tuple(each for each in found.included if context.may("r", known[each].type))
     return replace(found, included=kept)
 
@@ -208,9 +205,9 @@ def _found(context: RequestContext, query: Query, position: Position | None) -> 
 async def read_page(
     context: RequestContext, records: Sequence[bytes], opened: Mapping[bytes, Opened]
 ) -> dict[bytes, Opened] | None:
-    """Logs and opens `records`; None if one of them has changed since the search.
+    """Logs and opens `records`, or returns None if any has changed since the search.
 
-    The records in `opened` are logged already. Those in `context.omitted` are not returned.
+    Records in `opened` are already logged. Records in `context.omitted` are skipped.
     """
     omitted = context.omitted
     wanted = [each for each in records if each not in opened and each not in omitted]
@@ -218,7 +215,7 @@ async def read_page(
     if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
         return None
     if any(isinstance(each, TooLarge) for each in outcomes):
-        raise TooLarge  # a smaller page helps
+        raise TooLarge  # the client can request a smaller page
     fresh = omitted.sift(zip(wanted, outcomes, strict=True))
     if await index_opened(context, tuple(fresh.values())):
         return None

@@ -1,7 +1,7 @@
-"""The history of a resource, of a type and of all types, in pages (FHIR R4 §3.1.0.12).
+"""Paged instance, type and system history (FHIR R4 §3.1.0.12).
 
-Every version that is returned is decided and logged. The history of many resources lists them, so
-it follows the rules of a search.
+Access to every returned version is checked and logged. Type and system history list resources, so
+the rules for searches apply to them.
 """
 
 from bisect import bisect_left
@@ -37,7 +37,7 @@ _PARAMETERS: Final = ("_at", "_count", "_since", "_page")
 
 @dataclass(frozen=True, slots=True)
 class _Wanted:
-    """`count` versions from `since_ms` on, which were current at some time during `at`."""
+    """Selects `count` versions written since `since_ms` that were current at some point in `at`."""
 
     count: int
     since_ms: int | None
@@ -52,7 +52,7 @@ class _Wanted:
         )
 
     def numbers(self, state: StateReader, record: bytes) -> range:
-        """The wanted versions of `record`, oldest first. Their times never fall."""
+        """Returns the selected version numbers, oldest first. Timestamps never decrease."""
         current = queries.record(state, record)
         every = range(1, 1 if current is None else current.version + 1)
 
@@ -64,7 +64,7 @@ class _Wanted:
 
 
 async def instance_history(context: RequestContext) -> Resource:
-    """`GET Type/id/_history`."""
+    """Handles `GET Type/id/_history`."""
     resource_type, fhir_id = type_and_id(context)
     check_interaction(resource_type, "history-instance", "http.type")
     inputs = await Inputs.of(context, _PARAMETERS)
@@ -87,7 +87,7 @@ async def instance_history(context: RequestContext) -> Resource:
     ]
     outcomes = await _opened(context, page)
     if not outcomes:
-        # Only those who may read a version may learn that there is a history.
+        # Only a caller who may read a version may learn that the history exists.
         last = await reader.open_version(context.requester, record, last_whole)
         await opened_resource(context, resource_type, last)
     for each in outcomes.values():
@@ -100,7 +100,7 @@ async def instance_history(context: RequestContext) -> Resource:
 
 
 async def type_history(context: RequestContext) -> Resource:
-    """`GET Type/_history` and `GET _history`."""
+    """Handles `GET Type/_history` and `GET _history`."""
     if "type" in context.call.arguments:
         types: Sequence[str] = [known_type(context.call.arguments["type"])]
         check_interaction(types[0], "history-type", "http.type")
@@ -152,7 +152,7 @@ def _bundle(
         entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
     ]
     if warnings := list(context.omitted.warnings()):
-        # Every entry of a history has a request and a response (bdl-3, bdl-4).
+        # Every history entry needs a request and a response (bdl-3, bdl-4).
         request: Resource = {"method": "GET", "url": context.path[1:]}
         entries.append(
             {
@@ -167,8 +167,8 @@ def _bundle(
 def _entry(
     context: RequestContext, version: Version, outcome: Opened | ReadError | None
 ) -> Resource | None:
-    """None if the caller may not see this version. One that does not open has the reason in
-    `response.outcome`, so that it neither hides the others nor goes unnoticed."""
+    """Returns the history entry, or None if the caller may not see this version. A version that
+    fails to open is still listed, with the reason in `response.outcome`."""
     url = f"{version.type}/{record_id(version.record)}"
     method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
     if version.deleted:
@@ -190,7 +190,7 @@ def _entry(
         except Unreadable as refusal:
             outcome = refusal
         else:
-            # Its author may have sealed another type then, for which the token need not be valid.
+            # An earlier version may have a different type, which the token might not cover.
             return (
                 {**entry, "resource": resource}
                 if resource["resourceType"] == version.type

@@ -1,5 +1,4 @@
-"""The parameters of an operation or a history, from the URL and from a Parameters resource, and the
-links to their pages."""
+"""Input parameters and paging links for operations and history."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -19,69 +18,69 @@ from gateway.fhir.model.search.query import PAGE, PARAMETERS_MAX, QUERY_CHARACTE
 from gateway.fhir.model.search.ranges import DateRange, parse_date
 
 _LISTS: Final = frozenset({"_type", "type", "profile"})
-"""These may be repeated, which means the same as commas."""
+"""Parameters that may be repeated, which is equivalent to a comma-separated list."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Inputs:
-    """`values` are spelled as in a URL. Methods raise `FhirProblem` (400) for a wrong value."""
+    """Parameter values in URL syntax. The accessors raise `FhirProblem` (400) for invalid ones."""
 
     context: RequestContext
     values: Mapping[str, str]
 
     @staticmethod
     async def of(context: RequestContext, known: Collection[str]) -> "Inputs":
-        """Reads them; names that are not `known` are refused."""
+        """Reads parameters from the URL and a Parameters body, rejecting names not in `known`."""
         pairs = context.query
         if context.has_body:
             sent = (await context.resource("Parameters")).get("parameter", [])
             if not isinstance(sent, list) or len(sent) > PARAMETERS_MAX:
-                raise _wrong_parameter(f"a list of at most {PARAMETERS_MAX} parameters expected")
+                raise _wrong_parameter(f"expected a list of at most {PARAMETERS_MAX} parameters")
             pairs += await context.in_thread(lambda: [_pair(each) for each in sent])
         if sum(len(value) for _, value in pairs) > QUERY_CHARACTERS_MAX:
-            raise _wrong_parameter(f"at most {QUERY_CHARACTERS_MAX} characters expected")
+            raise _wrong_parameter(f"the parameters exceed {QUERY_CHARACTERS_MAX} characters")
         values: dict[str, str] = {}
         for name, value in pairs:
             if name not in known:
                 raise unknown_parameter()
             if name in values and name not in _LISTS:
-                raise problem(400, "search.repeated", "given more than once", f"http.{name}")
+                raise problem(400, "search.repeated", "repeated parameter", f"http.{name}")
             values[name] = f"{values[name]},{value}" if name in values else value
         return Inputs(context, values)
 
     def instant(self, name: str) -> int | None:
-        """Milliseconds since 1970. A space is the plus of a zone that the client did not escape."""
+        """Returns an instant in Unix milliseconds. A space is read as an unescaped plus sign."""
         if name not in self.values:
             return None
         at_ms = to_milliseconds(self.values[name].replace(" ", "+"))
         if at_ms is None:
-            raise _wrong(name, "an instant with its zone expected")
+            raise _wrong(name, "expected an instant with a time zone")
         return at_ms
 
     def date(self, name: str) -> DateRange | None:
-        """A date of any precision; without a zone, in the operator's."""
+        """Returns a date of any precision. The gateway's time zone applies if it has none."""
         if name not in self.values:
             return None
         found = parse_date(self.values[name], self.context.gateway.time_zone)
         if found is None:
-            raise _wrong(name, "a date expected")
+            raise _wrong(name, "expected a date")
         return found
 
     def count(self, most: int) -> int | None:
-        """`_count`, up to `most`."""
+        """Returns `_count`, capped at `most`."""
         text = self.values.get("_count")
         if text is None:
             return None
         if not (text.isascii() and text.isdigit()) or len(text) > 9 or int(text) == 0:
-            raise _wrong("_count", "a number above 0 expected")
+            raise _wrong("_count", "expected a positive integer")
         return min(int(text), most)
 
     def position(self) -> Position | None:
-        """Where the page begins; None for the first one."""
+        """Returns the position at which the page starts, or None for the first page."""
         return open_position(self.values[PAGE], *self._binding()) if PAGE in self.values else None
 
     def links(self, following: Position | None) -> list[Value]:
-        """Bundle.link: this page, and the one at `following`."""
+        """Returns Bundle.link for this page and, if there is one, the page at `following`."""
         pages = {"self": self.values.get(PAGE)}
         if following is not None:
             pages["next"] = seal_position(following, *self._binding())
@@ -108,7 +107,7 @@ def _pair(parameter: Value) -> tuple[str, str]:
     name = members.get("name")
     values = [value for key, value in members.items() if key.startswith("value")]
     if not isinstance(name, str) or len(values) != 1:
-        raise _wrong_parameter("each parameter has a name and one value")
+        raise _wrong_parameter("each parameter needs a name and exactly one value")
     return name, _spelled(values[0])
 
 
@@ -122,7 +121,7 @@ def _spelled(value: Value) -> str:
             return f"{system}|{code}"
         case {"coding": list(codings)}:
             return ",".join(map(_spelled, codings))
-    raise _wrong_parameter("a primitive value, a reference, or codes with their system expected")
+    raise _wrong_parameter("expected a primitive value, a reference, or codes with a system")
 
 
 def _wrong_parameter(text: str) -> FhirProblem:

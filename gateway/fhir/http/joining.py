@@ -21,17 +21,15 @@ _PATIENT: Final = "Patient"
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Joined:
-    """`truncated`: some included records were left out."""
+    """The records added by `_include`. `truncated` is true if some were left out."""
 
     opened: tuple[Opened, ...]
     truncated: bool
 
 
 async def joined(context: RequestContext, query: Query, resources: Sequence[Resource]) -> Joined:
-    """The records to which `resources`, one page of `query`, refer, as its includes select them.
-
-    Raises `Unavailable` if one of them cannot be opened now.
-    """
+    """Resolves `_include` for a page of ledger resources. As in any search, only records that the
+    requester may see are included, and each is logged before it is opened."""
     includes = [each for each in query.includes if each.source == query.type]
     if not includes or not resources:
         return Joined((), truncated=False)
@@ -52,7 +50,8 @@ async def joined(context: RequestContext, query: Query, resources: Sequence[Reso
 def _named(
     context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
 ) -> Iterator[bytes]:
-    """The indexed records that the requester may see, and whose type the token permits."""
+    """Yields the referenced records that are indexed, visible, and covered by the token's
+    scopes."""
     references = extract(resource).references
     for include in includes:
         names = references if include.parameter is None else (include.parameter.name,)
@@ -66,7 +65,7 @@ def _named(
 
 
 def _record(view: View, kind: str, fhir_id: str) -> bytes | None:
-    """A Patient is identified by their record, or by their pseudonym."""
+    """Returns the record with this id. A Patient may also be identified by pseudonym."""
     owner = to_pseudonym(fhir_id) if kind == _PATIENT else None
     if owner is None:
         return to_record(fhir_id)

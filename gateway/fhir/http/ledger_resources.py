@@ -1,10 +1,10 @@
-"""Resources that are made from the ledger's entries: Consent, AuditEvent, Provenance.
+"""Resources built from ledger entries: Consent, AuditEvent and Provenance.
 
-These are read without a log entry, by those who may know of the patient (`ledger.access.care_relationships`);
-for everybody else they do not exist. An organization also sees what it has asked of a patient, and
-consents that name it. Only privacy officers search AuditEvents without naming a patient. A
-Provenance reveals the type of a record, so it requires permission to read the record. A search
-builds a small index for the request, and so follows the same rules as other searches.
+Reading them is not logged. They are visible only to callers who have a care relationship with the
+patient (`ledger.access.care_relationships`). An organization also sees its own requests and the
+consents that name it. Only privacy officers may search AuditEvents without naming a patient. A
+Provenance reveals a record's type, so it requires permission to read that record. Each search
+builds a small temporary index, and so behaves like any other search.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -73,7 +73,7 @@ _NOBODY: Final = bytes(16)
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LedgerResource:
-    """A resource that was made from the ledger."""
+    """A resource built from a ledger entry."""
 
     resource: Resource
     version: int
@@ -82,7 +82,7 @@ class LedgerResource:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LedgerFound:
-    """A page of such resources."""
+    """One page of ledger resources."""
 
     found: SearchResult
     resources: tuple[Resource, ...]
@@ -90,14 +90,14 @@ class LedgerFound:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Candidate:
-    """A resource that a search may find: `key` begins with its patient."""
+    """A resource that a search may match. `key` starts with the patient's pseudonym."""
 
     key: bytes
     resource: Resource
 
 
 class _ResourceBuilder:
-    """Makes resources from one state."""
+    """Builds ledger resources from one state, and decides which of them the requester may see."""
 
     def __init__(
         self, context: RequestContext, state: DecodedState, view: View | None = None
@@ -113,25 +113,23 @@ class _ResourceBuilder:
         self._known: dict[bytes, bool] = {}
 
     def may_know_of(self, patient: bytes) -> bool:
-        """True if the requester may know that there is anything about the patient."""
+        """Returns whether the requester may know that the ledger has data on this patient."""
         if patient not in self._known:
             self._known[patient] = may_know_of(self._state, self._reader, patient, self._at_ms)
         return self._known[patient]
 
     def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
-        """True for accesses to patients of whom the requester may know, and for a privacy officer's
-        own staff."""
+        """Allows accesses to known patients and, for a privacy officer, those by their staff."""
         is_own = self._is_auditing and entry.organization == self.our_member
         return is_own or self.may_know_of(owner_of(access))
 
     def may_see_consent(self, consent: bytes) -> bool:
-        """True for consents of such patients, and for those that name the requester or their
-        organization."""
+        """Allows consents of known patients, and those naming the requester or our member."""
         is_named = is_grantee(consent, self._reader, self.our_member)
         return is_named or self.may_know_of(owner_of(consent))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
-        """True for requests to such patients, and for those of the requester's organization."""
+        """Allows requests to known patients, and those made by our organization."""
         return entry.organization == self.our_member or self.may_know_of(owner_of(request))
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
@@ -165,11 +163,8 @@ class _ResourceBuilder:
         return None if self._view is None else self._view.visible_type(record)
 
 
-# Reading.
-
-
 async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
-    """The resource with this id; raises `FhirProblem` (404) if there is none."""
+    """Returns the resource with this id, or raises `FhirProblem` (404)."""
     if resource_type == "Provenance":
         return await _read_provenance(context, fhir_id)
 
@@ -189,7 +184,7 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
 def _named(
     builder: _ResourceBuilder, state: EntryReader, resource_type: str, fhir_id: str
 ) -> Iterator[_Candidate]:
-    """The Consent or AuditEvent with this id."""
+    """Yields the Consent or AuditEvent with this id, if it exists and is visible."""
     if resource_type == "AuditEvent":
         access = to_access(fhir_id)
         logged = None if access is None else ACCESS.get(state, access)
@@ -209,14 +204,14 @@ def _named(
 
 def _ledger_resource(resource: Resource) -> LedgerResource:
     meta = resource["meta"]
-    assert isinstance(meta, dict), "resources made here have one"
+    assert isinstance(meta, dict), "ledger resources always have meta"
     updated_ms = to_milliseconds(str(meta["lastUpdated"]))
-    assert updated_ms is not None, "written by `instant`"
+    assert updated_ms is not None, "lastUpdated is a valid instant"
     return LedgerResource(resource, int(str(meta["versionId"])), updated_ms)
 
 
 def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
-    """True if the target of a reference exists."""
+    """Returns whether the ledger resource exists, whether or not the requester may see it."""
     match resource_type:
         case "AuditEvent":
             access = to_access(fhir_id)
@@ -232,19 +227,15 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
             return request is not None and ACCESS_REQUEST.get(state, request) is not None
 
 
-# A Consent that is posted becomes a request to the patient.
-
-
 def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
-    """The request for access that a `proposed` Consent stands for. Raises `FhirProblem` for
-    everything else: AuditEvents and Provenances are made by the ledger, and only the patient can
-    grant consent."""
+    """Converts a `proposed` Consent to an access request. Raises `FhirProblem` for any other write:
+    only patients grant consent, and only the ledger creates AuditEvents and Provenances."""
     expression = step.entry.resource_expression
     if step.type != "Consent" or step.action != "create" or step.resource is None:
         raise problem(
             405,
             "fhir.ledger_only",
-            "the ledger makes these resources: they cannot be written or changed",
+            "resources of this type come from the ledger and cannot be written or changed",
             step.entry.request_expression("method"),
             code="not-supported",
         )
@@ -253,9 +244,9 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
         raise problem(
             403,
             "consent.not_patient",
-            "only the patient can grant consent, with their own key",
+            "only the patient can grant consent, using their own key",
             f"{expression}.status",
-            fix="post it with the status proposed: this asks the patient",
+            fix="set the status to proposed to request the patient's consent",
         )
     try:
         asked = to_draft(step.resource, submitter.member, context.gateway.time_zone)
@@ -271,19 +262,16 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
 
 
 def requested_consent(context: RequestContext, request: AccessRequest) -> LedgerResource:
-    """The Consent for a committed request. Blocks."""
+    """Returns the Consent for a committed access request. Blocks."""
     with context.call.backend.store.snapshot() as snapshot:
         state = DecodedState(snapshot)
         entry = ACCESS_REQUEST.get(state, request.request)
-        assert entry is not None, "it was committed"
+        assert entry is not None, "the request was committed"
         return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
 
 
-# Searching.
-
-
 async def find(context: RequestContext, query: Query, position: Position | None) -> LedgerFound:
-    """The page of `query`."""
+    """Returns the page of `query` at `position`."""
     _check_simple(query)
     _check_audit(context, query)
     if query.type == "Provenance":
@@ -302,8 +290,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 
 def _check_simple(query: Query) -> None:
-    """Raises `FhirProblem` for joins that are not supported with ledger resources: see
-    `joining`."""
+    """Raises `FhirProblem` for chains and includes that ledger resources do not support."""
     for name, refused in (
         ("_include:iterate", any(each.iterate for each in query.includes)),
         ("_revinclude", bool(query.revincludes)),
@@ -332,10 +319,10 @@ def _check_bounded(candidates: Sequence[_Candidate]) -> None:
         raise problem(
             403,
             "search.too_many",
-            f"the search would have to examine more than {LEDGER_SCAN_MAX} resources",
+            f"the search would examine more than {LEDGER_SCAN_MAX} resources",
             "http.patient",
             code="too-costly",
-            fix="name the patient or, for AuditEvents, a shorter time",
+            fix="add the patient parameter or, for AuditEvent, a shorter date range",
         )
 
 
@@ -360,7 +347,7 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
 
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
-    """The consents of `owner` (empty: of everybody), and the requests for them."""
+    """Yields the visible consents and requests of `owner`, or of all patients if it is empty."""
     for key, raw in view.state.scan(CONSENT.prefix + owner):
         consent = key.removeprefix(CONSENT.prefix)
         if builder.may_see_consent(consent):
@@ -372,23 +359,23 @@ def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_
 
 
 def _check_audit(context: RequestContext, query: Query) -> None:
-    """Raises `FhirProblem` if the query asks about all patients, and the caller is no privacy
-    officer."""
+    """Raises `FhirProblem` unless an AuditEvent search names a patient or is a privacy
+    officer's."""
     named = scope_of(query).owners or any(name == "_id" for name, _ in query.used)
     if query.type != "AuditEvent" or named or context.call.may(Scope.LEDGER_AUDIT):
         return
     raise problem(
         403,
         "search.no_patient",
-        "only a privacy officer searches the accesses to all patients",
+        "only a privacy officer may search accesses across all patients",
         "http.patient",
         code="required",
-        fix="name the patient",
+        fix="add the patient parameter",
     )
 
 
 def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
-    """What the staff of the gateway's organization has read in the time that the query names."""
+    """Yields the accesses by our organization's staff within the query's date range."""
     from_ms, until_ms = _time_of(query)
     following: int | None = 0
     while following is not None:
@@ -406,8 +393,7 @@ def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iter
 
 
 def _time_of(query: Query) -> tuple[int, int | None]:
-    """Bounds of `AuditEvent.recorded` (UTC milliseconds, the second one excluded) outside of which
-    nothing fits the query."""
+    """Returns the half-open range of `AuditEvent.recorded` (UTC ms) that the query can match."""
     from_ms, until_ms = 0, OPEN_HIGH_MS
     for each in query.criteria:
         if not isinstance(each, Filter) or each.parameter.name != "date" or len(each.operands) > 1:
@@ -422,7 +408,7 @@ def _time_of(query: Query) -> tuple[int, int | None]:
 
 
 def _page(candidates: Sequence[_Candidate], query: Query, position: Position | None) -> LedgerFound:
-    # Ids are case-sensitive, unlike tokens, and were matched before.
+    # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)
     listings = []
@@ -449,9 +435,6 @@ def _is_id(criterion: Criterion) -> bool:
     return isinstance(criterion, Filter) and criterion.parameter is ID and not criterion.modifier
 
 
-# Provenance, of records that the requester may see.
-
-
 async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResource:
     named = to_provenance(fhir_id)
     if named is None:
@@ -472,8 +455,8 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
 
 
 async def _type_for(context: RequestContext, record: bytes) -> str:
-    """The type of a record that the requester may see; if it is not known, the record is opened to
-    find out, which is logged. Raises as `AuditedReader.open`."""
+    """Returns a record's resource type. If it is not indexed, the record is opened and the access
+    logged. Raises the same errors as `AuditedReader.open`."""
     decision = await context.gateway.reader.decision(context.requester, record)
     if decision is not None and not decision.permit:
         raise Erased if decision.why == "scope.erased" else Denied(decision)
@@ -516,7 +499,7 @@ async def _find_provenance(
 
 
 async def _targets(context: RequestContext, query: Query) -> list[bytes]:
-    """The records whose Provenance is requested; raises `FhirProblem` if none is named."""
+    """Returns the records whose Provenance is requested. Raises `FhirProblem` if there are none."""
     named = [
         found[0]
         for name, value in query.used
@@ -538,10 +521,10 @@ async def _targets(context: RequestContext, query: Query) -> list[bytes]:
         raise problem(
             400,
             "search.no_target",
-            "a search for Provenance needs a target",
+            "a Provenance search needs a target",
             "http.target",
             code="required",
-            fix="name a target, a patient or an _id",
+            fix="add the target, patient or _id parameter",
         )
     for owner in owners:
         try:
@@ -558,8 +541,8 @@ def _seen_of(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
 
 
 def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Candidate]:
-    """For those of `records` that the requester may see and that are in the catalogue; without
-    receipts, which are only created for the results on a page."""
+    """Returns the Provenance of the visible, indexed `records`. Receipts are omitted here and added
+    only for the results on a page."""
     found: list[_Candidate] = []
     with context.gateway.record_index.view(context.requester) as view:
         builder = _ResourceBuilder(context, view.state, view)
@@ -575,7 +558,8 @@ def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Can
 
 
 async def provenance_of(context: RequestContext, query: Query, page: Page) -> list[Resource]:
-    """What `_revinclude=Provenance:target` adds to a page: the Provenance of each version on it."""
+    """Returns the Provenance that `_revinclude=Provenance:target` adds for each version on a
+    page."""
     wanted = any(each.source == "Provenance" for each in query.revincludes)
     if not wanted or not context.may("r", "Provenance"):
         return []

@@ -14,7 +14,12 @@ from gateway.records.reading import Opened
 
 
 class OmittedRecords:
-    """Those of one search. `undecided`: see `visibility.RowFilter.incomplete`."""
+    """The records that the caller may see but that failed to open during one search.
+
+    Any member can write an unreadable record, and any author's node can be down. Neither may hide
+    the patient's other records or look like an empty result. `undecided` mirrors
+    `RowFilter.incomplete`.
+    """
 
     def __init__(self) -> None:
         self.undecided = False
@@ -24,7 +29,7 @@ class OmittedRecords:
         return record in self._refusals
 
     def sift(self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]) -> dict[bytes, Opened]:
-        """Returns the records that opened, and notes those that should have."""
+        """Returns the records that opened, and remembers those that should have but did not."""
         opened = {}
         for record, outcome in outcomes:
             self._refusals.pop(record, None)
@@ -35,20 +40,24 @@ class OmittedRecords:
         return opened
 
     def raise_if_unavailable(self) -> None:
-        """Raises `Unavailable` if a record may open later. For answers that would be empty."""
+        """Raises `Unavailable` if a record may open later. Call this instead of returning
+        nothing."""
         for refusal in self._refusals.values():
             if isinstance(refusal, Unavailable):
                 raise refusal
 
     def warnings(self) -> Iterator[Issue]:
-        """One for each cause."""
+        """Yields one warning for each reason why records were omitted."""
         if self.undecided:
-            text = "some patient's records were not searched: their consents are not evaluated"
-            fix = "search again; if this lasts, read by id and tell the operator"
+            text = (
+                "some patients' records were not searched because their consents are not "
+                "evaluated yet"
+            )
+            fix = "search again; if this persists, read by id and contact the operator"
             yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
         causes = Counter(errors.to_problem(each).issues[0] for each in self._refusals.values())
         for cause, count in causes.items():
-            text = f"records left out: {count}; {cause.text}"
+            text = f"{count} record(s) omitted: {cause.text}"
             yield Issue(
                 "incomplete", "search.incomplete", text, ("http.request",), cause.fix, "warning"
             )

@@ -1,7 +1,7 @@
-"""The headers of a FHIR request: format, preferences, expected versions, purpose of use.
+"""Parses FHIR request headers: format, preferences, expected versions and purpose of use.
 
-FHIR R4 §3.1.0.1.9 (content types), §3.1.0.1.11 (Prefer), §3.1.0.5 (version-aware updates). JSON
-only; other formats are refused before anything is done.
+See FHIR R4 §3.1.0.1.9 (content types), §3.1.0.1.11 (Prefer) and §3.1.0.5 (version-aware updates).
+Only JSON is supported; other formats are rejected before any work is done.
 """
 
 import re
@@ -21,16 +21,16 @@ JSON_TYPES: Final = (FHIR_JSON, "application/json")
 PURPOSE_HEADER: Final = "Purpose-Of-Use"
 DEFAULT_PURPOSE: Final[Purpose] = "TREAT"
 FORMATS: Final = frozenset({"json", "application/json", FHIR_JSON, "application/fhir json"})
-""""+" means a space in a query string, so many clients that mean the third value send the last
-one."""
+"""Values of `_format`. Many clients do not escape "+", which a query string decodes as a space."""
 _ACCEPTED: Final = frozenset({*JSON_TYPES, "application/*", "*/*"})
 Back = Literal["minimal", "representation", "OperationOutcome"]
 
 
 @dataclass(frozen=True, slots=True)
 class Prefer:
-    """The `Prefer` header. `back` is None if the client does not say; `lenient`: unknown search
-    parameters are ignored; without `demo_wallet`, not even a test network makes patients' keys."""
+    """The parsed `Prefer` header. `returns` is None if unspecified. `lenient` ignores unknown
+    search parameters. If `demo_wallet` is false, even a test network creates no keys for patients.
+    """
 
     back: Back | None
     lenient: bool
@@ -49,26 +49,26 @@ def check_format(request: web.Request) -> None:
 
 
 def accepts(request: web.Request, media_types: frozenset[str]) -> bool:
-    """True if the client names one of `media_types`, or none at all."""
+    """Returns whether the Accept header is empty or includes one of `media_types`."""
     weights = _weights(request, "Accept")
     return not weights or any(weights.get(each) for each in media_types)
 
 
 def accepts_gzip(request: web.Request) -> bool:
-    """True if the response may be compressed (RFC 9110 §12.5.3)."""
+    """Returns whether the client accepts a gzip response (RFC 9110 §12.5.3)."""
     weights = _weights(request, "Accept-Encoding")
     return weights.get("gzip", weights.get("*", 0)) > 0
 
 
 def check_binary_format(request: web.Request) -> None:
-    """As `check_format`, but every type that is not FHIR's asks for a Binary's content."""
+    """Like `check_format`, but treats any non-FHIR media type as a request for the raw bytes."""
     named = _weights(request, "Accept")
     if "_format" in request.query or all("fhir" in each for each in named):
         check_format(request)
 
 
 def wants_resource(request: web.Request, media_type: str) -> bool:
-    """True if a Binary of `media_type` is asked for as a resource (FHIR R4, binary.html#rest)."""
+    """Returns whether the client wants a Binary as a resource (FHIR R4, binary.html#rest)."""
     weights = _weights(request, "Accept")
     own = media_type.partition(";")[0].strip().lower()
     weight = max(weights.get(each, 0) for each in JSON_TYPES if each == FHIR_JSON or each != own)
@@ -76,7 +76,7 @@ def wants_resource(request: web.Request, media_type: str) -> bool:
 
 
 def _weights(request: web.Request, header: str) -> dict[str, float]:
-    """What the header lists, each with its weight (RFC 9110 §12.4.2)."""
+    """Returns each value in the header with its quality weight (RFC 9110 §12.4.2)."""
     weights: dict[str, float] = {}
     for item in ",".join(request.headers.getall(header, [])).split(","):
         name, *parameters = (part.strip().lower() for part in item.split(";"))
@@ -87,7 +87,7 @@ def _weights(request: web.Request, header: str) -> dict[str, float]:
 
 
 def prefer_of(request: web.Request) -> Prefer:
-    """The client's preferences. Unknown ones are ignored (RFC 7240)."""
+    """Parses the `Prefer` header, ignoring unknown preferences (RFC 7240)."""
     named: dict[str, str] = {}
     for line in request.headers.getall("Prefer", []):
         for each in re.split("[,;]", line):
@@ -104,7 +104,7 @@ def prefer_of(request: web.Request) -> Prefer:
 
 
 def purpose_of(request: web.Request) -> Purpose:
-    """The purpose of use; raises `FhirProblem` (400) for an unknown one."""
+    """Returns the request's purpose of use. Raises `FhirProblem` (400) if it is unknown."""
     asked = request.headers.getall(PURPOSE_HEADER, [])
     if not asked:
         return DEFAULT_PURPOSE
@@ -113,16 +113,16 @@ def purpose_of(request: web.Request) -> Purpose:
         raise problem(
             400,
             "http.purpose",
-            "not a known purpose of use",
+            "unknown purpose of use",
             f"http.{PURPOSE_HEADER.lower()}",
             code="value",
-            fix=f"one of {', '.join(purposes)}, once",
+            fix=f"send exactly one of {', '.join(purposes)}",
         )
     return purposes[asked[0].strip()]
 
 
 def if_match(request: web.Request) -> int | None:
-    """The version in `If-Match`; None without the header, and for "*"."""
+    """Returns the version in `If-Match`, or None if the header is missing or "*"."""
     found = _versions(request, "If-Match")
     if found is None:
         return None
@@ -132,14 +132,13 @@ def if_match(request: web.Request) -> int | None:
 
 
 def if_none_match(request: web.Request) -> tuple[int, ...]:
-    """The versions that the client has. fhirpy sends the bare number."""
+    """Returns the versions in `If-None-Match`. Accepts a bare number, which fhirpy sends."""
     bare = to_version(request.headers.get("If-None-Match", ""))
     return (bare,) if bare else _versions(request, "If-None-Match") or ()
 
 
 def version_in(text: str, expression: str) -> int:
-    """The version in an ETag, which bundles carry as `ifMatch`; raises `FhirProblem` (400) for
-    another format."""
+    """Returns the version in an ETag. Raises `FhirProblem` (400) if the ETag is malformed."""
     found = to_etag(text.strip())
     if found is None:
         raise _wrong_etag(expression)
@@ -155,7 +154,7 @@ def _versions(request: web.Request, header: str) -> tuple[int, ...] | None:
 
 
 def _wrong_etag(expression: str) -> FhirProblem:
-    return problem(400, "http.etag", 'a version as W/"3" is expected', expression, code="value")
+    return problem(400, "http.etag", 'expected an ETag such as W/"3"', expression, code="value")
 
 
 def _not_acceptable(expression: str) -> FhirProblem:
@@ -164,5 +163,5 @@ def _not_acceptable(expression: str) -> FhirProblem:
         "http.not_acceptable",
         "only JSON is supported",
         expression,
-        fix=f"accept {FHIR_JSON}",
+        fix=f"send Accept: {FHIR_JSON}",
     )

@@ -1,4 +1,4 @@
-"""The capability statement, and validation of a resource without storing it."""
+"""The capability statement and the `$validate` and `$docref` operations."""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -18,12 +18,12 @@ from gateway.fhir.model.validation import validate as fault_of
 from node.api.server.calls import Call
 
 STATEMENT_DATE: Final = "2026-12-25"
-"""When the statement last changed."""
+"""The date on which the capability statement last changed."""
 _MODES: Final = frozenset({"create", "update", "delete"})
 
 
 async def metadata(call: Call) -> web.Response:
-    """`GET metadata`, without a token."""
+    """Handles `GET metadata`, which needs no token."""
     check_format(call.request)
     base, endpoint = base_of(call), call.api.token_endpoint(call.request)
     plain, packed = await call.backend.in_thread(
@@ -36,7 +36,7 @@ async def metadata(call: Call) -> web.Response:
 
 @lru_cache(maxsize=16)
 def _statement(base: str, token_endpoint: str, version: str, *, cors: bool) -> tuple[bytes, bytes]:
-    """Plain and compressed. Anybody may ask, so it is made once for each name of the node."""
+    """Returns the statement, plain and gzipped. It is cached because anyone may request it."""
     parameters = {name: _parameters(name) for name in SUPPORTED}
     includes = {
         name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]
@@ -61,7 +61,7 @@ def _parameters(resource_type: str) -> Sequence[Parameter]:
 
 
 async def validate(context: RequestContext) -> Resource:
-    """`POST Type/$validate`: the issues of a resource are the response, not an error."""
+    """Handles `POST Type/$validate`. Validation issues are a normal response, not an error."""
     resource_type = known_type(context.call.arguments["type"])
     mode = _mode(context)
     sent = await context.resource(resource_type, "Parameters")
@@ -72,7 +72,7 @@ async def validate(context: RequestContext) -> Resource:
         wrong = Issue(
             "structure",
             "fhir.wrong_type",
-            "the type differs from that in the path",
+            "the resource type does not match the URL",
             ("resourceType",),
         )
         return outcome([wrong])
@@ -80,7 +80,7 @@ async def validate(context: RequestContext) -> Resource:
     issues = list(refusal.issues) if refusal is not None else []
     if mode == "update" and "id" not in resource:
         issues.append(
-            Issue("required", "fhir.no_id", "an update has an id", (f"{resource_type}.id",))
+            Issue("required", "fhir.no_id", "an update needs an id", (f"{resource_type}.id",))
         )
     return outcome(issues[:ISSUES_MAX])
 
@@ -94,7 +94,7 @@ def _mode(context: RequestContext) -> str:
             raise problem(
                 400,
                 "fhir.wrong_mode",
-                "mode=create, update or delete expected",
+                "expected mode=create, update or delete",
                 "http.mode" if name == "mode" else "http.query",
                 code="value",
             )
@@ -103,7 +103,7 @@ def _mode(context: RequestContext) -> str:
 
 
 def _inside(parameters: Resource, mode: str) -> tuple[Resource, str]:
-    """The resource in the operation's Parameters."""
+    """Returns the resource and mode from the Parameters of `$validate`."""
     found: Value = None
     members = parameters.get("parameter")
     for index, each in enumerate(members if isinstance(members, list) else []):
@@ -118,7 +118,7 @@ def _inside(parameters: Resource, mode: str) -> tuple[Resource, str]:
                 raise problem(
                     400,
                     "fhir.wrong_parameter",
-                    "resource, mode or profile expected",
+                    "expected resource, mode or profile",
                     f"Parameters.parameter[{index}]",
                     code="structure",
                 )
@@ -126,7 +126,7 @@ def _inside(parameters: Resource, mode: str) -> tuple[Resource, str]:
         raise problem(
             400,
             "fhir.no_resource",
-            "the parameter resource is missing",
+            "the resource parameter is required",
             "Parameters.parameter",
             code="required",
         )
@@ -137,7 +137,7 @@ def _unsupported_profile() -> FhirProblem:
     return problem(
         400,
         "fhir.profile",
-        "resources are validated against FHIR R4 itself, not against profiles",
+        "profiles are not supported; resources are validated against base FHIR R4",
         "http.profile",
         code="not-supported",
     )

@@ -1,9 +1,9 @@
-"""Ids that clients choose: `PUT Patient/p-17` creates a resource with this second name.
+"""Client-assigned ids: `PUT Patient/p-17` creates a resource with "p-17" as an alias.
 
-The record has an id of the ledger like any other, which ends in a keyed hash of the type and
-the name. So nothing has to be stored, and the chain does not show the name. A name counts
-only at this gateway, and only for what its organization wrote. References are sealed with the
-ledger's id: a name that is chosen later changes none of them.
+The record still gets a ledger id, which ends in a keyed hash of the type and the alias. Nothing
+extra is stored, and the alias is not visible on the chain. It is valid only at this gateway, for
+records that its organization wrote. References are sealed with ledger ids, so an alias assigned
+later cannot change their meaning.
 """
 
 import hmac
@@ -26,17 +26,17 @@ from ledger import queries
 from ledger.ids import new_record_id
 
 _LOOKUPS_MAX: Final = 1_024
-"""Pairs of a type and a name in one search."""
+"""The most (type, alias) pairs that one search may look up."""
 
 
 def is_client_id(fhir_id: str) -> bool:
-    """True for a valid id that is not spelled like a record's or a pseudonym."""
+    """Returns whether `fhir_id` is a valid id that does not look like a record id or pseudonym."""
     return bool(ID.match(fhir_id)) and to_record(fhir_id) is None and to_pseudonym(fhir_id) is None
 
 
 def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
-    """The id of the record that a client has named `fhir_id`, a deleted one if there is no other;
-    else `fhir_id` itself. Blocks."""
+    """Returns the ledger id for an alias, or `fhir_id` itself if it is not a known alias. Prefers a
+    record that is not deleted. Blocks."""
     if not is_client_id(fhir_id):
         return fhir_id
     records = gateway.record_index.with_suffix(_suffix(gateway, resource_type, fhir_id))
@@ -44,14 +44,14 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
 
 
 def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
-    """True if a resource that is not deleted has this name. Blocks."""
+    """Returns whether a resource that is not deleted has this alias. Blocks."""
     record = to_record(ledger_id(gateway, resource_type, own_id))
     return record is not None and _is_current(gateway, record)
 
 
 def new_record(gateway: Gateway, owner: bytes, resource_type: str, own_id: str) -> bytes:
-    """The id for a new record of this name. The ledger uses no id twice, so a part is random: a
-    name can be given again after a deletion."""
+    """Returns a new record id for this alias. Part of it is random, because the ledger never reuses
+    an id but an alias can be reused after a delete."""
     fresh = gateway.submitter.random(16 - SUFFIX_BYTES)
     return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
 
@@ -67,7 +67,7 @@ def _is_current(gateway: Gateway, record: bytes) -> bool:
 
 
 def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
-    """`entries` with the ledger's ids in their requests. A PUT to a new name has no id. Blocks."""
+    """Replaces aliases in request URLs with ledger ids. A PUT to a new alias gets no id. Blocks."""
     resolved, seen = [], set()
     for entry in entries:
         request = entry.request
@@ -79,7 +79,7 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
             claimed = (entry.resource or {}).get("id")
             if isinstance(claimed, str):
                 request = replace(request, claimed_id=ledger_id(gateway, request.type, claimed))
-                # Without a match it is created under this id (FHIR R4 §3.1.0.4.3).
+                # If nothing matches, the resource is created with this id (FHIR R4 §3.1.0.4.3).
                 if is_client_id(claimed) and not exists(gateway, request.type, claimed):
                     request = replace(request, own_id=claimed)
         if request is not None and request.own_id is not None:
@@ -92,7 +92,7 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
 
 
 def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
-    """`entries` with the ledger's ids in references that name no entry of the bundle. Blocks."""
+    """Replaces aliases with ledger ids in references that point outside the bundle. Blocks."""
     base, look_up = context.base, cache(partial(ledger_id, context.gateway))
     inside = {
         (each.resource["resourceType"], each.resource.get("id"))
@@ -115,14 +115,14 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
             return entry
         if not any(target(text, "reference", "") for _, text in references(entry.resource)):
             return entry
-        # The planner rewrites it again, and reports the issues.
+        # Issues are ignored here, because the planner rewrites the resource again and reports them.
         return replace(entry, resource=rewrite(entry.resource, "", target)[0])
 
     return [resolved(each) for each in entries]
 
 
 def _is_from_elsewhere(entry: Entry, base: str) -> bool:
-    """In such an entry, "Patient/1" is another server's patient (FHIR R4 §2.36.4.1)."""
+    """Returns whether the entry's relative references mean another server (FHIR R4 §2.36.4.1)."""
     return entry.full_url is not None and not entry.full_url.startswith((f"{base}/", "urn:"))
 
 
@@ -133,14 +133,14 @@ def parse_search(
     *,
     lenient: bool = False,
 ) -> Query:
-    """As `parse_query`, with the ledger's ids in the criteria. Links keep the names: the id behind
-    a name would tell a patient's pseudonym to somebody who finds nothing. Blocks."""
+    """Like `parse_query`, but resolves aliases in the criteria. Links keep the aliases, because a
+    ledger id would reveal the patient's pseudonym to a caller who finds nothing. Blocks."""
     gateway = context.gateway
     look_up = cache(partial(ledger_id, gateway))
 
     def id_of(kind: str, name: str) -> str:
         if look_up.cache_info().currsize > _LOOKUPS_MAX:
-            cause = "too many names together: write them as Type/name, or divide the search"
+            cause = "too many client-assigned ids; write them as Type/id, or split the search"
             raise SearchProblem("search.too_complex", "query", cause, "too-costly")
         return look_up(kind, name) if is_client_id(name) else name
 

@@ -17,14 +17,14 @@ _KINDS: Final[dict[str, _Kind]] = {
 
 
 class Parties:
-    """Looks them up in one state, and caches them."""
+    """Looks up and caches the members and principals that resources refer to, in one state."""
 
     def __init__(self, state: StateReader) -> None:
         self._state = state
         self._known: dict[bytes, Party] = {}
 
     def party(self, named: bytes) -> Party:
-        """The party with the id `named`: a principal, or an organization by its owner id."""
+        """Returns the principal with this id, or the organization with this owner id."""
         if named not in self._known:
             member = queries.organization_of_owner(self._state, named)
             if member is not None:
@@ -36,6 +36,5 @@ class Parties:
         return self._known[named]
 
     def member(self, member: str) -> Member:
-        """The organization `member`."""
         found = queries.organization(self._state, member)
         return Member(member, "" if found is None else found.name)

@@ -1,8 +1,8 @@
-"""Turns patches into updates.
+"""Converts patches to updates.
 
-A patch reveals what is in the resource, by its tests and by how it fails. So it needs the right to
-read, and that read is decided and logged like any other. The update then passes every check of a
-PUT, and is committed only on top of the version that was read.
+A patch reveals a resource's content through its tests and errors, so it needs read permission, and
+the read is checked and logged like any other. The resulting update passes all the checks of a PUT,
+and commits only on top of the version that was read.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,10 +25,7 @@ from gateway.records.reading import Opened
 
 
 async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Sequence[Entry]:
-    """`entries` with an update in place of each patch.
-
-    Raises `FhirProblem`, and as `AuditedReader.open`.
-    """
+    """Replaces each patch with an update. Raises `FhirProblem` or `ReadError`."""
     patches = [
         (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
     ]
@@ -48,7 +45,7 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
             updates[entry.index] = update = _update(entry, request, current)
             room -= max(len(current.content), len(canonical(update.resource)))
             if room < 0:
-                raise too_costly(f"one request patches at most {DOCUMENT_BYTES_MAX} bytes")
+                raise too_costly(f"one request may patch at most {DOCUMENT_BYTES_MAX} bytes")
         return [updates.get(each.index, each) for each in entries]
 
     return await context.in_thread(apply)
@@ -57,7 +54,7 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
 def _target(entry: Entry, request: Request, found: Mapping[Lookup, Sequence[str]]) -> str:
     if request.id is not None:
         return request.id
-    assert request.query is not None, "an id or a condition"
+    assert request.query is not None, "a patch has an id or a condition"
     ids, place = found[Lookup(request.type, request.query)], entry.request_expression("url")
     if not ids:
         raise problem(404, "condition.none", "no resource matches the condition", place)

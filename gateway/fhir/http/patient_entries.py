@@ -1,8 +1,7 @@
-"""The patients of one transaction: which pseudonym a new Patient gets, and whether a write is about
-the person whom it names.
+"""Assigns pseudonyms to the Patients in a transaction, and checks their identities.
 
-Refused with 409 is what would mix two people's records: a number that is known, with details of
-somebody else; an update or a conditional create that finds somebody else's Patient.
+Writes that would mix two people's records are rejected with 409: a known patient number with
+another person's details, or an update or conditional create that matches another person's Patient.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
@@ -35,21 +34,21 @@ from ledger.state import decoded
 from node.backend import Busy
 
 _KNOWN_NUMBER: Final = (
-    "another patient has this number, and differs in what is named here",
-    "correct the number; if they are one person, correct the known Patient first",
+    "another patient has this patient number and differs in the listed elements",
+    "correct the number; if they are the same person, correct the existing Patient first",
 )
 _OVERWRITTEN: Final = (
-    "this would make the Patient somebody else",
-    "read the Patient, and send it with If-Match and one correction at a time",
+    "this update would turn the Patient into a different person",
+    "read the Patient, then send one correction at a time with If-Match",
 )
 _FOUND_ANOTHER: Final = (
-    "the condition finds the Patient of somebody else, who differs in what is named here",
-    "use a number that identifies this patient as the condition, or create without one",
+    "the condition matches a different person, who differs in the listed elements",
+    "use a patient number that identifies this patient as the condition, or omit the condition",
 )
 
 
 class PatientEntries:
-    """The `ownership.People` of one transaction. `new` are those who are new to the hospital."""
+    """Implements `ownership.People` for one transaction. `new` lists the patients to register."""
 
     def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
@@ -72,21 +71,19 @@ class PatientEntries:
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
-        """The people of earlier entries with their pseudonyms, by their numbers."""
+        """The pseudonyms and demographics from earlier entries, by patient number."""
 
     @property
     def people(self) -> Sequence[Demographics]:
-        """Whom the Patients are about."""
+        """The demographics of every Patient in the transaction."""
         return tuple(self._people.values())
 
     def person(self, owner: bytes) -> bytes | None:
-        """See `ownership.People`."""
         if queries.organization_of_owner(self._state, owner) is not None:
             return None
         return survivor(self._state, owner)
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
-        """See `ownership.People`."""
         number = format_number(system, value)
         known = self._gateway.known_patients.holders(number)
         if known is None:
@@ -94,7 +91,7 @@ class PatientEntries:
         return (*known, *self._bringing.get(number, ()))
 
     def sent_again(self, entry: Entry) -> tuple[str, bool] | None:
-        """See `ownership.People`. A Patient for another category is a resource of its own."""
+        """Implements `People`. A Patient tagged for another category is not a duplicate."""
         person = self._people[entry.index]
         try:
             records = self._gateway.known_patients.records_of(person)
@@ -107,15 +104,14 @@ class PatientEntries:
             wanted = tagged_category(patient, entry.resource or {})
             usual = wanted is None and target.category != emergency_summary(patient)
             if usual or wanted == target.category:
-                # A stored Patient with few details can fit two people of one bundle.
+                # A stored Patient with few details can match two different people in one bundle.
                 if differing := contradictions(self._sent_again.setdefault(record, person), person):
                     raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
                 return record_id(record), self._may_update
         return None
 
     def assign(self, entry: Entry) -> bytes:
-        """The pseudonym of the Patient that `entry` creates: the existing one if the hospital knows
-        the patient, else a new one."""
+        """Returns the pseudonym for the Patient that `entry` creates, reusing a known patient's."""
         person = self._people[entry.index]
         numbers = self._gateway.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]
@@ -135,16 +131,15 @@ class PatientEntries:
         return patient
 
     def pseudonym(self, index: int) -> bytes:
-        """What `assign` returned for entry `index`."""
+        """Returns the pseudonym that `assign` gave to entry `index`."""
         return self._pseudonyms[index]
 
     def is_new(self, patient: bytes) -> bool:
-        """True for a patient whom this transaction registers."""
+        """Returns whether this transaction registers the patient."""
         return patient in self._new
 
     def check_update(self, step: Step, record: bytes, version: int) -> None:
-        """Checks that the new version of the Patient in `record` is about the same person as its
-        current one, `version`."""
+        """Checks that an updated Patient is the same person as in the current `version`."""
         person = self._people.get(step.entry.index)
         if person is None:
             return
@@ -161,8 +156,8 @@ class PatientEntries:
             raise _conflict(step.entry, other, *_OVERWRITTEN) from None
 
     def check_found(self, step: Step) -> None:
-        """Checks that the Patient that a conditional create found is that of the same person: what
-        else the bundle says about the patient will be theirs."""
+        """Checks that a conditional create matched the same person, because the rest of the bundle
+        will be filed under the matched Patient."""
         person = self._people.get(step.entry.index)
         record = None if step.id is None else to_record(step.id)
         if person is None or record is None:
@@ -173,8 +168,7 @@ class PatientEntries:
             raise _conflict(step.entry, other, *_FOUND_ANOTHER) from None
 
     def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
-        """Checks that a resource whose patient is named by a condition names a number that
-        identifies them."""
+        """Checks that a conditional reference to the subject uses an identifying patient number."""
         for each in subjects(entry.resource or {}):
             asked = conditional(each.reference)
             answers = () if asked is None else found.get(Lookup(*asked), ())
@@ -186,8 +180,10 @@ class PatientEntries:
                 "reference.not_identifying",
                 "the condition does not identify a patient",
                 f"{entry.resource_expression}.{each.expression.partition('.')[2]}",
-                fix="name the patient by id, or by a number of theirs: "
-                "Patient?identifier=system|value",
+                fix=(
+                    "refer to the patient by id, or by patient number as "
+                    "Patient?identifier=system|value"
+                ),
             )
 
     def _proves(self, query: str, record: bytes) -> bool:

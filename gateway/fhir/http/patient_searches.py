@@ -1,10 +1,9 @@
-"""Searches by people: about somebody, never about everybody.
+"""Restricts searches by people to the patients that they name.
 
-Who is treated by a hospital is itself about their health. So a person names the patient about whom
-they search, and finds nothing of others, whichever type, chain or include leads there. Each search
-leaves a line in the node's log: who searched for what by which parameters, and how many were found.
-The log has no values. What was found is also logged on the chain, because it is read. Services
-search everything that their organization may see.
+Being a hospital's patient is itself health information. A person must therefore name the patient,
+and finds nothing about others through any type, chain or include. The node's log records who
+searched, the types and parameter names (never values), and the number of matches. Results are also
+logged on the chain as reads. Services may search everything that their organization may see.
 """
 
 import logging
@@ -44,22 +43,22 @@ _OF_PEOPLE: Final = frozenset({"birthdate", "family", "given", "identifier", "na
 _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
 )
-"""Parameters that say who somebody is. For other types about patients: a number."""
+"""The parameters that identify a person. For other clinical types, only `identifier` does."""
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _ASKING: Final = ("_has:", ID.name)
-"""Parameters with an underscore that select what is found."""
+"""The parameters starting with an underscore that select results, and so are logged."""
 _DAY_MS_MAX: Final = 2 * 86_400_000
-"""A day is longer than 24 hours when clocks are set back."""
+"""The widest range that counts as one day, which can exceed 24 hours when clocks go back."""
 _LETTERS_MIN: Final = 2
 NAMED_PATIENTS_MAX: Final = 50
-"""Details that fit more patients name none of them: `name=mr` fits nearly everybody."""
+"""Details that match more patients than this identify no one: `name=mr` matches almost all."""
 
 
 def find(
     context: RequestContext, view: View, query: Query, position: Position | None = None
 ) -> SearchResult:
-    """The page of `query` at `position`. For a person: about the patients whom the query names, or
-    about none. Raises `FhirProblem` (403) as `check_names_patient`, and if it names too many."""
+    """Returns the page of `query` at `position`. A person sees only the patients that the query
+    names. Raises `FhirProblem` (403) if it names too many, or none for a clinical type."""
     if not _is_person(context):
         return view.find(query, position)
     by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
@@ -68,11 +67,11 @@ def find(
             _check_administrative(each)
         return view.find(query, position, patients=False)
     if not all(_names_few(view, each) for each in by_type):
-        _log(context, query, "refused, too many patients fit")
+        _log(context, query, "denied, too many patients match")
         raise problem(
             403,
             "search.many_patients",
-            f"more than {NAMED_PATIENTS_MAX} patients fit these details",
+            f"more than {NAMED_PATIENTS_MAX} patients match these details",
             "http.query",
             code="too-costly",
             fix="add the patient's birth date or number, or more of their name",
@@ -89,28 +88,27 @@ def find(
 
 
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
-    """Raises `FhirProblem` (403) if a person searches a type that is about patients, and names none
-    of them."""
+    """Raises `FhirProblem` (403) if a person searches a clinical type without naming a patient."""
     if _is_person(context) and not _names_patient(view.state, query):
         _check_administrative(query)
 
 
 def lists_patients(context: RequestContext, types: Iterable[str]) -> bool:
-    """True if a history of `types` includes what is about patients. Raises `FhirProblem` (403) if a
-    person asks for a type that is about nothing else."""
+    """Returns whether a history of `types` may include patients' records. Raises `FhirProblem`
+    (403) if a person requests the history of a clinical type."""
     if _is_person(context) and not ADMINISTRATIVE_TYPES.issuperset(types):
         raise problem(
             403,
             "search.no_person",
-            "only services read the history of all patients",
+            "only services may read history across all patients",
             "http.url",
-            fix="ask for the history of one resource, or search by patient and _lastUpdated",
+            fix="request the history of one resource, or search by patient and _lastUpdated",
         )
     return not _is_person(context)
 
 
 def log_search(context: RequestContext, query: Query, found: int) -> None:
-    """Logs a person's search, of whichever type: `_has` can ask about patients by any of them."""
+    """Logs a person's search. All types are logged, because `_has` can reach patients from any."""
     if _is_person(context):
         _log(context, query, f"{found} found")
 
@@ -134,12 +132,12 @@ def _check_administrative(query: Query) -> None:
     raise problem(
         403,
         "search.no_person",
-        "people search for what is about a patient, not about all patients",
+        "this search must name a patient; only services may search across all patients",
         "http.query",
         code="required",
-        fix="add name, family, given, birthdate (a whole date), identifier or _id"
+        fix="add name, family, given, birthdate (a full date), identifier or _id"
         if query.type == "Patient"
-        else "add patient, with the patient's id; or their name or number, as patient.name",
+        else "add the patient parameter with the patient's id, or a chain such as patient.name",
     )
 
 
@@ -152,8 +150,8 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
 
 
 def _names_few(view: View, query: Query) -> bool:
-    """True if the details by which `query` names patients fit few of them. Its other criteria do
-    not count, or `Condition?patient.name=mr&code=…` would list everybody with a rare diagnosis."""
+    """Returns whether the query's identifying details match few patients. Other criteria are
+    ignored, or `Condition?patient.name=mr&code=…` would list everyone with a rare diagnosis."""
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:
         if _names(view.state, query.type, criterion):
@@ -177,7 +175,7 @@ def _is_by_id(wanted: Filter) -> bool:
 
 
 def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Filter]]:
-    """The filters at the ends of a criterion's chains, each with the type that it applies to."""
+    """Yields the filter at the end of each chain in `criterion`, with the type it applies to."""
     match criterion:
         case Filter():
             yield resource_type, criterion
@@ -191,20 +189,20 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
 
 
 def _leading(chain: Chain) -> list[tuple[str, Criterion]]:
-    """Whose record it is can only be a patient, whatever else the reference may lead to."""
+    """Returns the relevant branches. For a compartment parameter, only Patient is relevant."""
     return [
         each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
     ]
 
 
 def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> bool:
-    """True if only what is about certain patients can fit `criterion`."""
+    """Returns whether `criterion` can only match resources about specific patients."""
     match criterion:
         case Filter():
             return _filter_names(state, resource_type, criterion)
         case Chain():
             leading = _leading(criterion)
-            # From one ward or pump, references lead back to any number of patients.
+            # A single ward or device can lead back to any number of patients.
             return bool(leading) and all(
                 target not in SHAREABLE_TYPES and _names(state, target, inner)
                 for target, inner in leading
@@ -231,11 +229,11 @@ def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bo
 
 
 def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operand) -> bool:
-    """True if a reference leads to a patient, or to a record about one. A Practitioner or a Device
-    does not, even if it came with a patient's records: it may serve others, too."""
+    """Returns whether a reference points to a patient or a record about one. A Practitioner or
+    Device never counts, even if stored with a patient's records, because it may serve others."""
     if not isinstance(operand, ReferenceOperand):
         return False
-    # Without a type, whose record it is means the patient.
+    # An untyped id in a compartment parameter means a Patient.
     any_of = ("Patient",) if parameter.compartment else parameter.targets
     types = (operand.type,) if operand.type else any_of
     record = to_record(operand.name)

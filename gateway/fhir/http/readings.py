@@ -1,4 +1,4 @@
-"""The interactions that change nothing. Each is a route, and can be an entry of a bundle."""
+"""The read-only interactions. Each one is a route and can also be a bundle entry."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -10,10 +10,10 @@ from gateway.fhir.http.context import RequestContext, Resource
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """One interaction at `path` below the base.
+    """A read-only interaction at `path`, relative to the FHIR base.
 
-    It needs the letters `permissions` for `resource_type`, or else for the type in the path.
-    Without letters, `work` checks the scopes.
+    It requires the scope letters in `permissions` for `resource_type`, which defaults to the type
+    in the path. If `permissions` is empty, `work` checks the scopes itself.
     """
 
     path: str
@@ -26,7 +26,7 @@ class Reading:
     aliases: tuple[str, ...] = ()
 
     def arguments(self, path: str) -> dict[str, str] | None:
-        """The values of the placeholders; None if `path` is not this interaction's."""
+        """Returns the path parameters, or None if `path` does not match this interaction."""
         for spelling in (self.path, *self.aliases):
             if spelling.count("/") == path.count("/"):
                 parts = list(zip(spelling.split("/"), path.split("/"), strict=True))
@@ -36,7 +36,7 @@ class Reading:
 
 
 def _search(search: Reading) -> tuple[Reading, Reading]:
-    """By URL, and by a form that is posted to `_search`."""
+    """Returns the GET variant of a search, and the variant that posts a form to `_search`."""
     path = f"{search.path.removesuffix('/*')}/_search"
     return (
         replace(search, name=f"{search.name}ByUrl", aliases=(path,)),
@@ -45,7 +45,7 @@ def _search(search: Reading) -> tuple[Reading, Reading]:
 
 
 def _operation(operation: Reading) -> tuple[Reading, Reading]:
-    """By URL, and by a Parameters resource that is posted."""
+    """Returns the GET variant of an operation, and the variant that posts Parameters."""
     return operation, replace(operation, name=f"{operation.name}ByPost", method="POST")
 
 
@@ -54,7 +54,7 @@ READINGS: Final = (
         Reading(
             "/Patient/{id}/$everything",
             "readEverything",
-            "All that the caller may see of a patient",
+            "Get all of a patient's records that the caller may see",
             everything.everything,
             "rs",
             "Patient",
@@ -64,47 +64,53 @@ READINGS: Final = (
         Reading(
             "/DocumentReference/$docref",
             "findDocuments",
-            "A patient's documents (US Core)",
+            "Find a patient's documents (US Core)",
             docref.docref,
             "s",
             "DocumentReference",
         )
     ),
-    *_search(Reading("", "searchSystem", "Search in several types", searches.search_system)),
+    *_search(Reading("", "searchSystem", "Search across resource types", searches.search_system)),
     *_search(
         Reading(
             "/Patient/{id}/*",
             "searchPatient",
-            "Search in several types about a patient",
+            "Search a patient's resources across types",
             searches.search_compartment,
         )
     ),
-    Reading("/_history", "readSystemHistory", "The versions of all types", history.type_history),
     Reading(
-        "/{type}/_history", "readTypeHistory", "The versions of a type", history.type_history, "s"
+        "/_history", "readSystemHistory", "Get the history of all resources", history.type_history
     ),
-    *_search(Reading("/{type}", "search", "Search in one type", searches.search_type, "s")),
+    Reading(
+        "/{type}/_history",
+        "readTypeHistory",
+        "Get the history of a type",
+        history.type_history,
+        "s",
+    ),
+    *_search(Reading("/{type}", "search", "Search one resource type", searches.search_type, "s")),
     Reading(
         "/{type}/$validate",
         "validateResource",
-        "Judge a resource without storing it",
+        "Validate a resource without storing it",
         operations.validate,
         "r",
         method="POST",
         aliases=("/{type}/{id}/$validate",),
     ),
-    Reading("/{type}/{id}", "readResource", "The current version of a resource", reads.read, "r"),
+    Reading("/{type}/{id}", "readResource", "Read a resource", reads.read, "r"),
     Reading(
         "/{type}/{id}/_history",
         "readHistory",
-        "The versions of a resource, newest first",
+        "Get the history of a resource, newest first",
         history.instance_history,
         "r",
     ),
     Reading(
         "/{type}/{id}/_history/{version}",
         "readVersion",
-        "One version of a resource",
+        "Read one version of a resource",
         reads.read,
         "r",
     ),
@@ -112,10 +118,10 @@ READINGS: Final = (
         Reading(
             "/{compartment}/{id}/{type}",
             "searchCompartment",
-            "Search in one type about a patient",
+            "Search a patient's resources of one type",
             searches.search_compartment,
             "s",
         )
     ),
 )
-"""The first one whose path fits is taken."""
+"""Order matters: the first interaction whose path matches is used."""

@@ -1,7 +1,7 @@
-"""Reads one resource: read and vread (FHIR R4 §3.1.0.2, §3.1.0.3).
+"""The read and vread interactions (FHIR R4 §3.1.0.2, §3.1.0.3).
 
-Nothing is returned before the ledger has decided and the access is on the chain, not even that the
-client has the current version (304).
+Nothing is returned, not even 304 Not Modified, until the ledger has permitted the access and it is
+logged on the chain.
 """
 
 from contextlib import suppress
@@ -32,12 +32,12 @@ from gateway.records.reading import Opened
 
 
 def known_type(resource_type: str, expression: str = "http.type") -> str:
-    """`resource_type`; raises `FhirProblem` (404) if FHIR R4 has no such type."""
+    """Returns `resource_type`, or raises `FhirProblem` (404) if the gateway does not support it."""
     if resource_type not in SUPPORTED:
         raise problem(
             404,
             "fhir.unknown_type",
-            "not a type of resource that this gateway supports",
+            "this gateway does not support this resource type",
             expression,
             code="not-supported",
             fix="see /fhir/R4/metadata",
@@ -59,7 +59,7 @@ def check_interaction(resource_type: str, interaction: Interaction, expression: 
 
 
 def type_and_id(context: RequestContext) -> tuple[str, str]:
-    """Type and id in the path; raises `FhirProblem` (404) if they are not valid."""
+    """Returns the type and id in the path. Raises `FhirProblem` (404) if either is invalid."""
     resource_type = known_type(context.call.arguments["type"])
     fhir_id: str = context.call.arguments["id"]
     if not ID.match(fhir_id):
@@ -69,7 +69,7 @@ def type_and_id(context: RequestContext) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class FoundVersion:
-    """A version that was decided, logged and opened."""
+    """A version of a resource that has been authorized, logged and opened."""
 
     resource: Resource
     version: int
@@ -77,7 +77,7 @@ class FoundVersion:
 
 
 def version_response(context: RequestContext, what: FoundVersion) -> web.Response:
-    """The response to a read: 304 if the client has this version."""
+    """Returns the response to a read, or 304 if the client already has this version."""
     headers = version_headers(what.version, what.updated_ms)
     if what.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
@@ -85,7 +85,7 @@ def version_response(context: RequestContext, what: FoundVersion) -> web.Respons
 
 
 async def read(context: RequestContext) -> FoundVersion:
-    """`GET Type/id` and `GET Type/id/_history/version`."""
+    """Handles `GET Type/id` and `GET Type/id/_history/version`."""
     resource_type, fhir_id = type_and_id(context)
     wanted = _wanted(context, resource_type)
     what = await read_version(context, resource_type, fhir_id, version_in_path(context))
@@ -94,7 +94,7 @@ async def read(context: RequestContext) -> FoundVersion:
 
 
 def version_in_path(context: RequestContext) -> int | None:
-    """The version in the path, if it has one; raises `FhirProblem` (404) if it is not valid."""
+    """Returns the version in the path, if any. Raises `FhirProblem` (404) if it is invalid."""
     if "version" not in context.call.arguments:
         return None
     number = to_version(context.call.arguments["version"])
@@ -106,7 +106,7 @@ def version_in_path(context: RequestContext) -> int | None:
 async def read_version(
     context: RequestContext, resource_type: str, fhir_id: str, number: int | None
 ) -> FoundVersion:
-    """Version `number` of `Type/id`, the current one for None. Raises as `AuditedReader.open`."""
+    """Reads version `number`, or the current version if it is None. May raise `ReadError`."""
     if resource_type in LEDGER_TYPES:
         kept = await ledger_resources.read(context, resource_type, fhir_id)
         if number is not None and number != kept.version:
@@ -120,13 +120,13 @@ async def read_version(
     else:
         (opened,) = await reader.open(context.requester, [record])
         resource = await opened_resource(context, resource_type, opened)
-        with suppress(DatabaseProblem):  # A search for the patient indexes what is missing.
+        with suppress(DatabaseProblem):  # The next search for this patient will index it.
             await index_opened(context, [opened])
     return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
 
 
 async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
-    """See `own_ids.ledger_id`."""
+    """Resolves a client-assigned id to its ledger id, once the record index is complete."""
     if not is_client_id(fhir_id):
         return fhir_id
     await context.gateway.index_status.wait_until_complete()
@@ -134,10 +134,8 @@ async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str)
 
 
 async def resolve_record(context: RequestContext, resource_type: str, fhir_id: str) -> bytes:
-    """The record that `Type/id` denotes. A Patient may be identified by their pseudonym.
-
-    Raises `FhirProblem` (404) if the id is not that of a record, or the record has another type.
-    """
+    """Returns the record for `Type/id`, where a Patient's id may be a pseudonym. Raises
+    `FhirProblem` (404) if the id is not a record id or the record has a different type."""
     record_index = context.gateway.record_index
     fhir_id = await resolved_id(context, resource_type, fhir_id)
     record = to_record(fhir_id)
@@ -149,15 +147,14 @@ async def resolve_record(context: RequestContext, resource_type: str, fhir_id: s
     try:
         known = await context.in_thread(lambda: record_index.type_of(record))
     except DatabaseProblem:
-        known = None  # As for a record that is not indexed: opening it tells its type.
+        known = None  # Treat the record as not indexed; opening it reveals its type.
     if known is not None and known != resource_type:
         raise unknown()
     return record
 
 
 async def patient_record(context: RequestContext, owner: bytes) -> bytes:
-    """The Patient for a pseudonym; the latest one if there are several. Raises as
-    `finding.open_missing`."""
+    """Returns the newest Patient record of a pseudonym. Raises the errors of `open_missing`."""
     context = context.fresh()
     await open_missing(context, owner)
     record_index = context.gateway.record_index
@@ -174,7 +171,7 @@ async def patient_record(context: RequestContext, owner: bytes) -> bytes:
 
 
 async def opened_resource(context: RequestContext, resource_type: str, opened: Opened) -> Resource:
-    """The resource in `opened`; raises `FhirProblem` (404) if it has another type."""
+    """Returns the resource in `opened`. Raises `FhirProblem` (404) if its type differs."""
     resource = await context.in_thread(lambda: to_response_resource(context.gateway, opened))
     if resource["resourceType"] != resource_type:
         raise unknown()
@@ -182,7 +179,7 @@ async def opened_resource(context: RequestContext, resource_type: str, opened: O
 
 
 def _wanted(context: RequestContext, resource_type: str) -> Query:
-    """The parts of the resource that the client asks for (`_summary`, `_elements`)."""
+    """Parses `_summary` and `_elements`, the only parameters that a read accepts."""
     for name, _ in context.query:
         if name not in {"_summary", "_elements"}:
             raise unknown_parameter()
@@ -190,11 +187,10 @@ def _wanted(context: RequestContext, resource_type: str) -> Query:
 
 
 def unknown_parameter() -> FhirProblem:
-    """The interaction does not take this parameter."""
     return problem(
         400,
         "fhir.unknown_parameter",
-        "this interaction does not take the parameter",
+        "this interaction does not support the parameter",
         "http.query",
         code="not-supported",
     )

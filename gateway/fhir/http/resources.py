@@ -1,7 +1,7 @@
-"""Opened records as FHIR resources, with their id on this server, version and time.
+"""Converts opened records to FHIR resources with the server's id, version and timestamp.
 
-A CarePlan includes the patient's answer, which is on the ledger; only a reader who can open the
-plan can tell which answer belongs to it.
+A CarePlan includes the patient's response from the ledger. Only a reader who can open the plan can
+work out which response belongs to it.
 """
 
 from typing import Final
@@ -27,19 +27,18 @@ from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissin
 
 Resource = dict[str, Value]
 CARE_PLANS_MAX: Final = 256
-"""Care plans of one patient that are searched for the answer."""
+"""The most care plans per patient that are scanned for the patient's response."""
 
 
 def resource_of(opened: Opened) -> Resource:
-    """The resource in `opened`, safe to display. Raises `Unreadable` if its author sealed something
-    else."""
+    """Returns the resource in `opened`, safe to display. Raises `Unreadable` if it is not FHIR."""
     try:
         value = parse(opened.content)
     except InvalidMessage as error:
         raise Unreadable(error.code) from None
     if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
         raise Unreadable("fhir.not_a_resource")
-    # An escape such as \u0064 can spell the name as well.
+    # The name "div" can also be written with escapes such as \u0064.
     if b'"div"' in opened.content or b"\\u" in opened.content:
         value = {name: sanitize(each) for name, each in value.items()}
     entry = opened.entry
@@ -47,8 +46,8 @@ def resource_of(opened: Opened) -> Resource:
 
 
 def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
-    """The resource in `opened` for a response: a care plan includes the patient's answer, and a
-    Patient who else they are. Blocks."""
+    """Returns the resource with ledger data added: the patient's response to a CarePlan, or a
+    Patient's links to merged patients. Blocks."""
     resource = resource_of(opened)
     if resource["resourceType"] == "Patient":
         chain = decoded(gateway.submitter.backend.store.state)
@@ -65,13 +64,13 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
                     continue
                 by = None if entry.answered_by is None else Parties(state).party(entry.answered_by)
                 return with_answer(resource, plan, entry, by)
-    # An author with software of their own could have sealed an answer that nobody gave.
+    # An author with custom software could have sealed a forged response into the plan.
     return without_ledger_extensions(resource)
 
 
 def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
-    """The reference by which the chain names this version, which only a reader who can open it can
-    compute."""
+    """Returns the keyed hash that identifies this version on the chain. It needs the record's
+    key."""
     content, key = opened.entry.content, gateway.keyring.search(opened.name)
     if content is None or key is None:
         return None
@@ -85,5 +84,4 @@ def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
 
 
 def url_of(base: str, resource: Resource) -> str:
-    """The URL of `resource`."""
     return f"{base}/{resource['resourceType']}/{resource['id']}"

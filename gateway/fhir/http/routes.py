@@ -1,4 +1,4 @@
-"""The FHIR routes: every interaction, who may use it, and its responses."""
+"""The FHIR route table: each interaction with its access rule and responses."""
 
 from dataclasses import replace
 from typing import Any, Final
@@ -20,7 +20,7 @@ from node.api.server.parameters import Parameter
 from node.api.server.routing import Media, Respond, ResponseSpec, Route
 
 REFUSALS: Final = (400, 404, 405, 406, 408, 409, 410, 411, 412, 413, 415, 422, 503)
-"""The body is always an OperationOutcome."""
+"""The error statuses of FHIR routes. Their body is always an OperationOutcome."""
 _RESOURCE: Final[dict[str, Any]] = {
     "type": "object",
     "properties": {"resourceType": {"type": "string"}},
@@ -38,26 +38,29 @@ _SEARCH_FORM: Final[dict[str, Any]] = {
 
 
 def _path(name: str, pattern: str, description: str) -> Parameter:
-    """A part of the path. The route itself checks it, because FHIR defines the response to a wrong
-    one."""
+    """Declares a path parameter. The handler validates it, because FHIR defines the error."""
     schema = {"type": "string", "pattern": pattern}
     return Parameter(name, "path", lambda text: text, schema, description)
 
 
-_TYPE: Final = _path("type", "^[A-Z][A-Za-z]{1,63}$", "a type of resource")
-_COMPARTMENT: Final = _path("compartment", "^Patient$", "the kind of compartment")
-_ID: Final = _path("id", r"^[A-Za-z0-9\-.]{1,64}$", "the resource's id")
-_VERSION: Final = _path("version", "^[1-9][0-9]{0,9}$", "a version of the resource")
+_TYPE: Final = _path("type", "^[A-Z][A-Za-z]{1,63}$", "The resource type.")
+_COMPARTMENT: Final = _path("compartment", "^Patient$", "The compartment type.")
+_ID: Final = _path("id", r"^[A-Za-z0-9\-.]{1,64}$", "The resource id.")
+_VERSION: Final = _path("version", "^[1-9][0-9]{0,9}$", "The version id.")
 
 _JSON_BODY: Final = tuple(Media(each, _RESOURCE) for each in JSON_TYPES)
-_FOUND: Final = ResponseSpec(200, "as asked", (Media(FHIR_JSON, _RESOURCE),))
-_UNCHANGED: Final = ResponseSpec(304, "the client has this version")
+_FOUND: Final = ResponseSpec(
+    200, "the requested resource or bundle", (Media(FHIR_JSON, _RESOURCE),)
+)
+_UNCHANGED: Final = ResponseSpec(304, "the client already has this version")
 _CREATED: Final = ResponseSpec(201, "created", (Media(FHIR_JSON, _RESOURCE),))
-_THERE: Final = ResponseSpec(200, "there already, or replaced", (Media(FHIR_JSON, _RESOURCE),))
+_THERE: Final = ResponseSpec(
+    200, "the resource already existed or was updated", (Media(FHIR_JSON, _RESOURCE),)
+)
 _DELETED: Final = ResponseSpec(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),))
 _BINARY: Final = ResponseSpec(
     200,
-    "as FHIR where that is asked for, else as the bytes",
+    "the Binary resource if the client accepts FHIR, otherwise its raw bytes",
     (Media(FHIR_JSON, _RESOURCE), Media("*/*", _OCTETS)),
 )
 _PATCH_BODY: Final = tuple(
@@ -116,13 +119,13 @@ def _reading(reading: Reading) -> Route:
 
 
 def _changing(route: Route) -> tuple[Route, Route]:
-    """By id, and by a condition in the query."""
+    """Returns `route` and its conditional variant, which selects the resource by a search."""
     path = route.path.removesuffix("/{id}")
     return route, replace(
         route,
         path=path,
         name=f"{route.name}ByCondition",
-        summary=f"{route.summary}, found by the search in the query",
+        summary=f"{route.summary} (conditional)",
         parameters=(_TYPE,),
         aliases=(f"{path}/",),
     )
@@ -133,7 +136,7 @@ FHIR_ROUTES: Final = (
         "GET",
         "/metadata",
         "getCapabilities",
-        "What this gateway can do (CapabilityStatement)",
+        "Get the CapabilityStatement",
         operations.metadata,
         PUBLIC,
     ),
@@ -141,7 +144,7 @@ FHIR_ROUTES: Final = (
         "POST",
         "",
         "postBundle",
-        "A batch, or a transaction: one bundle, one transaction of the ledger",
+        "Submit a batch, or a transaction that commits atomically",
         as_handler(bundles.bundle),
         fhir(""),
         body=_JSON_BODY,
@@ -150,7 +153,7 @@ FHIR_ROUTES: Final = (
         "GET",
         DISCOVERY_PATH,
         "getFhirSmartConfiguration",
-        "How to get a token",
+        "Get the SMART configuration",
         smart_configuration,
         PUBLIC,
         (ResponseSpec(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
@@ -159,7 +162,7 @@ FHIR_ROUTES: Final = (
         "POST",
         "/Binary",
         "createBinary",
-        "Store a Binary, as FHIR or as its own bytes",
+        "Create a Binary from a resource or raw bytes",
         as_handler(binaries.create),
         fhir("c", "Binary"),
         (_CREATED,),
@@ -170,7 +173,7 @@ FHIR_ROUTES: Final = (
             "GET",
             path,
             name,
-            "A Binary, as FHIR or as its own bytes",
+            "Read a Binary as a resource or raw bytes",
             as_handler(binaries.read, check_binary_format),
             fhir("r", "Binary"),
             (_BINARY, _UNCHANGED),
@@ -185,7 +188,7 @@ FHIR_ROUTES: Final = (
         "POST",
         "/{type}",
         "createResource",
-        "Create a resource; with If-None-Exist, only where there is none like it",
+        "Create a resource, conditionally with If-None-Exist",
         as_handler(writes.create),
         fhir("c"),
         (_CREATED, _THERE),
@@ -196,7 +199,7 @@ FHIR_ROUTES: Final = (
             "PUT",
             "/{type}/{id}",
             "updateResource",
-            "Replace or create a resource",
+            "Update or create a resource",
             as_handler(writes.update),
             fhir("u"),
             (_THERE, _CREATED),
@@ -208,7 +211,7 @@ FHIR_ROUTES: Final = (
             "PATCH",
             "/{type}/{id}",
             "patchResource",
-            "Change parts of a resource",
+            "Patch a resource",
             as_handler(writes.patch),
             fhir("ru"),
             (_THERE,),

@@ -1,4 +1,4 @@
-"""Searches (FHIR R4 §3.1.1): by URL and by form, with paging and included resources."""
+"""The search interactions (FHIR R4 §3.1.1), by URL or form, with paging and includes."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -31,23 +31,23 @@ from ledger.access.decision import Decision
 PAGE_KEY: Final = b"pages"
 _ACCURATE: Final = ("_total", "accurate")
 _TOTAL_METHOD: Final = ("_totalMethod", "count")
-"""How fhirpy asks for an accurate total."""
+"""The nonstandard parameter with which fhirpy requests an accurate total."""
 
 
 async def search_type(context: RequestContext) -> Resource:
-    """`GET Type?parameters`, and `POST Type/_search`, whose parameters proxies do not log."""
+    """Handles `GET Type?…` and `POST Type/_search`, which keeps parameters out of proxy logs."""
     resource_type = known_type(context.call.arguments["type"])
     return await search(context, [resource_type], await context.form())
 
 
 async def search_system(context: RequestContext) -> Resource:
-    """`GET ?parameters`: in the types of `_type`, else in all that the token may search."""
+    """Handles a search of the types in `_type`, or of all types that the token may search."""
     types, pairs = _without_types(await context.form())
     return await search(context, types or searchable_types(context), pairs)
 
 
 async def search_compartment(context: RequestContext) -> Resource:
-    """`GET Patient/id/Type` and `GET Patient/id/*`: a search by `patient`."""
+    """Handles `GET Patient/id/Type` and `GET Patient/id/*` as a search by `patient`."""
     arguments, pairs = context.call.arguments, await context.form()
     if arguments.get("compartment", "Patient") != "Patient" or not ID.match(arguments["id"]):
         raise problem(404, "fhir.unknown_compartment", "Patient/[id] expected", "http.url")
@@ -58,15 +58,15 @@ async def search_compartment(context: RequestContext) -> Resource:
         types = types or searchable_types(context, "patient")
     name = _patient_parameter(types[0]) if len(types) == 1 else "patient"
     if not all(find_parameter(each, name) for each in types):
-        text = "this type is not searched in a patient's compartment, or not along with others"
+        text = "this type cannot be searched in a patient compartment, or not together with others"
         raise problem(400, "search.unsupported", text, "http.type", code="not-supported")
     patient = arguments["id"] if name == "_id" else f"Patient/{arguments['id']}"
     return await search(context, types, [(name, patient), *pairs])
 
 
 def _patient_parameter(resource_type: str) -> str:
-    """The parameter that says whom a resource is about. For a type without `patient`, it is the
-    one by which R4's patient compartment includes the type."""
+    """Returns the search parameter that links a type to its patient. Types without `patient` use
+    the parameter from R4's patient compartment definition."""
     if resource_type == "Patient":
         return "_id"
     including = R4.resources[resource_type].compartment
@@ -74,8 +74,8 @@ def _patient_parameter(resource_type: str) -> str:
 
 
 def searchable_types(context: RequestContext, parameter: str = "_id") -> list[str]:
-    """The types of records that have `parameter` and that the token may search. Raises
-    `FhirProblem` (403) if there is none."""
+    """Returns the record types that have `parameter` and that the token may search. Raises
+    `FhirProblem` (403) if there are none."""
     types = [
         name
         for name, support in SUPPORTED.items()
@@ -97,7 +97,7 @@ def _query(
     context: RequestContext, types: Sequence[str], pairs: Iterable[tuple[str, str]]
 ) -> Query:
     if len(types) > 1 and not LEDGER_TYPES.isdisjoint(types):
-        text = f"{', '.join(sorted(LEDGER_TYPES))} are each searched by themselves"
+        text = f"{', '.join(sorted(LEDGER_TYPES))} must each be searched separately"
         raise problem(400, "search.unsupported", text, "http._type", code="not-supported")
     asked = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
     queries = []
@@ -111,7 +111,7 @@ def _query(
 async def search(
     context: RequestContext, types: Sequence[str], pairs: Iterable[tuple[str, str]]
 ) -> Resource:
-    """The searchset Bundle of one page."""
+    """Runs a search and returns one page as a searchset Bundle."""
     now_ms = context.gateway.submitter.clock.wall_ms()
     query = await context.in_search_thread(lambda: _query(context, types, pairs))
     position = _position(context, query, now_ms)
@@ -126,7 +126,7 @@ async def search(
 
 
 def requester_bytes(context: RequestContext) -> bytes:
-    """To whom a link to the next page is bound: the caller, with this purpose."""
+    """Returns the caller and purpose of use, to which paging links are bound."""
     return context.requester.principal + context.requester.purpose.encode()
 
 
@@ -157,7 +157,6 @@ def _matches(
 
 
 def search_entry(context: RequestContext, resource: Resource, mode: str) -> Value:
-    """One entry of a searchset."""
     return {
         "fullUrl": url_of(context.base, resource),
         "resource": resource,
@@ -216,14 +215,14 @@ def _links(
 
 
 def _url(context: RequestContext, query: Query, page: str | None) -> str:
-    """The URL with the parameters that were used, so that the client sees which were ignored."""
+    """Returns a URL with only the parameters used, so the client can see which were ignored."""
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
     url = context.base if query.types else f"{context.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
 
 
 def warning_entries(context: RequestContext, *others: Issue) -> Iterable[Value]:
-    """Warnings about the response (FHIR R4 §3.1.1.2.3)."""
+    """Yields an OperationOutcome entry with the warnings, if there are any (FHIR R4 §3.1.1.2.3)."""
     issues = [*others, *context.omitted.warnings()]
     if issues:
         yield {"resource": outcome(issues), "search": {"mode": "outcome"}}
@@ -234,7 +233,7 @@ def _ignored(query: Query) -> Iterable[Issue]:
         yield Issue(
             "not-supported",
             "search.ignored",
-            "a parameter was ignored",
+            "an unsupported parameter was ignored",
             ("http.query",),
             severity="warning",
         )
@@ -245,15 +244,15 @@ def _truncated(page: Page) -> Iterable[Issue]:
         yield Issue(
             "too-costly",
             "search.truncated",
-            "some included resources were left out",
+            "some included resources were omitted",
             ("http._include",),
-            "ask for fewer matches on a page",
+            "request a smaller page with _count",
             "warning",
         )
 
 
 def _denied(denials: Sequence[Decision]) -> Iterable[Issue]:
-    """Why the caller may see nothing of a patient."""
+    """Yields warnings that explain why access to a patient's records was denied."""
     for decision in denials:
         for issue in errors.denied(decision, "http.patient").issues:
             yield Issue(

@@ -17,8 +17,11 @@ from ledger.schema.record import RecordEntry
 async def unchanged(
     context: RequestContext, updates: Mapping[bytes, tuple[str, bytes]]
 ) -> dict[bytes, RecordEntry]:
-    """The current versions of those records that have this content already. `updates` has the
-    type and the content to be sealed, by record."""
+    """Returns the current entry of each record whose content already equals its update.
+
+    `updates` maps records to (type, content). Learning that content is unchanged amounts to reading
+    it, so the read is checked and logged, and a caller who may not read always gets a new version.
+    """
     backend = context.call.backend
     contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)
 

@@ -1,4 +1,4 @@
-"""Writes one resource: create, update, patch, delete (FHIR R4 §3.1.0.4 to §3.1.0.8)."""
+"""The create, update, patch and delete interactions (FHIR R4 §3.1.0.4 to §3.1.0.8)."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -34,7 +34,7 @@ PATCH_TYPES: Final = (JSON_PATCH, MERGE_PATCH, *JSON_TYPES)
 
 
 async def create(context: RequestContext) -> web.Response:
-    """`POST Type`. The condition is in If-None-Exist or, as fhirpy sends it, in the URL."""
+    """Handles `POST Type`. A condition may be in If-None-Exist or, as fhirpy sends it, the URL."""
     resource_type = known_type(context.call.arguments["type"])
     check_interaction(resource_type, "create", "http.type")
     condition = condition_in(context.request.headers.get("If-None-Exist"), resource_type)
@@ -49,29 +49,33 @@ async def create(context: RequestContext) -> web.Response:
 
 
 async def update(context: RequestContext) -> web.Response:
-    """`PUT Type/id` and `PUT Type?condition`."""
+    """Handles `PUT Type/id` and `PUT Type?condition`."""
     request = _request(context, "PUT", "update")
     resource = await context.resource(request.type)
     if request.id is not None and resource.get("id") != request.id:
         raise problem(
-            400, "fhir.wrong_id", "the id in the URL expected", f"{request.type}.id", code="value"
+            400,
+            "fhir.wrong_id",
+            "the id does not match the URL",
+            f"{request.type}.id",
+            code="value",
         )
     await check_valid(context, resource)
     return await _commit(context, request, resource)
 
 
 async def patch(context: RequestContext) -> web.Response:
-    """`PATCH Type/id` and `PATCH Type?condition`."""
+    """Handles `PATCH Type/id` and `PATCH Type?condition`."""
     request = _request(context, "PATCH", "patch")
     body = await context.body(PATCH_TYPES)
     if context.request.content_type == JSON_PATCH and not isinstance(body, list):
-        raise malformed("an array of operations expected")
+        raise malformed("expected an array of operations")
     return await _commit(context, request, None, body)
 
 
 async def delete(context: RequestContext) -> web.Response:
-    """`DELETE Type/id` and `DELETE Type?condition`: marks it as entered in error. Earlier versions
-    stay in the history, and on the chain."""
+    """Handles `DELETE Type/id` and `DELETE Type?condition` by marking the resource as entered in
+    error. Earlier versions remain in the history and on the chain."""
     return await _commit(context, _request(context, "DELETE", "delete"), None)
 
 
@@ -84,14 +88,14 @@ def _request(context: RequestContext, method: Method, interaction: Interaction) 
         return Request(method, *type_and_id(context), if_match=version)
     check_interaction(resource_type, "search-type", "http.type")
     if not context.query:
-        raise problem(400, "condition.empty", "an id or a condition expected", "http.url")
+        raise problem(400, "condition.empty", "expected an id or a condition", "http.url")
     return Request(method, resource_type, query=urlencode(context.query), if_match=version)
 
 
 async def carry_out(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
-    """Commits `entries` as one transaction; raises as `Composer.carry_out`.
+    """Commits `entries` as one transaction. Raises the errors of `TransactionWriter.execute`.
 
-    If another write comes first, it starts again: a patch then applies to that write's result.
+    If a concurrent write wins, the transaction is retried, and a patch applies to the new version.
     """
 
     async def attempt() -> list[StepResult]:
@@ -112,13 +116,13 @@ async def carry_out(context: RequestContext, entries: Sequence[Entry]) -> list[S
 
 
 def check_query(context: RequestContext) -> None:
-    """Raises `FhirProblem` if there are parameters: this write takes none."""
+    """Raises `FhirProblem` if the request has query parameters."""
     if context.query:
         raise reads.unknown_parameter()
 
 
 async def check_valid(context: RequestContext, resource: Resource) -> None:
-    """Raises `FhirProblem` (422) with every issue of `resource`."""
+    """Raises `FhirProblem` (422) with all issues if `resource` is invalid."""
     refusal = await context.in_thread(lambda: validate(resource))
     if refusal is not None:
         raise refusal
@@ -132,14 +136,14 @@ async def _commit(
 
 
 async def _answer(context: RequestContext, result: StepResult) -> web.Response:
-    """The response to a single write, as the client prefers it (Prefer)."""
+    """Returns the response to a single write, in the form that the `Prefer` header requests."""
     headers: dict[str, str] = {}
     if result.version is not None and result.updated_ms is not None:
         headers |= version_headers(result.version, result.updated_ms)
     if result.step.action == "delete":
         if context.prefer.back == "OperationOutcome":
             return resource_response(
-                _outcome("deleted", "it is marked as entered in error"), headers=headers
+                _outcome("deleted", "the resource was marked as entered in error"), headers=headers
             )
         return web.Response(status=204, headers=headers)
     if result.version is None and result.status == 200:
@@ -152,26 +156,28 @@ async def _answer(context: RequestContext, result: StepResult) -> web.Response:
         case "minimal":
             return web.Response(status=status, headers=headers)
         case "OperationOutcome":
-            return resource_response(_outcome("written", "it is on the chain"), status, headers)
+            return resource_response(
+                _outcome("written", "the resource was committed to the chain"), status, headers
+            )
         case _:
             return resource_response(representation(result), status, headers)
 
 
 def representation(result: StepResult) -> Resource:
-    """What was written, as a read would return it."""
-    assert result.resource is not None, "what was written has a content"
-    assert result.fhir_id is not None, "and an id"
-    assert result.version is not None, "and a version"
-    assert result.updated_ms is not None, "and a time"
+    """Returns the written resource as a read would return it."""
+    assert result.resource is not None, "a written resource has content"
+    assert result.fhir_id is not None, "a written resource has an id"
+    assert result.version is not None, "a written resource has a version"
+    assert result.updated_ms is not None, "a written resource has a timestamp"
     request = result.step.entry.request
     fhir_id = request.own_id if request and request.own_id else result.fhir_id
     return with_server_elements(result.resource, fhir_id, result.version, result.updated_ms)
 
 
 async def _existing(context: RequestContext, result: StepResult) -> web.Response:
-    """A conditional create that found a match: 200, with the existing resource (FHIR R4
-    §3.1.0.8.1) if the token could get it by a read or a search."""
-    assert result.fhir_id is not None, "it was found"
+    """Responds with 200 to a conditional create that found a match (FHIR R4 §3.1.0.8.1). The body
+    has the existing resource only if the token may read or search its type."""
+    assert result.fhir_id is not None, "a match has an id"
     may_see = any(context.may(each, result.step.type) for each in "rs")
     if context.prefer.back == "minimal" or not may_see:
         url = f"{context.base}/{result.step.type}/{result.fhir_id}"

@@ -1,6 +1,6 @@
-"""The FHIR search index, in the gateway's database (ADR 0044).
+"""The FHIR search index, stored in the gateway's database (ADR 0044).
 
-`tables` says which rows a resource has, `index` writes them, `conditions` translates criteria to
-SQL, `matches` finds a page of matches, and `search` answers requests. Every statement of a search
-includes the reader's permissions. Must not know the ledger's state or HTTP.
+`tables` defines a resource's rows, `index` writes them, `conditions` translates criteria to SQL,
+`matches` finds a page of matches, and `search` serves requests. Every search statement includes the
+reader's permissions. This package knows nothing about the ledger's state or HTTP.
 """

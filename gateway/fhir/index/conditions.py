@@ -1,8 +1,8 @@
-"""Translates criteria to SQL (FHIR R4 §3.1.1.4).
+"""Translates search criteria to SQL (FHIR R4 §3.1.1.4).
 
-A criterion has two forms: a condition on one resource, and, where an index serves it, a list of all
-resources that fit. Whatever either of them reaches through a reference must be visible to the
-reader, so the answer is that of an index that never had the hidden resources.
+Each criterion has two forms: a condition on one resource and, if an index supports it, a list of
+all matches. Both follow references only to resources that the reader may see, so the result is the
+same as if hidden resources had never been indexed.
 """
 
 from collections import defaultdict
@@ -34,8 +34,9 @@ _T = TypeVar("_T")
 
 
 class Source(NamedTuple):
-    """`select` gives the `id` of every visible resource that fits a criterion, some more than once.
-    The number of rows of `probe` tells what that costs. `ordered`: an index has them by `id`."""
+    """SQL that lists a criterion's matches. `select` yields the `id` of each visible match,
+    possibly repeated. The row count of `probe` estimates its cost. `ordered` means sorted by `id`.
+    """
 
     select: str
     probe: str
@@ -43,8 +44,8 @@ class Source(NamedTuple):
 
 
 class _Lookup(NamedTuple):
-    """A filter as alternative conditions on the rows of `table`, which has the alias `v`. `param`
-    is that of all these rows, in the tables whose primary key begins with `id`."""
+    """A filter as alternative conditions on `table`, which has the alias `v`. `param` is set for
+    tables whose primary key starts with `id`, and applies to all alternatives."""
 
     table: str
     alternatives: list[str]
@@ -54,7 +55,7 @@ class _Lookup(NamedTuple):
 
 
 class Conditions:
-    """For one query."""
+    """Builds the SQL conditions for one query."""
 
     def __init__(self, statements: Statements) -> None:
         self._sql = statements
@@ -62,7 +63,7 @@ class Conditions:
         self._named: dict[str, list[tuple[int, str]]] = {}
 
     def holds(self, resource_type: str, criterion: Criterion, number: str) -> str:
-        """The condition that the resource whose `id` is in the column `number` fits."""
+        """Returns SQL that is true if the resource whose `id` is in column `number` matches."""
         match criterion:
             case Missing(parameter=parameter, absent=absent):
                 place = places(resource_type)[parameter.name]
@@ -118,14 +119,12 @@ class Conditions:
         )
         return f"NOT {fits}" if wanted.modifier == "not" else fits
 
-    # Lists.
-
     def of_type(self, resource_type: str) -> Source:
-        """The list of all resources of a type."""
+        """Returns the source that lists all resources of a type."""
         return self._list("terms", f"v.key = {self._keys.type(resource_type)}", ordered=True)
 
     def source(self, resource_type: str, criterion: Criterion) -> Source | None:
-        """The list of what fits `criterion`; None if no index has it."""
+        """Returns the source that lists the matches of `criterion`, or None if no index can."""
         match criterion:
             case Filter() if (
                 criterion.parameter is not LAST_UPDATED and criterion.modifier != "not"
@@ -174,8 +173,6 @@ class Conditions:
             + f" WHERE n.type = {sql.bind(resource_type)} AND {sql.sees('n')}"
         )
         return Source(select, referrers.probe)
-
-    # Values.
 
     def _lookup(self, resource_type: str, wanted: Filter) -> _Lookup:  # noqa: PLR0911
         sql, kind, modifier = self._sql, wanted.parameter.kind, wanted.modifier
@@ -230,7 +227,7 @@ class Conditions:
         return f"v.value >= {bind(low)} AND v.value < {bind(low + LAST_CHARACTER)}"
 
     def _date(self, wanted: DateOperand) -> str:
-        """The table of prefixes (§3.1.1.4.5), each as a range of one of the two indexes."""
+        """Returns SQL for a date prefix (§3.1.1.4.5), as a range on one of the two date indexes."""
         low, high = map(self._sql.bind, wanted.range)
         return {
             "eq": f"v.low >= {low} AND v.low < {high} AND v.high + 0 <= {high}",
@@ -245,8 +242,8 @@ class Conditions:
         }[wanted.prefix]
 
     def _quantity(self, wanted: NumberOperand) -> str:
-        """Exact for the order, by its precision for eq and ne, within a tenth for ap
-        (§3.1.1.4.6)."""
+        """Returns SQL for a number (§3.1.1.4.6). `eq` and `ne` use its implied precision, `ap`
+        allows 10%, and the other prefixes compare exactly."""
 
         def bind(number: Decimal) -> str:
             return self._sql.bind(sortable(number))
@@ -272,16 +269,13 @@ class Conditions:
             conditions.append(f"{self._keys.word(wanted.unit)} IN (v.code, v.unit)")
         return all_of(conditions)
 
-    # Ids and references.
-
     def _with_id(self, resource_type: str, wanted: Filter) -> Iterator[int]:
         for system, code in _operands(wanted, TokenOperand):
             if code and not system:
                 yield from (number for number, its in self._by_id(code) if its == resource_type)
 
     def _by_id(self, name: str) -> list[tuple[int, str]]:
-        """`id` and type of the visible resource with a FHIR id, or of the Patients of a
-        pseudonym."""
+        """Returns (`id`, type) of the visible resources with this FHIR id or Patient pseudonym."""
         if name not in self._named:
             sql, keys = self._sql, [self._keys.fhir_id(name)]
             if OWNER_HEX.match(name):
@@ -297,8 +291,8 @@ class Conditions:
         return self._named[name]
 
     def _spellings(self, wanted: Filter) -> set[int]:
-        """The keys of all references that a filter means: those spelled like it, and all names of
-        the visible resources that it names."""
+        """Returns the reference keys that match a filter: its literal values, and every name of the
+        visible resources that they point to."""
         parameter, keys, targets = wanted.parameter, set[int](), list[int]()
         for operand in _operands(wanted, ReferenceOperand):
             types = (operand.type,) if operand.type else ("", *(parameter.targets or TYPES))
@@ -316,9 +310,8 @@ class Conditions:
         return keys
 
     def _patients(self, parameter: Parameter, operand: ReferenceOperand) -> Iterable[bytes]:
-        """The patients whose records a reference means. A patient is named by their pseudonym or by
-        the id of their Patient, which need not be visible; a visible record of another type is not
-        a patient."""
+        """Returns the pseudonyms that a patient reference covers. It may give a pseudonym or the id
+        of a Patient, which need not be visible, but not a visible record of another type."""
         name = operand.name
         if (
             parameter.compartment
@@ -331,7 +324,7 @@ class Conditions:
 
 
 def leads_to(parameter: Parameter, resource_type: str) -> bool:
-    """True if a reference parameter may lead to resources of this type."""
+    """Returns whether a reference parameter can point to resources of this type."""
     return not parameter.targets or resource_type in parameter.targets
 
 
@@ -345,12 +338,12 @@ def _union(sources: Iterable[Source]) -> Source:
 
 
 def _union_all(selects: tuple[str, ...]) -> str:
-    # In parentheses, because SQLite allows only 500 terms in one compound statement.
+    # Use a subquery, because SQLite allows only 500 terms in one compound statement.
     return selects[0] if len(selects) == 1 else f"SELECT id FROM ({' UNION ALL '.join(selects)}) u"
 
 
 def _updated(wanted: DateOperand, number: str) -> str:
-    """`_lastUpdated` is an instant, and a range of `id`."""
+    """Returns SQL for `_lastUpdated`, which is a range of `id` because ids start with the time."""
     low, high = map(first_id, wanted.range)
     match wanted.prefix:
         case "eq" | "ap":

@@ -1,6 +1,6 @@
-"""Writes the index, and looks up single records in it without a check of permissions.
+"""Writes the search index, and looks up individual records without checking permissions.
 
-Has the current version of each record. Every method works in the transaction of its caller.
+The index has the current version of each record. All methods run in the caller's transaction.
 """
 
 import zlib
@@ -31,14 +31,14 @@ from gateway.fhir.model.search.index import Group, SearchItem
 
 TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
 _AT_ONCE: Final = 500
-"""Records that one statement names."""
+"""The most records in one statement."""
 _PLACE: Final = (1 << TIME_SHIFT) - 1
 _SEALED: Final = b"index entry"
 
 
 class IndexedRecord(NamedTuple):
-    """A record in the index. `type` is "" if it is not a FHIR resource; it is not `searchable`
-    then, nor after it was deleted or amended."""
+    """A record in the index. `type` is "" if it is not a FHIR resource. Such records, deleted ones,
+    and those amended since they were indexed are not `searchable`."""
 
     id: int
     version: int
@@ -48,7 +48,7 @@ class IndexedRecord(NamedTuple):
 
 
 class PastVersion(NamedTuple):
-    """A version that was replaced, or the deletion of a record."""
+    """A superseded version of a record, or its deletion."""
 
     version: int
     updated_ms: int
@@ -56,7 +56,7 @@ class PastVersion(NamedTuple):
 
 
 class Index:
-    """The index of `organization` (an owner's id). `keyed` replaces the database's hash."""
+    """The search index of `organization` (an owner id). `keyed` overrides the database's hash."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -66,11 +66,11 @@ class Index:
         self.keys = Keys(self._keyed)
 
     def count(self, rows: Rows) -> int:
-        """The number of searchable records; reads them all."""
+        """Counts the searchable records with a full table scan."""
         return int(rows.value("SELECT count(has) FROM resource"))
 
     def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
-        """Those of `records` that are in the index."""
+        """Returns those of `records` that are in the index."""
         found = {}
         for start in range(0, len(records), _AT_ONCE):
             part = records[start : start + _AT_ONCE]
@@ -85,17 +85,16 @@ class Index:
         return found
 
     def with_suffix(self, rows: Rows, suffix: bytes) -> list[bytes]:
-        """The records that our organization wrote whose id ends in these `SUFFIX_BYTES`, also
-        deleted ones."""
+        """Returns our organization's records, including deleted ones, whose id ends in `suffix`."""
         select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
         return [record for (record,) in rows.all(select, (suffix, self._organization))]
 
     def entry(self, rows: Rows, number: int) -> Entry:
-        """The entry of the searchable resource with the `id` `number`."""
+        """Returns the entry of the searchable resource whose `id` is `number`."""
         return self.unpack(rows.value("SELECT entry FROM entries WHERE id = ?", (number,)))
 
     def entries(self, rows: Rows, patient: bytes, resource_type: str, author: bytes) -> list[Entry]:
-        """What is indexed of a patient's resources of one type by one author."""
+        """Returns the entries for a patient's resources of one type and author."""
         found = rows.all(
             "SELECT id FROM resource WHERE record BETWEEN ? AND ? AND type = ? AND author = ?"
             " AND has IS NOT NULL",
@@ -104,28 +103,26 @@ class Index:
         return [self.entry(rows, number) for (number,) in found]
 
     def unpack(self, stored: bytes) -> Entry:
-        """The entry in the column `entries.entry`."""
+        """Decodes a value of the `entries.entry` column."""
         if self.database.engine == "postgresql":
             stored = self.database.keys.open(stored, _SEALED)
         return decode_trusted(zlib.decompress(stored))
 
     def _pack(self, entry: bytes) -> bytes:
-        # An entry is small, and most of the time would go into clearing zlib's default tables.
+        # Entries are small, so initializing zlib's default tables would take most of the time.
         packer = zlib.compressobj(1, wbits=11, memLevel=3)
         packed = packer.compress(entry) + packer.flush()
-        # SQLite encrypts whole pages.
+        # SQLite already encrypts whole pages.
         is_clear = self.database.engine == "postgresql"
         return self.database.keys.seal(packed, _SEALED) if is_clear else packed
 
-    # Changes.
-
     def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
-        """Adds the current versions of records in place of any others. `groups` has the `grp` of
-        each. Raises `InvalidMessage` for an entry of another edition."""
+        """Adds the current versions of records, replacing older ones. `groups` gives each one's
+        `grp`. Raises `InvalidMessage` for an entry from another edition."""
         latest = {each.record: each for each in listings}
         for known in self.known(rows, list(latest)).values():
             self._delete(rows, known)
-        # The resources of a batch share most of their values; no value is kept beyond it.
+        # Resources in a batch share most values, so cache their hashes for this batch only.
         keys = Keys(cache(self._keyed))
         new: defaultdict[str, list[Values]] = defaultdict(list)
         for number, listing in self._numbered(rows, latest.values()).items():
@@ -152,7 +149,7 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
-        """Gives each listing its `id`, or the next free one of the same time; by `id`."""
+        """Assigns each item its `id`, or the next free one with the same timestamp, and sorts."""
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
@@ -167,7 +164,7 @@ class Index:
         return dict(sorted(numbered.items()))
 
     def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
-        """Deletes all values of a record, so that no search finds it. Its type and group stay."""
+        """Deletes a record's values so that no search finds it, but keeps its type and group."""
         if not known.searchable:
             return
         rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))
@@ -183,7 +180,7 @@ class Index:
         return [(key, number) for key, _ in terms_of(self.keys, self.entry(rows, number))]
 
     def set_history(self, rows: Rows, record: bytes, versions: Iterable[PastVersion]) -> None:
-        """Replaces the history of a record that is in the index."""
+        """Replaces the history of an indexed record."""
         resource_type = self.known(rows, [record])[record].type
         rows.run("DELETE FROM history WHERE record = ?", (record,))
         rows.many(
@@ -195,13 +192,13 @@ class Index:
         )
 
     def remove(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Deletes every row of `records`, which need not be in the index."""
+        """Deletes all rows of `records`, ignoring those that are not indexed."""
         for record, known in self.known(rows, records).items():
             self._delete(rows, known)
             rows.run("DELETE FROM history WHERE record = ?", (record,))
 
     def remove_owner(self, rows: Rows, owner: bytes, category: bytes | None = None) -> None:
-        """Deletes every row of an owner's records, or of those in one category."""
+        """Deletes all rows of an owner's records, optionally in one category only."""
         found = rows.all(
             "SELECT record, category FROM resource WHERE record BETWEEN ? AND ?", records_of(owner)
         )
@@ -224,20 +221,20 @@ class Index:
             )
 
     def edition(self, rows: Rows) -> str | None:
-        """What `clear` was given last."""
+        """Returns the edition that was last passed to `clear`."""
         edition: str | None = rows.value("SELECT edition FROM index_edition")
         return edition
 
     def clear(self, rows: Rows, edition: str) -> None:
-        """Empties the index. `edition` names the rules by which it will be filled."""
+        """Empties the index. `edition` identifies the rules that will be used to refill it."""
         for table in (*TABLES, "index_edition"):
             rows.run(f"DELETE FROM {table}")
         rows.run("INSERT INTO index_edition VALUES (?)", (edition,))
 
 
 def _insert(rows: Rows, table: str, values: Sequence[Values]) -> None:
-    """Many rows to a statement: after each, the thread waits for the interpreter's lock. Powers of
-    two, so that few statements have to be prepared."""
+    """Inserts many rows per statement, because the thread waits for the GIL after each one. Batch
+    sizes are powers of two, so that few statements need preparing."""
     start = 0
     while left := len(values) - start:
         count = min(1 << left.bit_length() - 1, 256)

@@ -1,8 +1,8 @@
-"""The matches of a query: where to begin, how many there are, and a page of them in order.
+"""Plans a query, and returns a sorted page of its matches.
 
-The shortest list that a criterion has is read, and the other criteria are checked for each of its
-rows. The order is that of `_sort` (FHIR R4 §3.1.1.5.1), then the newest first. Of several values
-the lowest counts, in descending order the highest; resources without a value come last.
+The criterion with the shortest list drives the query, and the others are checked for each row.
+Results follow `_sort` (FHIR R4 §3.1.1.5.1), then newest first. A resource sorts by its lowest
+value, or its highest in descending order. Resources without a value come last.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -22,24 +22,24 @@ from gateway.fhir.model.search.references import reference_key
 from gateway.fhir.model.search.text import fold
 
 PROBED_ROWS_MAX: Final = 10_000
-"""How far a list is counted to choose among them."""
+"""The most rows counted when estimating the length of a list."""
 SHORT_ROWS: Final = 200
-"""With a list this short, no better one is looked for."""
+"""A list this short is used without looking for a shorter one."""
 SORTED_ENTRIES_MAX: Final = 10_000
-"""Matches that can be sorted by values that the tables have only as hashes."""
+"""The most matches that can be sorted by values that the tables store only as hashes."""
 _ENTRIES_AT_ONCE: Final = 200
 
 
 class _Plan(NamedTuple):
-    """`select` gives each match of one type once, and ends with a condition. `number` is the `id`
-    in further conditions and in the order."""
+    """The SQL for one type. `select` yields each match once and ends with a condition. `number` is
+    the expression for `id` in further conditions and in ORDER BY."""
 
     select: str
     number: str
 
 
 class Matches:
-    """The visible matches of `query`; with a `position`, those that its first page had."""
+    """The visible matches of `query`. With a `position`, only those that existed on page one."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements
@@ -48,9 +48,9 @@ class Matches:
         self._sort = query.sort
         self._position = position
         self._whole: dict[str, _Plan] = {}
-        """By type, to read all matches."""
+        """The plan for reading all matches, by type."""
         self._walked: dict[str, _Plan] = {}
-        """By type, to read the first few by `id`."""
+        """The plan for reading the first few matches in `id` order, by type."""
         for each in dict.fromkeys(query.types or (query.type,)):
             self._choose(each)
 
@@ -86,7 +86,7 @@ class Matches:
         ]
         if self._position is not None:
             conditions.append(f"m.id + 0 < {first_id(self._position.bound_ms + 1)}")
-        # A limit keeps SQLite from copying the conditions into each part of a union.
+        # The limit stops SQLite from copying the conditions into each branch of a union.
         select = source.select if source.ordered else f"{source.select} LIMIT {1 << 62} OFFSET 0"
         return _Plan(
             f"SELECT DISTINCT {number} AS id FROM ({select}) m WHERE {all_of(conditions)}", number
@@ -94,16 +94,16 @@ class Matches:
 
     @property
     def select(self) -> str:
-        """The statement that gives the `id` of every match."""
+        """The statement that selects the `id` of every match."""
         return " UNION ALL ".join(each.select for each in self._whole.values())
 
     def newest_ms(self) -> int:
-        """The time of the newest match; there must be one."""
+        """Returns the timestamp of the newest match. There must be at least one."""
         return self._walk(1, None, descending=True)[0] >> TIME_SHIFT
 
     def page(self, count: int) -> list[int]:
-        """The `id` of the first `count` matches after the position. Raises `SearchProblem` if there
-        are too many to sort."""
+        """Returns the `id` of the first `count` matches after the position. Raises `SearchProblem`
+        if there are too many to sort."""
         after = None if self._position is None else id_at(self._sql, self._position)
         if all(each.parameter is LAST_UPDATED for each in self._sort):
             return self._walk(count, after, descending=not self._sort or self._sort[0].descending)
@@ -115,7 +115,7 @@ class Matches:
 
     @property
     def _offset(self) -> int:
-        """Where a sorted page begins if the last match of the page before is gone."""
+        """The start of a sorted page, used if the previous page's last match no longer exists."""
         return 0 if self._position is None else self._position.offset - 1
 
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
@@ -142,7 +142,8 @@ class Matches:
         return [each for (each,) in found]
 
     def _with_keys(self, only: int | None = None) -> str:
-        """Selects the matches, or `only` one, with their sort keys as `k0`, `k1`, and so on."""
+        """Returns SQL for all matches, or `only` one, with their sort keys as `k0`, `k1` and so
+        on."""
         selects = []
         for resource_type, (select, number) in self._whole.items():
             keys = ", ".join(
@@ -170,7 +171,7 @@ class Matches:
         return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param})"
 
     def _beyond(self, after: int, values: Sequence[int | str | None]) -> str:
-        """The condition that a row of `_with_keys` comes after the one with these keys."""
+        """Returns SQL that is true for rows of `_with_keys` that sort after the given row."""
         condition = f"id < {after}"
         for place, value in reversed(list(enumerate(values))):
             key = f"k{place}"
@@ -187,8 +188,8 @@ class Matches:
         found = self._sql.all(f"{self._with_keys()} LIMIT {SORTED_ENTRIES_MAX + 1}")
         if len(found) > SORTED_ENTRIES_MAX:
             cause = (
-                f"more than {SORTED_ENTRIES_MAX} matches can be sorted only by dates and strings:"
-                " narrow the search"
+                f"results with more than {SORTED_ENTRIES_MAX} matches can only be sorted by dates "
+                "and strings; narrow the search"
             )
             raise SearchProblem("search.too_many_to_sort", "_sort", cause, "too-costly")
         keys = {number: values for number, *values in found}
@@ -212,8 +213,8 @@ class Matches:
 
 
 def id_at(sql: Statements, position: Position) -> int:
-    """The `id` after which a page begins, also if that resource is gone. A token does not carry it,
-    because an `id` can tell that a hidden resource took the one before it."""
+    """Returns the `id` after which a page starts, even if that resource is gone. Page tokens omit
+    it, because an `id` can reveal that a hidden resource took the previous one."""
     found = sql.all(f"SELECT id FROM resource WHERE record = {sql.bind(position.after)}")
     if found and found[0][0] >> TIME_SHIFT == position.after_ms:
         return int(found[0][0])
@@ -221,7 +222,7 @@ def id_at(sql: Statements, position: Position) -> int:
 
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
-    """With the parts of a composite by themselves, so that their lists can be used."""
+    """Splits composites with one alternative into their filters, so that each can drive a query."""
     for each in criteria:
         if isinstance(each, Composite) and len(each.alternatives) == 1:
             yield from each.alternatives[0]
@@ -230,7 +231,7 @@ def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
 
 
 def _rank(criterion: Criterion) -> int:
-    """Criteria that are cheap and likely to exclude much come first."""
+    """Returns a sort key that puts cheap, selective criteria first."""
     if not isinstance(criterion, Filter) or criterion.modifier in {"not", "text", "contains"}:
         return 3
     if criterion.parameter is ID or criterion.parameter.kind == "reference":

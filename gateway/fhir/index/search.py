@@ -1,4 +1,4 @@
-"""Answers requests from what one reader may see of the index."""
+"""Runs searches and history queries on the part of the index that one reader may see."""
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
@@ -27,11 +27,11 @@ from gateway.fhir.model.search.query import Query
 from ledger.ids import OWNER_BYTES
 
 SEARCH_S_MAX: Final = 10.0
-"""How long the statements of one request may take together."""
+"""The time limit for all statements of one request."""
 TOTAL_MAX: Final = 10_000
-"""Matches that are counted unless the query asks for an exact total."""
+"""The most matches counted unless the query asks for an accurate total."""
 ITERATIONS_MAX: Final = 3
-"""How many rounds `:iterate` may take."""
+"""The most rounds of `:iterate`."""
 
 
 class _Resource(NamedTuple):
@@ -41,13 +41,13 @@ class _Resource(NamedTuple):
 
 
 class Search:
-    """One reader in one snapshot. Methods raise `SearchProblem` for what is too costly."""
+    """Queries for one reader in one snapshot. Methods raise `SearchProblem` if too costly."""
 
     def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
         self._statements = partial(Statements, index, rows, visible)
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
-        """The page of `query` at `position`, the first one for None."""
+        """Returns the page of `query` at `position`, or the first page if that is None."""
         sql = self._statements()
         matches = Matches(sql, query, position)
         if query.summary == "count":
@@ -68,7 +68,7 @@ class Search:
         )
 
     def owners(self, query: Query, limit: int) -> set[bytes]:
-        """Up to `limit` of the owners of the matches of `query`."""
+        """Returns up to `limit` owners of the records that match `query`."""
         sql = self._statements()
         found = sql.all(
             f"SELECT DISTINCT substr(r.record, 1, {OWNER_BYTES})"
@@ -80,9 +80,9 @@ class Search:
     def compartment(
         self, owner: bytes, since_ms: int | None = None, types: Sequence[str] = ()
     ) -> tuple[bytes, ...]:
-        """Every visible record of a patient, hospitals' Patients first, then the newest first.
+        """Returns a patient's visible records: hospitals' Patient resources, then the newest first.
 
-        `since_ms` excludes older versions; `types` (none for all) other types.
+        `since_ms` excludes older versions. `types`, if not empty, restricts the resource types.
         """
         sql = self._statements()
         low, high = map(sql.bind, records_of(owner))
@@ -98,12 +98,12 @@ class Search:
     def history(
         self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None
     ) -> History:
-        """A page of `count` versions of the visible records of `types`, the newest first, from
-        `since_ms` on. `Position.offset` is the version of the last one on the page before."""
+        """Returns `count` versions of visible records of `types` since `since_ms`, newest first.
+        Here `Position.offset` is the version number of the previous page's last entry."""
         sql = self._statements()
         within, rest = f"v.id >= {first_id(since_ms or 0)}", "1 = 1"
         if position is not None:
-            # Within one block by record and version, which a later amendment does not change.
+            # Within a block, order by record and version, which later amendments cannot change.
             within += f" AND v.id < {first_id(position.after_ms + 1)}"
             last = f"({sql.bind(position.after)}, {position.offset})"
             rest = f"id < {first_id(position.after_ms)} OR (record, version) < {last}"
@@ -114,7 +114,7 @@ class Search:
                 + sql.join("resource", "r", "r.id = v.id")
                 + f" WHERE v.key = {sql.keys.type(each)} AND {sql.sees('v')}"
             )
-            # A record is judged by its last version, which for a deleted one is the deletion.
+            # Visibility depends on a record's last version, which may be its deletion.
             judged = (
                 "SELECT r.grp, CASE WHEN r.has IS NULL THEN (SELECT max(h.id + 0) FROM history h"
                 " WHERE h.record = r.record) ELSE r.id END AS id"
@@ -139,8 +139,8 @@ class Search:
 def find_among(
     listings: Sequence[SearchItem], query: Query, position: Position | None
 ) -> SearchResult:
-    """The page of `query` among resources that were made for one request, by an index in memory.
-    Raises `SearchProblem` and `TooCostly`."""
+    """Searches resources that were built for one request, using a temporary in-memory index. Raises
+    `SearchProblem` or `TooCostly`."""
     with closing(in_memory()) as database:
         index = Index(database, b"", _unkeyed)
         with database.writing() as rows:
@@ -150,7 +150,7 @@ def find_among(
 
 
 def _unkeyed(*parts: bytes | str) -> int:
-    """The same in each request, so that pages fit together."""
+    """Hashes without a key, so that ids, and therefore pages, are consistent across requests."""
     return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
 
 
@@ -178,7 +178,7 @@ def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
 def _newest(
     sql: Statements, versions: str, resource_type: str, count: int
 ) -> list[tuple[int, Version]]:
-    """The first `count` of `versions` with their times. Only their blocks are sorted."""
+    """Returns the newest `count` of `versions` with their timestamps, sorting only their blocks."""
     newest = sql.all(f"SELECT id FROM {versions} ORDER BY id DESC LIMIT {count}")
     if not newest:
         return []
@@ -198,9 +198,9 @@ def _included(
     includes: Iterable[Include],
     revincludes: Iterable[Include],
 ) -> tuple[tuple[bytes, ...], bool]:
-    """The records that the includes add to `page`, and whether there were more than are allowed.
+    """Returns the records that the includes add to `page`, and whether they were truncated.
 
-    The first round starts from the matches, further ones from what was found, for `:iterate`.
+    The first round starts from the matches; `:iterate` continues from each round's results.
     """
     steps = [
         (include, cache(partial(statement, sql, include)))
@@ -226,7 +226,7 @@ def _round(
     seen: set[int],
     limit: int,
 ) -> list[int]:
-    """What the statements lead to and is not `seen`; adds it there, until that has `limit`."""
+    """Returns the unseen ids that `statements` reach, adding them to `seen` up to `limit`."""
     fresh = []
     for resource in resources:
         for select in filter(None, (each(resource.type) for each in statements)):
@@ -240,7 +240,7 @@ def _round(
 
 
 def _targets(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """Selects what `_include` adds for the resource of this type whose `id` is given last."""
+    """Returns SQL for the resources that `_include` adds to one resource, whose `id` is `?`."""
     parameters = _parameters(sql, include, include.target)
     if resource_type != include.source or not parameters:
         return None
@@ -255,7 +255,7 @@ def _targets(sql: Statements, include: Include, resource_type: str) -> str | Non
 
 
 def _referrers(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """The same for `_revinclude`."""
+    """Returns SQL for the resources that `_revinclude` adds to one resource, whose `id` is `?`."""
     parameters = _parameters(sql, include, resource_type)
     if include.target not in {"", resource_type} or not parameters:
         return None
@@ -267,8 +267,8 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
 
 
 def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
-    """The references of an include that may lead to `target` ("" for any type), each as its `param`
-    with the types that count."""
+    """Returns the `param` and target types of each of an include's reference parameters that can
+    point to `target` ("" for any type)."""
     named = [include.parameter] if include.parameter else parameters_of(include.source).values()
     return {
         sql.keys.parameter(include.source, each.name): (target,) if target else each.targets

@@ -1,8 +1,8 @@
-"""The tables of the index, and the rows that one resource has in them.
+"""The tables of the search index, and the rows that a resource has in them.
 
-An `id` is the time of a version and 20 bits of a keyed hash of its record, so every list is in the
-order of an answer. `grp` is repeated in the lists, so that permissions are checked without a join.
-Codes, identifiers, references and names of parameters are stored as keyed hashes.
+An `id` is a version's timestamp plus 20 bits of a keyed hash of its record, so every list is
+already in result order. `grp` is repeated in the lists so that checking permissions needs no join.
+Codes, identifiers, references and parameter names are stored as keyed hashes.
 """
 
 import re
@@ -20,14 +20,14 @@ from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold
 from ledger.ids import OWNER_BYTES
 
 SUFFIX_BYTES: Final = 12
-"""The end of a record's id, by which a name that a client chose is found."""
+"""The length of the record id suffix that is used to look up client-assigned ids."""
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
     1,
     (
-        # `has` is a digit for each parameter of the type; NULL if there is nothing to find: the
-        # record is deleted, amended since, or not a FHIR resource.
+        # `has` is one digit per search parameter of the type. It is NULL if the record is not
+        # searchable: deleted, amended since it was indexed, or not a FHIR resource.
         (
             "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
             " category {bytes}, author {bytes}, public bigint, version bigint, has {text},"
@@ -69,7 +69,7 @@ SCHEMA: Final = Schema(
             "CREATE TABLE numbers (id bigint, param bigint, place bigint, low {text}, high {text},"
             " system bigint, code bigint, unit bigint, PRIMARY KEY (id, param, place)) {clustered}"
         ),
-        # Earlier versions and deletions; the current versions are in `resource`.
+        # Earlier versions and deletions. Current versions are in `resource`.
         (
             "CREATE TABLE history (record {bytes}, version bigint, type {text}, id bigint,"
             " deleted bigint, PRIMARY KEY (record, version)) {clustered}"
@@ -77,7 +77,7 @@ SCHEMA: Final = Schema(
         "CREATE INDEX history_type ON history (type, id, deleted)",
         "CREATE TABLE index_edition (edition {text})",
     ),
-    # The planner's samples would keep values where an erasure does not look.
+    # The planner's samples would retain values where an erasure cannot reach them.
     postgresql=tuple(
         f"ALTER TABLE {table} ALTER {column} SET STATISTICS 0"
         for table, columns in {
@@ -93,100 +93,100 @@ SCHEMA: Final = Schema(
     ),
 )
 LISTS: Final = ("terms", "refers", "names", "texts", "dates")
-"""The tables in which a search may begin. Their first column is `id`, their last one `grp`."""
+"""The tables that can drive a search. Their first column is `id` and their last is `grp`."""
 DETAILS: Final = ("entries", "displays", "numbers")
-"""The tables that are only read by `id`, their first column."""
+"""The tables that are only read by `id`, which is their first column."""
 
 TIME_SHIFT: Final = 20
 TIME_MS_MAX: Final = (1 << 43) - 2
 LAST_CHARACTER: Final = "\U0010ffff"
-"""Sorts after every character of a stored text."""
+"""A character that sorts after every character in stored text."""
 _UNSTORABLE: Final = re.compile(f"[\0\ud800-\udfff{LAST_CHARACTER}]")
 _BELOW_ALL_NUMBERS: Final = ""
 _ABOVE_ALL_NUMBERS: Final = "3"
 _COMPLEMENT: Final = str.maketrans("0123456789", "9876543210")
 
 Hash: TypeAlias = Callable[..., int]
-"""A keyed hash of texts and bytes, 63 bits."""
+"""A function that returns a 63-bit keyed hash of strings and bytes."""
 Values: TypeAlias = tuple[int | str | bytes | None, ...]
 
 
 class Keys:
-    """The numbers under which values are stored and looked up."""
+    """Computes the hashes under which values are stored and looked up."""
 
     def __init__(self, keyed: Hash) -> None:
         self._hash = keyed
 
     def place(self, record: bytes, updated_ms: int) -> int:
-        """The `id` of a version, unless another one has taken it."""
+        """Returns the preferred `id` for a version. Another version may already have it."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:
-        """The term that every resource of a type has."""
+        """Returns the term that all resources of a type share."""
         return self._hash("type", resource_type)
 
     def parameter(self, resource_type: str, name: str) -> int:
-        """The column `param`."""
+        """Returns the value of the `param` column for a search parameter."""
         return self._hash("parameter", resource_type, name)
 
     def value(self, resource_type: str, name: str, value: str) -> int:
-        """The term of a code, or of a string as it was written."""
+        """Returns the term for a code or an exact string."""
         return self._hash("value", resource_type, name, value)
 
     def any_code(self, resource_type: str, name: str, system: str) -> int:
-        """The term of all codes of a system."""
+        """Returns the term that all codes of a system share."""
         return self._hash("system", resource_type, name, system)
 
     def word(self, text: str) -> int:
-        """A system or a unit."""
+        """Returns the hash of a system or unit, or 0 if it is empty."""
         return self._hash("word", text) if text else 0
 
     def literal(self, resource_type: str, name: str) -> int:
-        """A reference as it is written; `resource_type` is "" for a URI."""
+        """Returns the key of a literal reference. `resource_type` is "" for a URI."""
         return self._hash("literal", resource_type, name)
 
     def compartment(self, owner: bytes) -> int:
-        """The name of a patient's Patients, to which all of the patient's records refer."""
+        """Returns the key that links all of a patient's records to their Patient resources."""
         return self._hash("compartment", owner)
 
     def fhir_id(self, name: str) -> int:
-        """The name of a resource whose id is not that of its record."""
+        """Returns the key of a resource whose FHIR id is not its record id."""
         return self._hash("id", name)
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
-        """An id that an author chose; `resource_type` is "" for a UUID."""
+        """Returns the key of an id that an author chose. `resource_type` is "" for a UUID."""
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
 class Indexed(NamedTuple):
-    """All on which the rows of a resource depend."""
+    """The inputs from which a resource's rows are computed."""
 
     record: bytes
     author: bytes
     fhir_id: str | None
     entry: Entry
     organization: bytes
-    """Whose index this is."""
+    """The organization that owns the index."""
     public: bool
 
 
 def first_id(at_ms: int) -> int:
-    """The lowest `id` of a time in milliseconds; times out of range count as the nearest."""
+    """Returns the lowest `id` for a timestamp, which is clamped to the supported range."""
     return min(max(at_ms, 0), TIME_MS_MAX) << TIME_SHIFT
 
 
 def records_of(owner: bytes) -> tuple[bytes, bytes]:
-    """The bounds of an owner's records, for `BETWEEN`."""
+    """Returns the bounds of an owner's record ids, for use with `BETWEEN`."""
     return owner, owner + b"\xff" * 64
 
 
 def storable(text: str) -> str:
-    """`text` in characters that both engines store, and short enough for PostgreSQL's indexes."""
+    """Replaces characters that an engine cannot store, and truncates for PostgreSQL's indexes."""
     return _UNSTORABLE.sub("\ufffd", text[:TEXT_CHARACTERS_MAX])
 
 
 def sortable(number: Decimal) -> str:
-    """A text that sorts as `number` does: sign, exponent, digits."""
+    """Encodes `number` as sign, exponent and digits, so that the text sorts numerically."""
     if not number:
         return "1"
     digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
@@ -196,18 +196,18 @@ def sortable(number: Decimal) -> str:
 
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
-    """Where each parameter of a type stands in `has`, from 1."""
+    """Returns the 1-based position of each of a type's parameters in the `has` column."""
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
 def has(entry: Entry) -> str:
-    """The column `has`."""
+    """Returns the value of the `has` column for `entry`."""
     present = entry.present()
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 
 
 def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
-    """The rows of a resource by table, without `id` and `grp`."""
+    """Returns a resource's rows by table, without `id` and `grp`."""
     entry = resource.entry
     return {
         "terms": terms_of(keys, entry),
@@ -219,7 +219,7 @@ def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
             for name, dates in entry.dates.items()
             for each in dates
         },
-        # A folded text has no line breaks, so nothing is found across two of them.
+        # Folded text has no line breaks, so a match cannot span two texts.
         "displays": {
             (keys.parameter(entry.type, name), "\n".join(map(storable, texts)))
             for name, texts in entry.texts.items()
@@ -229,7 +229,8 @@ def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
 
 
 def terms_of(keys: Keys, entry: Entry) -> set[Values]:
-    """(key, system). The largest table has no index by `id`: rows are found again by this."""
+    """Returns the (key, system) rows of `terms`. That table is the largest and has no index on
+    `id`, so its rows are recomputed in order to update or delete them."""
     terms: set[Values] = {(keys.type(entry.type), 0)}
     for name, tokens in (*entry.tokens.items(), *entry.identifiers.items()):
         for system, code in tokens:
@@ -263,13 +264,13 @@ def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
 
 
 def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
-    """Every name by which others may refer to `resource`."""
+    """Yields the key of every name by which other resources can refer to `resource`."""
     record, author, fhir_id, entry, *_ = resource
     owner = record[:OWNER_BYTES]
     yield keys.literal(entry.type, fhir_id or record.hex())
     if fhir_id:
         yield keys.fhir_id(fhir_id)
-    # Who a patient is, a hospital says: a self-report does not answer to the pseudonym.
+    # Only a hospital's Patient matches the pseudonym; a self-reported one does not.
     if entry.type == "Patient" and owner != author:
         yield keys.literal(entry.type, owner.hex())
         yield keys.compartment(owner)
@@ -279,10 +280,10 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 
 
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
-    """(param, key) for every name that a reference in `resource` may mean.
+    """Yields (param, key) for every name that a reference in `resource` could mean.
 
-    An id that an author chose means that author's resources, of the same patient or of their own; a
-    UUID may also mean ours. So no other member captures a reference by choosing the same id.
+    An author-chosen id matches only that author's resources, for the same patient or the author
+    itself; a UUID may also match ours. No member can hijack a reference by reusing an id.
     """
     record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]
@@ -302,7 +303,7 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
 
 
 def _is_assigned(name: str, resource: Indexed) -> bool:
-    """True for an id that a gateway assigns: it means that record, whatever ids authors choose."""
+    """Returns whether a gateway assigned this id, in which case no chosen id can override it."""
     return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
 
 

@@ -1,1 +1,1 @@
-"""FHIR R4 as values: resources, bundles and refusals. No I/O, no store, no clock."""
+"""The FHIR R4 data model: resources, bundles and errors. It uses no I/O, storage or clock."""

@@ -1,7 +1,7 @@
-"""An access of the ledger as a FHIR AuditEvent (R4 §6.4): who read what, why, and on what basis.
+"""Converts a logged access to a read-only FHIR AuditEvent (R4 §6.4).
 
-The chain contains ids of records and opaque ids of categories; the type of a record is only known
-to those who may read it. AuditEvents are read-only: the ledger writes the access log.
+The chain has only record ids and opaque category ids, so a record's type is shown only to callers
+who may read that record.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,7 @@ _CONSENT_BYTES: Final = 48
 SUCCESS: Final = "0"
 
 TypeOf = Callable[[bytes], str | None]
-"""The resource type of a record; None if the requester may not know it."""
+"""Returns a record's resource type, or None if the requester may not know it."""
 
 
 def audit_event(
@@ -48,10 +48,10 @@ def audit_event(
     dispute: DisputeEntry | None = None,
     type_of: TypeOf = lambda _: None,
 ) -> Resource:
-    """The AuditEvent of a logged access.
+    """Returns the AuditEvent for a logged access.
 
-    `observer` is the organization whose node logged it (the reader's; the responding node's own if
-    the patient read their own record); `signer` signed for `actor` if they differ.
+    `observer` is the reader's organization, or the responding node's if patients read their own
+    record. `signer` is listed if it signed on behalf of `actor`.
     """
     at_ms = logged_ms(access)
     found: Resource = {
@@ -84,7 +84,7 @@ def audit_event(
 def _agents(
     entry: AccessEntry, actor: Party, observer: Member, signer: Party | None
 ) -> tuple[Resource, ...]:
-    """Who read, for which organization, and who signed for them."""
+    """Returns the reader, their organization, and the principal who signed for them."""
     reason: list[Value] = [concept(ACT_REASON, entry.purpose)]
     agents: list[Resource] = [
         {"who": reference_to(actor), "requestor": True, "purposeOfUse": reason}
@@ -105,7 +105,7 @@ def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:
             else case_id(entry.cited)
         )
         detail.append({"type": entry.basis, "valueString": cited})
-    # Not always whose log it is in: the records may have been moved to another patient since.
+    # Use the records' owner, because the access may since have been moved to another patient's log.
     patient = owner_of(entry.records[0] if entry.records else access)
     return {
         "what": patient_reference(patient),
@@ -116,7 +116,7 @@ def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:
 
 
 def _entities(entry: AccessEntry, type_of: TypeOf) -> tuple[Resource, ...]:
-    """One for each record; if none are named, one for each category and author."""
+    """Returns one entity per record or, if no records are named, one per category and author."""
     kind, role = coding(_ENTITY_TYPE, "2", "System Object"), coding(_OBJECT_ROLE, "4")
     if entry.records:
         return tuple(

@@ -1,7 +1,6 @@
-"""The required bindings: elements whose code must be one of a value set.
+"""Required bindings: elements whose code must come from a value set (FHIR R4 §4.1.3).
 
-FHIR R4 §4.1.3: where the strength of a binding is `required`, no other code is valid, and
-fhir.resources does not check that. Media types and languages have no list, and are not checked.
+Media types and languages have no fixed list and are not checked.
 """
 
 from collections.abc import Mapping
@@ -28,7 +27,7 @@ _CURRENCIES: Final = _codes(
     "VND VUV WST XAF XAG XAU XBA XBB XBC XBD XCD XDR XOF XPD XPF XPT XSU XTS XUA XXX YER ZAR ZMW "
     "ZWL"
 )
-"""ISO 4217, which HL7's definitions name but do not list."""
+"""The ISO 4217 currency codes, which HL7's definitions refer to but do not list."""
 
 _VALUE_SETS: Final = R4.value_sets | {"currencies": {"urn:iso:std:iso:4217": _CURRENCIES}}
 
@@ -38,12 +37,12 @@ CODINGS: Final[Mapping[tuple[str, str], Mapping[str, frozenset[str]]]] = {
     for element, name in elements.items()
     if all(_VALUE_SETS[name].values())
 }
-"""(type, element) to the valid codes of each system. A CodeableConcept needs one such coding."""
+"""The valid codes per system, by (type, element). A CodeableConcept needs one valid coding."""
 
 CODES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
     place: frozenset().union(*systems.values()) for place, systems in CODINGS.items()
 }
-"""The same without systems, for elements of the type `code`."""
+"""The valid codes of all systems, by (type, element), for elements of type `code`."""
 
 SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingProxyType(
     {
@@ -57,5 +56,5 @@ SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingPr
         ),
     }
 )
-"""Extensible bindings (FHIR R4 §4.1.4) where a wrong code could mislead a clinician: a coding of
-this system must have one of these codes; codings of other systems are not checked."""
+"""Extensible bindings (FHIR R4 §4.1.4) where a wrong code could mislead a clinician. A coding from
+the given system must use one of the given codes; other systems are not checked."""

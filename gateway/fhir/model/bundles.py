@@ -1,7 +1,7 @@
-"""Parses a transaction or batch (FHIR R4 §3.1.0.11), and writes the response to one.
+"""Parses transaction and batch bundles (FHIR R4 §3.1.0.11), and builds their responses.
 
-All issues of a transaction, of the frame and of every resource, are found before anything is done.
-In a batch, each entry has its own issues.
+A transaction's issues are all collected before anything is executed. In a batch, each entry keeps
+its own issues.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -28,13 +28,12 @@ _READING: Final = ("GET", "HEAD")
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What an entry asks for: Bundle.entry.request.
+    """A parsed Bundle.entry.request.
 
-    `type` and `id` are the first two parts of the URL, `query` what follows "?": a condition, or a
-    search. `rest` is what else a reading URL has, such as "_history/2" or "$everything".
-    `if_match` is the version that the client knows. `based_on` is the version from which a patch
-    has made this update; `own_id` the target's id, if the client has chosen it. `claimed_id` is
-    the ledger's id for the one in the resource of a conditional update.
+    `type` and `id` are the first two URL segments, and `rest` any further ones ("_history/2").
+    `query` is the condition or search after "?". `if_match` is the version that the client expects,
+    and `based_on` the version that a patch was applied to. `own_id` is the target's client-assigned
+    id. `claimed_id` is the ledger id for the id in the resource of a conditional update.
     """
 
     method: Method
@@ -52,17 +51,17 @@ class Request:
 
     @property
     def path(self) -> str:
-        """The URL below the base, without the query: "/Patient/1", or "" for the base itself."""
+        """The URL path relative to the base, such as "/Patient/1", or "" for the base itself."""
         return "".join(f"/{each}" for each in (self.type, self.id, self.rest) if each)
 
     @property
     def new_name(self) -> str | None:
-        """`own_id` if no resource has it yet, so that this PUT creates one."""
+        """The client-assigned id, if no resource has it yet and this PUT therefore creates one."""
         return self.own_id if self.id is None else None
 
     @property
     def is_read(self) -> bool:
-        """True if it changes nothing. Searches and operations do not, even by POST."""
+        """Whether the request is read-only, as searches and operations are even by POST."""
         last = self.path.rpartition("/")[2]
         asks = self.method == "POST" and (last == "_search" or last.startswith("$"))
         return asks or self.method in _READING
@@ -72,8 +71,8 @@ class Request:
 class Entry:
     """One entry of a bundle.
 
-    `problem` is what is wrong with the entry of a batch; a transaction with a problem is refused as
-    a whole. `patch` is the body of a PATCH that is a request of its own.
+    `problem` is set if a batch entry is invalid; an invalid transaction is rejected as a whole.
+    `patch` is the body of a standalone PATCH request.
     """
 
     index: int
@@ -85,16 +84,16 @@ class Entry:
 
     @property
     def expression(self) -> str:
-        """Its FHIRPath, "Bundle.entry[3]"."""
+        """The entry's FHIRPath, such as "Bundle.entry[3]"."""
         return f"Bundle.entry[{self.index}]"
 
     @property
     def resource_expression(self) -> str:
-        """Where issues with its resource point."""
+        """The FHIRPath to report for issues with the entry's resource."""
         return f"{self.expression}.resource"
 
     def request_expression(self, element: str) -> str:
-        """Where issues with `element` of its request ("url", "ifMatch") point."""
+        """Returns the FHIRPath to report for issues with a request element such as "ifMatch"."""
         return f"{self.expression}.request.{element}"
 
     def __repr__(self) -> str:
@@ -111,24 +110,21 @@ _HTTP_EXPRESSIONS: Final[Mapping[str, str]] = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SingleWrite(Entry):
-    """A create, update or delete that came as an HTTP request of its own. It is planned and
-    committed like a transaction of one entry, but its issues point at headers and at the resource:
-    its client has sent no bundle."""
+    """A standalone create, update or delete. It is processed as a transaction with one entry, but
+    its issues point to HTTP headers and the resource, because the client sent no bundle."""
 
     @property
     def resource_expression(self) -> str:
-        """The type of the resource, which is where a FHIRPath in it begins."""
         assert self.request is not None, "a write has a request"
         return self.request.type
 
     def request_expression(self, element: str) -> str:
-        """The header, or the id in the path, that says `element`."""
         return _HTTP_EXPRESSIONS[element]
 
 
 @dataclass(frozen=True, slots=True)
 class BundleRequest:
-    """A transaction or a batch, its entries in their order."""
+    """A parsed transaction or batch."""
 
     kind: Kind
     entries: tuple[Entry, ...]
@@ -136,7 +132,7 @@ class BundleRequest:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class EntryResponse:
-    """The result of one entry: Bundle.entry.response, and the resource if one is returned."""
+    """The result of one entry: Bundle.entry.response and the returned resource, if any."""
 
     status: int
     location: str | None = None
@@ -146,7 +142,7 @@ class EntryResponse:
     outcome: Resource | None = None
 
     def document(self) -> Resource:
-        """The entry of the response bundle."""
+        """Returns this result as an entry of the response bundle."""
         response: Resource = {"status": f"{self.status} {HTTPStatus(self.status).phrase}"}
         if self.location is not None:
             response["location"] = self.location
@@ -163,21 +159,21 @@ class EntryResponse:
 
 
 def read_bundle(value: Resource) -> BundleRequest:
-    """The transaction or batch in `value`.
+    """Parses a transaction or batch.
 
-    Raises `FhirProblem`: not such a bundle, more than `ENTRIES_MAX` entries (413), or, for a
-    transaction, everything that is wrong with it (400; 422 if only resources are).
+    Raises `FhirProblem` for any other resource, for more than `ENTRIES_MAX` entries (413), or with
+    all the issues of an invalid transaction (400, or 422 if only its resources are invalid).
     """
     if value.get("resourceType") != "Bundle":
-        raise problem(400, "bundle.expected", "a Bundle expected", "resourceType")
+        raise problem(400, "bundle.expected", "expected a Bundle", "resourceType")
     kind = value.get("type")
     if kind not in get_args(Kind):
         raise problem(
-            400, "bundle.unsupported_type", "transaction or batch expected", "Bundle.type"
+            400, "bundle.unsupported_type", "expected transaction or batch", "Bundle.type"
         )
     entries = value.get("entry", [])
     if isinstance(entries, list) and len(entries) > ENTRIES_MAX:
-        raise problem(413, "bundle.too_many", f"at most {ENTRIES_MAX} entries", "Bundle.entry")
+        raise problem(413, "bundle.too_many", f"the limit is {ENTRIES_MAX} entries", "Bundle.entry")
     frame = list(validate_frame(value))
     if frame or not isinstance(entries, list):
         raise FhirProblem(400, *frame)
@@ -189,18 +185,18 @@ def read_bundle(value: Resource) -> BundleRequest:
 
 
 def response_bundle(kind: Kind, responses: Sequence[EntryResponse]) -> Resource:
-    """The response: one entry for each of the request's, in its order (FHIR R4 §3.1.0.11.3)."""
+    """Returns the response bundle, with its entries in request order (FHIR R4 §3.1.0.11.3)."""
     bundle: Resource = {"resourceType": "Bundle", "type": f"{kind}-response"}
     return {**bundle, "entry": [each.document() for each in responses]} if responses else bundle
 
 
 def location(resource_type: str, fhir_id: str, version: int) -> str:
-    """Bundle.entry.response.location: relative to the base URL, with the version."""
+    """Returns the versioned URL of a resource, relative to the base."""
     return f"{resource_type}/{fhir_id}/_history/{version}"
 
 
 def condition_in(text: str | None, resource_type: str) -> str | None:
-    """The search in If-None-Exist, before which clients put nothing, "?", "Type?" or a URL."""
+    """Returns the query in If-None-Exist, which clients may prefix with "?", "Type?" or a URL."""
     url, mark, query = (text or "").partition("?")
     is_url = mark and "=" not in url and url.rpartition("/")[2] in {"", resource_type}
     return query if is_url else text
@@ -216,7 +212,7 @@ def _check_transaction(entries: Sequence[Entry]) -> None:
 
 
 def _without_repeats(entries: Sequence[Entry]) -> tuple[Entry, ...]:
-    """A batch's entries; those that repeat a fullUrl are refused."""
+    """Marks each batch entry that repeats an earlier fullUrl as invalid."""
     repeated = {issue.expression[0]: issue for issue in _repeated_urls(entries)}
     return tuple(
         each
@@ -248,7 +244,7 @@ def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
 
 
 def _entry(value: Value, index: int) -> Entry:
-    assert isinstance(value, dict), "the frame is valid"
+    assert isinstance(value, dict), "the envelope was validated"
     place = f"Bundle.entry[{index}]"
     full_url = value.get("fullUrl")
     resource = value.get("resource")
@@ -282,7 +278,9 @@ def _frame_issues(entry: Resource, place: str) -> Iterator[Issue]:
         yield _issue("required", "bundle.no_request", "missing (bdl-3)", f"{place}.request")
     for name in ("response", "search"):
         if name in entry:
-            yield _issue("invariant", f"bundle.{name}", "not in a request", f"{place}.{name}")
+            yield _issue(
+                "invariant", f"bundle.{name}", "not allowed in a request", f"{place}.{name}"
+            )
     full_url = entry.get("fullUrl")
     if isinstance(full_url, str) and (
         form_of(full_url) not in {Form.ABSOLUTE, Form.URN} or "/_history/" in full_url
@@ -290,7 +288,7 @@ def _frame_issues(entry: Resource, place: str) -> Iterator[Issue]:
         yield _issue(
             "value",
             "bundle.wrong_url",
-            "an absolute URL without version, or a urn:uuid:… or urn:oid:… expected",
+            "expected urn:uuid:…, urn:oid:… or an absolute URL without a version",
             f"{place}.fullUrl",
         )
 
@@ -298,7 +296,7 @@ def _frame_issues(entry: Resource, place: str) -> Iterator[Issue]:
 def _request(value: Resource, place: str) -> Request | Issue:
     method, url = value["method"], value["url"]
     if not isinstance(method, str) or not isinstance(url, str):
-        return _issue("required", "bundle.no_request", "method and url expected", place)
+        return _issue("required", "bundle.no_request", "method and url are required", place)
     path, mark, query = url.partition("?")
     parts = path.removeprefix("/").removesuffix("/").split("/")
     fhir_id = parts[1] if len(parts) > 1 else None
@@ -326,7 +324,7 @@ _METHODS: Final[dict[str, Method]] = {name: name for name in get_args(Method)}
 
 
 def _unfitting(request: Request, place: str) -> Issue | None:
-    """What in a request is not allowed with its method (FHIR R4 §3.1.0.11)."""
+    """Returns an issue if the URL or a condition does not suit the method (FHIR R4 §3.1.0.11)."""
     named, asked = request.id is not None, request.query is not None
     plain = (
         request.type.isalpha() and not request.rest and (not named or ID.match(request.id or ""))
@@ -344,11 +342,11 @@ def _unfitting(request: Request, place: str) -> Issue | None:
 
 
 def _fitting(request: Request, resource: Value, place: str) -> Iterator[Issue]:
-    """What in the resource contradicts the request."""
+    """Yields an issue for each way in which the resource contradicts the request."""
     here = f"{place}.resource"
     if request.method not in _WITH_RESOURCE:
         if resource is not None:
-            yield _issue("structure", "bundle.resource", "no resource here", here)
+            yield _issue("structure", "bundle.resource", "this method takes no resource", here)
         return
     if request.is_read:
         return
@@ -356,9 +354,9 @@ def _fitting(request: Request, resource: Value, place: str) -> Iterator[Issue]:
         yield _issue("required", "bundle.no_resource", "missing", here)
         return
     if request.method != "PATCH" and resource.get("resourceType") != request.type:
-        yield _issue("value", "bundle.wrong_type", "the type in request.url expected", here)
+        yield _issue("value", "bundle.wrong_type", "the type does not match request.url", here)
     if request.method == "PUT" and request.id is not None and resource.get("id") != request.id:
-        yield _issue("value", "bundle.wrong_id", "the id in request.url expected", f"{here}.id")
+        yield _issue("value", "bundle.wrong_id", "the id does not match request.url", f"{here}.id")
 
 
 def _text(value: Resource, name: str) -> str | None:
@@ -370,13 +368,13 @@ def _wrong_url(place: str) -> Issue:
     return _issue(
         "value",
         "bundle.wrong_request_url",
-        "relative to the root: Type to create, Type/id or Type?condition to update or delete",
+        "expected a relative URL: Type to create, Type/id or Type?condition to update or delete",
         f"{place}.url",
     )
 
 
 def _unexpected(place: str) -> Issue:
-    return _issue("business-rule", "bundle.wrong_condition", "not with this method", place)
+    return _issue("business-rule", "bundle.wrong_condition", "not allowed for this method", place)
 
 
 def _issue(code: IssueType, reason: str, text: str, place: str) -> Issue:

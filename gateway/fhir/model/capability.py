@@ -1,4 +1,4 @@
-"""The CapabilityStatement (FHIR R4 §5.3), generated from the tables that the gateway uses."""
+"""Builds the CapabilityStatement (FHIR R4 §5.3) from the tables that the gateway itself uses."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
@@ -18,7 +18,7 @@ _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
 
 
 class SearchParameter(Protocol):
-    """A search parameter in the statement; `kind` is FHIR's search-param-type."""
+    """A search parameter to announce. `kind` is its FHIR search-param-type."""
 
     @property
     def name(self) -> str: ...
@@ -38,10 +38,10 @@ def capability_statement(  # noqa: PLR0913 - all that the statement says of its 
     includes: Mapping[str, Sequence[str]] | None = None,
     reverse_includes: Mapping[str, Sequence[str]] | None = None,
 ) -> Resource:
-    """The statement of the gateway at `base`, Medlock `version`, valid since `date`.
+    """Returns the statement of the gateway at `base`, which runs Medlock `version`.
 
-    `search` has the parameters of each type; `includes` and `reverse_includes` what `_include` and
-    `_revinclude` take, as "Observation:subject".
+    `search` has each type's parameters. `includes` and `reverse_includes` have the values that
+    `_include` and `_revinclude` accept, such as "Observation:subject".
     """
     resources: list[Value] = [
         _resource(
@@ -66,8 +66,11 @@ def capability_statement(  # noqa: PLR0913 - all that the statement says of its 
         "rest": [
             {
                 "mode": "server",
-                "documentation": "Every read is decided by the ledger and logged on the chain "
-                "before it is answered. One transaction is one transaction of the ledger.",
+                "documentation": (
+                    "Every read is authorized by the ledger and logged on the chain before "
+                    "the response is sent. Each FHIR transaction is committed as one ledger "
+                    "transaction."
+                ),
                 "security": {
                     "extension": [
                         {
@@ -77,7 +80,7 @@ def capability_statement(  # noqa: PLR0913 - all that the statement says of its 
                     ],
                     "cors": cors,
                     "service": [{"coding": [{"system": _SECURITY, "code": "SMART-on-FHIR"}]}],
-                    "description": "SMART Backend Services, with scopes by type.",
+                    "description": "SMART Backend Services, with scopes per resource type.",
                 },
                 "resource": resources,
                 "interaction": [{"code": each} for each in SYSTEM_INTERACTIONS],

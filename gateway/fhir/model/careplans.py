@@ -1,8 +1,8 @@
-"""Adds what the ledger knows to CarePlan and Goal resources.
+"""Adds ledger data to CarePlan and Goal resources.
 
-The resource is sealed as its author wrote it. Whether the patient accepted, declined or has
-questions, and when, is on the chain, and is added as an extension when the resource is read. The
-extension is removed from resources that are written, because clients send back what they read.
+The resource is sealed as its author wrote it. The patient's response (accepted, declined or has
+questions) is on the chain, and is added as an extension on read. The extension is stripped on
+write, because clients send back what they read.
 """
 
 from collections.abc import Sequence
@@ -24,13 +24,12 @@ from ledger.schema.care import CarePlanEntry, GoalReportEntry
 PLAN: Final = "care-plan"
 REPORT: Final = "goal-report"
 _OURS: Final = (EXTENSION + PLAN, EXTENSION + REPORT)
-"""Not a set: what others sealed as a URL may be a list, which has no hash."""
+"""A tuple, not a set, because another member may have sealed an unhashable list as a URL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A report on a goal: `document` is the FHIR reference to the resource with the report, if the
-    reader can open it."""
+    """A progress report on a goal. `document` refers to the report, if the reader can open it."""
 
     entry: GoalReportEntry
     reported_by: Party
@@ -40,8 +39,7 @@ class Report:
 def with_answer(
     resource: Resource, plan: bytes, entry: CarePlanEntry, answered_by: Party | None
 ) -> Resource:
-    """A CarePlan with the plan's id and version on the chain, and the patient's answer: what, by
-    whom and when. Without an answer, the extension has none."""
+    """Adds the plan's ledger id and version to a CarePlan, and the patient's response, if any."""
     parts = [
         part("plan", valueId=case_id(plan)),
         part("version", valuePositiveInt=Number(str(entry.version))),
@@ -57,12 +55,12 @@ def with_answer(
 
 
 def with_reports(resource: Resource, reports: Sequence[Report]) -> Resource:
-    """A Goal with an extension for each report on it, in their order."""
+    """Adds one extension to a Goal for each report, in order."""
     return _extended(resource, *(_report(each) for each in reports))
 
 
 def without_ledger_extensions(resource: Resource) -> Resource:
-    """`resource` without what the functions above add."""
+    """Removes the extensions that `with_answer` and `with_reports` add."""
     found = resource.get("extension")
     if not isinstance(found, list):
         return resource

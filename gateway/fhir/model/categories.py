@@ -1,4 +1,4 @@
-"""In which of its owner's categories a new resource is sealed."""
+"""Chooses which of its owner's categories a new resource is sealed in."""
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping
@@ -15,12 +15,12 @@ from gateway.fhir.model.references import references, relative
 from ledger.ids import emergency_summary, owner_of
 
 EMERGENCY_SUMMARY: Final = "emergency-summary"
-"""The code of a tag (meta.tag, system `names.CATEGORY`) for the category that an emergency opens;
-other codes are categories of the patient, 32 hex digits."""
+"""The tag code (meta.tag, system `names.CATEGORY`) for the category that emergency access opens.
+Other codes are the patient's category ids, as 32 hex digits."""
 
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
-    """The category that the author chose with a tag; None for the general category."""
+    """Returns the category that the author chose with a tag, or None for the general category."""
     for _, tag in objects_at(resource, ("meta.tag",)):
         code = tag.get("code") if tag.get("system") == CATEGORY else None
         if code == EMERGENCY_SUMMARY:
@@ -33,12 +33,12 @@ def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
 def categories(
     written: Mapping[bytes, Step], stored: Callable[[bytes], bytes | None]
 ) -> dict[bytes, bytes | None]:
-    """The category of each record that a transaction creates; None for the general one.
+    """Returns the category of each record that a transaction creates; None is the general one.
 
-    `written` are its creates and updates by record; `stored` gives the category of an existing
-    record. A Binary without a tag follows the resource that its securityContext names, or else
-    those that have it as an attachment. Raises `FhirProblem` (422) if their categories differ.
-    A Medication without a tag follows those that refer to it, if they have one category.
+    `written` has its creates and updates by record, and `stored` returns an existing record's
+    category. An untagged Binary follows its securityContext, or else the resources that attach it;
+    `FhirProblem` (422) is raised if their categories differ. An untagged Medication follows the
+    resources that refer to it, if they share a category.
     """
     found = {
         record: tagged_category(owner_of(record), step.resource or {})
@@ -66,9 +66,9 @@ def categories(
             raise problem(
                 422,
                 "binary.several_categories",
-                "resources of different categories have this Binary as an attachment",
+                "this Binary is attached to resources in different categories",
                 step.entry.resource_expression,
-                fix="name one of them as its securityContext",
+                fix="set its securityContext to one of them",
             )
         found[binary] = next(iter(followed), None)
     drugs: dict[bytes, set[bytes | None]] = {
@@ -83,6 +83,6 @@ def categories(
 
 
 def _record(reference: object) -> bytes | None:
-    """The record that `reference` names, unless it stands for the patient as a whole."""
+    """Returns the record that `reference` points to, or None if it is a Patient or not local."""
     local = relative(reference) if isinstance(reference, str) else None
     return None if local is None or local[0] == "Patient" else to_record(local[1])

@@ -1,8 +1,8 @@
-"""Converts the ledger's consents and requests for access to FHIR Consent (R4 §6.2), and back.
+"""Converts between the ledger's consents and access requests and FHIR Consent (R4 §6.2).
 
-A consent of the ledger is one provision for one grantee. A Consent that says more is refused,
-instead of being stored in part. A Consent with status `active` is granted by the patient; one with
-`proposed` or `draft`, posted by others, asks the patient for a consent (access.request).
+A ledger consent is one provision for one grantee. A Consent that expresses more is rejected rather
+than partly stored. An `active` Consent is granted by the patient. A `proposed` or `draft` one is
+posted by someone else to request consent (access.request).
 """
 
 import re
@@ -73,7 +73,7 @@ _EXPRESSED: Final = frozenset(
         "verification",
     }
 )
-"""Elements of a Consent. Who performed and verified it, and when, is on the chain."""
+"""The accepted Consent elements. The chain itself records the performer, verifier and date."""
 _PROVISION_EXPRESSED: Final = frozenset(
     {"actor", "dataPeriod", "id", "period", "purpose", "securityLabel", "type"}
 )
@@ -81,10 +81,8 @@ _PROVISION_EXPRESSED: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """What an `active` Consent tells the ledger: the arguments of `builder.grant_consent`.
-
-    `grantee` is a clinician's id or an `organization_owner`.
-    """
+    """The arguments of `builder.grant_consent`, parsed from an `active` Consent. `grantee` is a
+    clinician's id or an `organization_owner`."""
 
     patient: bytes
     grantee: bytes
@@ -93,7 +91,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """What a `proposed` Consent asks the patient for: the arguments of an access.request."""
+    """The arguments of an access.request, parsed from a `proposed` Consent."""
 
     patient: bytes
     purposes: tuple[Purpose, ...]
@@ -104,8 +102,8 @@ class Draft:
 def consent_resource(
     consent: bytes, entry: ConsentEntry, grantee: Party, granted_by: Party, at_ms: int
 ) -> Resource:
-    """The ledger's consent at block time `at_ms`: `active`, or `inactive` if it was revoked or has
-    expired. Version 2 is the revoked one."""
+    """Returns the Consent as of block time `at_ms`. It is `inactive` if revoked or expired, and
+    revoking it creates version 2."""
     patient = owner_of(consent)
     ended = entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms
     changed_ms = entry.granted_ms if entry.revoked_ms is None else entry.revoked_ms
@@ -116,7 +114,7 @@ def consent_resource(
     }
     if entry.data_period is not None:
         dates = period(entry.data_period.start_ms, entry.data_period.end_ms)
-        # A period that is open at both ends bounds nothing, and yet is more specific than none.
+        # A period open at both ends excludes nothing, but still ranks as more specific than none.
         provision["dataPeriod"] = dates or {"start": instant(0)}
     return {
         **_frame(patient, entry.granted_ms),
@@ -136,8 +134,8 @@ def consent_resource(
 
 
 def request_resource(request: bytes, entry: RequestEntry, organization: Member) -> Resource:
-    """A request for access: `proposed` until the patient answers, then `rejected`, or `inactive`
-    with the consent that the patient granted."""
+    """Returns the Consent for an access request. It is `proposed` until the patient responds, then
+    `rejected`, or `inactive` with a link to the granted consent."""
     patient = owner_of(request)
     status = {None: "proposed", "deny": "rejected", "permit": "inactive"}[entry.effect]
     changed_ms = entry.requested_ms if entry.decided_ms is None else entry.decided_ms
@@ -158,8 +156,8 @@ def request_resource(request: bytes, entry: RequestEntry, organization: Member) 
 
 
 def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
-    """What a valid Consent with status `active` grants. Raises `FhirProblem` (422) with everything
-    that the ledger cannot express."""
+    """Parses a valid `active` Consent. Raises `FhirProblem` (422) listing everything that the
+    ledger cannot express."""
     reader = _ConsentReader(resource, zone)
     reader.expect_status("active")
     reader.frame()
@@ -173,32 +171,30 @@ def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
 
 
 def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft:
-    """What a valid Consent with status `proposed` or `draft` requests for `organization`, which
-    posts it. Raises `FhirProblem` (422) with everything that a request cannot express."""
+    """Parses a valid `proposed` or `draft` Consent posted by `organization`. Raises `FhirProblem`
+    (422) listing everything that an access request cannot express."""
     reader = _ConsentReader(resource, zone)
     reader.expect_status("proposed", "draft")
     reader.frame()
     provision = reader.provision()
     patient = reader.patient()
     if "actor" in reader.terms and reader.grantee() != organization_owner(organization):
-        reader.add_issue("Consent.provision.actor", "an organization asks for itself")
+        reader.add_issue("Consent.provision.actor", "an organization may only request for itself")
     if provision.effect != "permit":
-        reader.add_issue("Consent.provision.type", "a request asks for a permission")
+        reader.add_issue("Consent.provision.type", "a request must be of type permit")
     if not provision.purposes:
-        reader.add_issue("Consent.provision.purpose", "a request names at least one purpose")
+        reader.add_issue("Consent.provision.purpose", "a request needs at least one purpose")
     if provision.data_period is not None:
-        reader.add_issue("Consent.provision.dataPeriod", "a request has no data period")
+        reader.add_issue("Consent.provision.dataPeriod", "a request cannot have a data period")
     if provision.valid_from_ms is not None:
-        reader.add_issue(
-            "Consent.provision.period.start", "a request begins with the patient's answer"
-        )
+        reader.add_issue("Consent.provision.period.start", "a request cannot have a start date")
     reader.refuse()
     assert patient is not None
     return Draft(patient, provision.purposes, provision.categories, provision.valid_until_ms)
 
 
 class _ConsentReader:
-    """Reads one Consent; collects what cannot be expressed."""
+    """Parses one Consent and collects issues for whatever the ledger cannot express."""
 
     def __init__(self, resource: Resource, zone: tzinfo) -> None:
         self._zone = zone
@@ -208,50 +204,46 @@ class _ConsentReader:
         self.terms: Resource = terms if isinstance(terms, dict) else {}
 
     def add_issue(self, place: str, text: str) -> None:
-        """Adds something that the ledger cannot express."""
         self._issues.append(Issue("business-rule", "consent.not_expressible", text, (place,)))
 
     def refuse(self) -> None:
-        """Raises `FhirProblem` if there are issues."""
         if self._issues:
             raise FhirProblem(422, *self._issues)
 
     def expect_status(self, *expected: str) -> None:
-        """Refuses other statuses at once: they mean another request."""
+        """Fails immediately on any other status, which would be a different kind of request."""
         if self._resource.get("status") not in expected:
             raise problem(
                 422,
                 "consent.wrong_status",
-                f"{' or '.join(expected)} expected",
+                f"expected {' or '.join(expected)}",
                 "Consent.status",
                 code="business-rule",
             )
 
     def frame(self) -> None:
-        """The elements outside of the provision."""
+        """Checks the Consent's element names, narrative, scope and policy."""
         for name in self._resource:
             if name.removeprefix("_") not in _EXPRESSED:
                 self.add_issue(
-                    f"Consent.{name.removeprefix('_')}", "the ledger keeps no such element"
+                    f"Consent.{name.removeprefix('_')}", "the ledger cannot store this element"
                 )
         for name in self.terms:
             if name.removeprefix("_") not in _PROVISION_EXPRESSED:
                 place = f"Consent.provision.{name.removeprefix('_')}"
-                self.add_issue(place, "the ledger keeps no such element")
+                self.add_issue(place, "the ledger cannot store this element")
         text = self._resource.get("text")
         if isinstance(text, dict) and text.get("status") not in {"generated", "empty"}:
-            self.add_issue(
-                "Consent.text", "a narrative that says more than the elements is not kept"
-            )
+            self.add_issue("Consent.text", "the ledger cannot store a narrative with extra content")
         if not _has_code(self._resource.get("scope"), SCOPE, {_PRIVACY}):
-            self.add_issue("Consent.scope", f"{_PRIVACY} of {SCOPE} expected")
+            self.add_issue("Consent.scope", f"expected {_PRIVACY} from {SCOPE}")
         self._policy()
 
     def _policy(self) -> None:
         policies = self._resource.get("policy")
         for index, each in enumerate(policies if isinstance(policies, list) else []):
             if each != {"uri": LEDGER_POLICY}:
-                self.add_issue(f"Consent.policy[{index}]", f"the uri {LEDGER_POLICY} expected")
+                self.add_issue(f"Consent.policy[{index}]", f"expected the uri {LEDGER_POLICY}")
         rule = self._resource.get("policyRule")
         if rule is None:
             return
@@ -260,32 +252,30 @@ class _ConsentReader:
         if not _has_code(rule, ACT_CODE, fitting):
             self.add_issue(
                 "Consent.policyRule",
-                f"OPTIN (to permit) or OPTOUT (to deny) of {ACT_CODE} expected",
+                f"expected OPTIN (to permit) or OPTOUT (to deny) from {ACT_CODE}",
             )
 
     def patient(self) -> bytes | None:
-        """The patient's pseudonym."""
+        """Returns the patient's pseudonym."""
         value = self._resource.get("patient")
         text = value.get("reference") if isinstance(value, dict) else None
         local = relative(text) if isinstance(text, str) else None
         if local is None or local[0] != "Patient":
-            self.add_issue("Consent.patient", "a reference to a Patient of this server expected")
+            self.add_issue("Consent.patient", "expected a reference to a Patient on this server")
             return None
         record = to_record(local[1])
         found = to_pseudonym(local[1]) if record is None else owner_of(record)
         if found is None:
             self._issues.append(
-                Issue("not-found", "reference.unknown", "no such Patient", ("Consent.patient",))
+                Issue("not-found", "reference.unknown", "unknown Patient", ("Consent.patient",))
             )
         return found
 
     def grantee(self) -> bytes | None:
-        """A clinician's id or an organization's owner id."""
+        """Returns the grantee's clinician id or organization owner id."""
         actors = self.terms.get("actor")
         if not isinstance(actors, list) or len(actors) != 1:
-            self.add_issue(
-                "Consent.provision.actor", "one actor expected: the ledger's consents have one"
-            )
+            self.add_issue("Consent.provision.actor", "expected exactly one actor")
             return None
         actor = actors[0]
         reference = actor.get("reference") if isinstance(actor, dict) else None
@@ -294,12 +284,11 @@ class _ConsentReader:
         if found is None:
             self.add_issue(
                 "Consent.provision.actor[0].reference.identifier",
-                f"a member ({MEMBER}) or a clinician ({PRINCIPAL}) expected",
+                f"expected a member ({MEMBER}) or a clinician ({PRINCIPAL})",
             )
         return found
 
     def provision(self) -> Provision:
-        """What is permitted or denied."""
         effect = self.terms.get("type", "permit")
         dates = self.terms.get("dataPeriod")
         start_ms, end_ms = self._period("period")
@@ -320,16 +309,16 @@ class _ConsentReader:
         value = self.terms.get(name)
         start_ms, end_ms = start_of(value, self._zone), end_of(value, self._zone)
         if start_ms is not None and start_ms == start_of({"start": "1970"}, self._zone):
-            # Many systems write this day for "always". East of Greenwich it begins before 0.
+            # Many systems use this date for "always". East of Greenwich it starts before time 0.
             start_ms = max(start_ms, 0)
         for bound, each in (("start", start_ms), ("end", end_ms)):
             if each is not None and not 0 <= each < FOREVER_MS:
                 self.add_issue(
-                    f"Consent.provision.{name}.{bound}", "between 1970 and the year 9999"
+                    f"Consent.provision.{name}.{bound}", "expected a year from 1970 to 9999"
                 )
                 return None, None
         if start_ms is not None and end_ms is not None and start_ms >= end_ms:
-            self.add_issue(f"Consent.provision.{name}", "an empty period")
+            self.add_issue(f"Consent.provision.{name}", "the period is empty")
         return start_ms, end_ms
 
     def _purposes(self) -> Iterator[Purpose]:
@@ -339,14 +328,16 @@ class _ConsentReader:
             else:
                 known = ", ".join(get_args(Purpose))
                 self.add_issue(
-                    f"Consent.provision.purpose[{index}]", f"one of {known} of {ACT_REASON}"
+                    f"Consent.provision.purpose[{index}]",
+                    f"expected one of {known} from {ACT_REASON}",
                 )
 
     def _categories(self) -> Iterator[bytes]:
         codes = self._codes("securityLabel")
         if len(codes) > CATEGORIES_MAX:
             self.add_issue(
-                "Consent.provision.securityLabel", f"at most {CATEGORIES_MAX} categories"
+                "Consent.provision.securityLabel",
+                f"at most {CATEGORIES_MAX} categories are allowed",
             )
         for index, (system, code) in enumerate(codes):
             if system == CATEGORY and code is not None and _CATEGORY.match(code):
@@ -354,7 +345,7 @@ class _ConsentReader:
             else:
                 place = f"Consent.provision.securityLabel[{index}]"
                 self.add_issue(
-                    place, f"a category of the patient ({CATEGORY}, 32 hex digits) expected"
+                    place, f"expected one of the patient's categories ({CATEGORY}, 32 hex digits)"
                 )
 
     def _codes(self, name: str) -> list[tuple[str | None, str | None]]:

@@ -1,9 +1,8 @@
-"""Who a Patient resource is about, and whether two of them are about one person.
+"""Decides whether two Patient resources describe the same person, for every kind of write.
 
-The one place that decides this, for every way in. Proof is a number that HL7 marks as a medical
-record number or an internal number of the patient (v2-0203: MR, PI), with the system or assigner
-that issued it, if the operator has named that system. Birth date, sex and family name can only
-contradict it. Anything else, such as an insurance policy that a family shares, proves nothing.
+The only proof is a patient number: an identifier of type MR or PI (HL7 v2-0203) whose system or
+assigner the operator has configured. Birth date, sex and family name can only contradict it. Other
+identifiers, such as an insurance policy that a family shares, prove nothing.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -22,16 +21,15 @@ FAMILIES_MAX: Final = 16
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
-"""`unknown` contradicts nothing."""
+"""`unknown` is left out because it contradicts nothing."""
 
 _Number = Annotated[str, Meta(max_length=NUMBER_CHARACTERS_MAX)]
 
 
 class Demographics(Redacted, frozen=True):
-    """What tells one person from another.
+    """The details that distinguish one person from another. Missing details are empty.
 
-    `numbers` are "issuer|value" of the numbers that are valid, `former` of those that were. What a
-    resource does not say is empty.
+    `numbers` are the current patient numbers and `former` the past ones, each as "issuer|value".
     """
 
     numbers: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]
@@ -41,15 +39,15 @@ class Demographics(Redacted, frozen=True):
     sex: Annotated[str, Meta(max_length=6)]
 
     def similarity_keys(self) -> tuple[str, ...]:
-        """What somebody else with the same family name, birth date and sex has too; empty where one
-        of these is not known. A hint, and no proof."""
+        """Returns keys shared by people with the same family name, birth date and sex, or none if
+        any of these is unknown. A shared key suggests a duplicate but does not prove one."""
         if len(self.birth_date) < len("1970-01-01") or not self.sex:
             return ()
         return tuple(f"{each}|{self.birth_date}|{self.sex}" for each in self.families)
 
 
 def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | None:
-    """What `resource`, written at `at_ms`, says of its patient; None if it is no Patient."""
+    """Returns the demographics in `resource` as of `at_ms`, or None if it is not a Patient."""
     if resource.get("resourceType") != "Patient":
         return None
     today = instant(at_ms)[:10]
@@ -75,7 +73,7 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 
 def contradictions(one: Demographics, other: Demographics) -> tuple[str, ...]:
-    """The elements of Patient in which the two differ, apart from their numbers."""
+    """Returns the Patient elements, other than identifiers, in which the two people differ."""
     found = []
     dates = sorted((one.birth_date, other.birth_date), key=len)
     if dates[0] and not dates[1].startswith(dates[0]):
@@ -88,18 +86,17 @@ def contradictions(one: Demographics, other: Demographics) -> tuple[str, ...]:
 
 
 def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
-    """Those of `numbers` that one of `systems` has issued."""
+    """Returns those of `numbers` that were issued by one of `systems`."""
     return frozenset(each for each in numbers if each.rpartition("|")[0] in systems)
 
 
 def identity_conflicts(
     current: Demographics, new: Demographics, systems: Collection[str], *, correcting: bool
 ) -> tuple[str, ...]:
-    """The elements by which `new`, written over `current`, is about somebody else; none if both are
-    about one person.
+    """Returns the elements showing that `new` is a different person from `current`, if any.
 
-    They need a number in common if both have one; a former one will do. Otherwise nothing may
-    differ, unless the writer is `correcting` what they have read: then one element may.
+    If both have patient numbers, they must share one, which may be a former number. Nothing else
+    may differ, except for one element if the writer is `correcting` a version that they have read.
     """
     before = issued_by(current.numbers, systems)
     after = issued_by(new.numbers, systems)
@@ -110,8 +107,8 @@ def identity_conflicts(
 
 
 def format_number(issuer: str, value: str) -> str:
-    """A number as `Demographics` spells it."""
-    # A value cannot spell another issuer: only the last bar separates the two.
+    """Formats a patient number as it is stored in `Demographics`."""
+    # Escape "|" so that a value cannot imitate another issuer; the last "|" is the separator.
     return f"{issuer}|{value.strip().replace('|', '%7C')}"
 
 
@@ -125,7 +122,7 @@ def _number(identifier: dict[str, Value]) -> str | None:
 
 
 def _assigner(reference: Value) -> str:
-    """An organization by its identifier, or by its name."""
+    """Returns the assigning organization's identifier, or else its display name."""
     if not isinstance(reference, dict):
         return ""
     identifier = reference.get("identifier")
@@ -142,7 +139,7 @@ def _is_number_of_patient(kind: Value) -> bool:
 
 
 def _is_valid(identifier: dict[str, Value], today: str) -> bool:
-    """False for an earlier number, and for one that is temporary and will be somebody else's."""
+    """Returns False for old and expired numbers, and for temporary ones, which get reused."""
     if identifier.get("use") in {"old", "temp"}:
         return False
     period = identifier.get("period")
@@ -151,7 +148,7 @@ def _is_valid(identifier: dict[str, Value], today: str) -> bool:
 
 
 def _letters(name: str) -> str:
-    """A name without case, accents, spaces and punctuation: O'Brien is OBRIEN."""
+    """Strips case, accents, spaces and punctuation, so that O'Brien equals OBRIEN."""
     return "".join(each for each in fold(name) if each.isalnum())
 
 

@@ -1,8 +1,8 @@
-"""Evaluates the part of FHIRPath (N1) that the generated invariants use.
+"""Evaluates the subset of FHIRPath (N1) that the generated invariants use.
 
-Expressions come parsed from `gateway.fhir.model.r4`, never from a client. Every result is a list, and an
-empty one means "unknown". No operation leaves the object at which it starts, so time is linear in
-that object's size. The JSON may be invalid: what cannot be compared is unknown.
+Expressions come already parsed from `gateway.fhir.model.r4`, never from a client. Every result is a
+list, and an empty list means "unknown". No operation leaves its starting object, so the time is
+linear in that object's size. The JSON may be invalid; incomparable values yield unknown.
 """
 
 from collections.abc import Callable, Mapping
@@ -15,13 +15,12 @@ from gateway.fhir.model.primitives import fault
 from gateway.fhir.model.r4 import Expression
 
 Items: TypeAlias = list[Value]
-"""None stands for a primitive that has extensions and no value."""
+"""A FHIRPath collection. None represents a primitive with extensions but no value."""
 Evaluate: TypeAlias = Callable[[Value], Items]
 
 
 def compiled(expression: Expression) -> Evaluate:
-    """The function that evaluates `expression` at an object; `KeyError` for an operation that is
-    not in this module."""
+    """Compiles `expression` to a function. Raises `KeyError` for an unsupported operation."""
     name, *operands = expression
     if name == "this":
         return lambda this: [this]
@@ -83,7 +82,7 @@ def _ordered(*signs: int) -> Callable[[Items, Items], Items]:
 
 
 def _sign(left: Value, right: Value) -> int | None:
-    """-1, 0 or 1 for two numbers, two dates, or two quantities of the same unit."""
+    """Compares two numbers, dates or same-unit quantities. Returns -1, 0, 1, or None if unknown."""
     match left, right:
         case Number(text=a), Number(text=b) if not (
             fault("decimal", left) or fault("decimal", right)
@@ -93,7 +92,7 @@ def _sign(left: Value, right: Value) -> int | None:
             a_ms, b_ms = to_milliseconds(a), to_milliseconds(b)
             if a_ms is not None and b_ms is not None:
                 return (a_ms > b_ms) - (a_ms < b_ms)
-            # Dates of different precision are compared as far as both go.
+            # Dates of different precision are compared at the lower one.
             width = min(len(a), len(b), len("YYYY-MM-DD"))
             return (a[:width] > b[:width]) - (a[:width] < b[:width])
         case dict(low), dict(high) if _unit(low) == _unit(high):
@@ -107,7 +106,7 @@ def _unit(quantity: dict[str, Value]) -> tuple[Value, Value]:
 
 
 def _sum(left: Items, right: Items) -> Items:
-    """Only counts are added."""
+    """Adds integers. The invariants only ever add counts."""
     return [Number(str(sum(int(each.text) for each in left + right if isinstance(each, Number))))]
 
 
@@ -131,7 +130,7 @@ _BINARY: Final[Mapping[str, Callable[[Items, Items], Items]]] = {
     "xor": _known(lambda left, right: left != right),
     "=": _known(lambda left, right: left == right),
     "!=": _known(lambda left, right: left != right),
-    # tim-9 has several values on the left, which FHIRPath calls an error; it means any of them.
+    # tim-9 has several values on the left, an error in FHIRPath. It means "any of them".
     "in": _known(lambda left, right: any(each in right for each in left)),
     "|": lambda left, right: left + right,
     "+": _sum,

@@ -1,8 +1,8 @@
 """FHIRPath Patch (FHIR R4, fhirpatch.html): add, insert, delete, replace and move.
 
-A patch needs the places of elements, where FHIRPath libraries return their values. So paths are
-evaluated here, as far as patches use them: names, `[n]`, `first()`, `last()`, `ofType(type)`,
-`extension('url')`, and `where(path = 'text' and …)`. Anything else is refused.
+A patch needs the positions of elements, but FHIRPath libraries return only values. This module
+therefore evaluates the subset that patches use: names, `[n]`, `first()`, `last()`, `ofType(type)`,
+`extension('url')` and `where(path = 'text' and …)`. Anything else is rejected.
 """
 
 import re
@@ -20,7 +20,7 @@ from gateway.fhir.model.primitives import is_primitive
 PATH_LENGTH_MAX: Final = 1_024
 PARTS_MAX: Final = 256
 VISITS_MAX: Final = 50_000
-"""Elements that the paths of one patch may look at."""
+"""The most elements that the paths of one patch may visit."""
 _EQUALITY: Final = r"\s*([\w.]+|\$this)\s*=\s*'([^'\\]*)'"
 _STEP: Final = re.compile(
     r"\[(?P<index>\d{1,6})\]"
@@ -34,23 +34,24 @@ _STEP: Final = re.compile(
 
 
 def malformed(text: str) -> FhirProblem:
-    """The refusal of what is no patch."""
+    """Returns the error for a syntactically invalid patch."""
     return problem(400, "patch.malformed", text, code="structure")
 
 
 def not_applicable(text: str) -> FhirProblem:
-    """The refusal of a patch that does not fit the resource."""
+    """Returns the error for a patch that cannot be applied to the resource."""
     return problem(422, "patch.not_applicable", text)
 
 
 def too_costly(text: str) -> FhirProblem:
-    """The refusal of a patch beyond a limit."""
-    return problem(413, "patch.too_costly", text, code="too-costly", fix="update it with PUT")
+    """Returns the error for a patch that exceeds a limit."""
+    return problem(413, "patch.too_costly", text, code="too-costly", fix="use PUT instead")
 
 
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
 class _Node:
-    """A value of type `kind`: item `index` of `element` in `parent`, unless it is the root."""
+    """A value of type `kind`. Unless it is the root, it is item `index` of `element` in
+    `parent`."""
 
     value: Value
     kind: str
@@ -59,7 +60,7 @@ class _Node:
     index: int = 0
 
     def elements(self, name: str) -> list[Element]:
-        """What `name` means in this value: several elements for a choice of types."""
+        """Returns the child elements called `name`. A choice of types has several."""
         if not isinstance(self.value, dict) or is_primitive(self.kind):
             return []
         definition = (
@@ -71,14 +72,14 @@ class _Node:
         return [each for each in known if name in (each.name, each.choice)]
 
     def items(self, element: Element) -> list[tuple[Value, Value]]:
-        """The element's values, each with the id and extensions that JSON keeps in `_name`."""
-        assert isinstance(self.value, dict), "it has elements"
+        """Returns the element's values, each paired with its id and extensions from `_name`."""
+        assert isinstance(self.value, dict), "only objects have elements"
         values, extras = (_listed(self.value.get(at + element.name)) for at in ("", "_"))
         return list(zip_longest(values, extras))
 
     def store(self, element: Element, items: list[tuple[Value, Value]]) -> None:
-        """The reverse of `items`."""
-        assert isinstance(self.value, dict), "it has elements"
+        """Writes back values in the form that `items` returns."""
+        assert isinstance(self.value, dict), "only objects have elements"
         for column, name in enumerate((element.name, f"_{element.name}")):
             values = [each[column] for each in items]
             if all(each is None for each in values):
@@ -87,14 +88,14 @@ class _Node:
                 self.value[name] = values if element.many else values[0]
 
     def place(self) -> "tuple[_Node, Element]":
-        """Its parent, and the element there."""
+        """Returns the node's parent and the element that contains it."""
         if self.parent is None or self.element is None:
-            raise not_applicable("the path names the resource, and no element of it")
+            raise not_applicable("the path selects the whole resource instead of an element")
         return self.parent, self.element
 
 
 class FhirPathPatch:
-    """Changes one resource in place."""
+    """Applies FHIRPath Patch operations to one resource, in place."""
 
     def __init__(self, resource: Resource) -> None:
         self._root = _Node(resource, "Resource")
@@ -104,7 +105,7 @@ class FhirPathPatch:
     def apply(self, operation: Value) -> None:
         """Applies one item of Parameters.parameter. Raises `FhirProblem` (400, 413, 422)."""
         if not isinstance(operation, dict) or operation.get("name") != "operation":
-            raise malformed("each parameter is named operation")
+            raise malformed("each parameter must be named operation")
         parts = dict(_parts(operation))
         found = self._evaluate(_text(parts, "path"))
         match _text(parts, "type"):
@@ -126,19 +127,19 @@ class FhirPathPatch:
                 items.insert(_index(parts, "destination", len(items)), moved)
                 parent.store(element, items)
             case _:
-                raise malformed("the type is add, insert, delete, replace or move")
+                raise malformed("the type must be add, insert, delete, replace or move")
 
     def _evaluate(self, path: str) -> list[_Node]:
         if len(path) > PATH_LENGTH_MAX:
-            raise too_costly(f"a path has at most {PATH_LENGTH_MAX} characters")
+            raise too_costly(f"a path may have at most {PATH_LENGTH_MAX} characters")
         rest = path.removeprefix(self._type) if path[:1].isupper() else f".{path}"
         nodes = [self._root]
         while rest:
             step = _STEP.match(rest)
             if step is None:
                 raise malformed(
-                    "a path in this type of resource expected, of names, [n], first(), last(), "
-                    "ofType(), extension() and where(path = 'text')"
+                    "expected a path in this resource type that uses only names, [n], first(), "
+                    "last(), ofType(), extension() and where(path = 'text')"
                 )
             self._visit(len(nodes))
             nodes, rest = self._step(nodes, step), rest[step.end() :]
@@ -172,7 +173,7 @@ class FhirPathPatch:
         for node in nodes:
             elements = node.elements(name)
             if not elements:
-                raise not_applicable("the path names an element that a patch cannot reach there")
+                raise not_applicable("the path names an unknown or unsupported element")
             for element in elements:
                 items = node.items(element)
                 self._visit(len(items))
@@ -185,14 +186,14 @@ class FhirPathPatch:
     def _visit(self, count: int) -> None:
         self._visits += count
         if self._visits > VISITS_MAX:
-            raise too_costly(f"the paths of a patch look at no more than {VISITS_MAX} elements")
+            raise too_costly(f"the paths of a patch may visit at most {VISITS_MAX} elements")
 
 
 def _add(parent: _Node, name: str, part: Resource) -> None:
     element, value = _value(parent.elements(name), part)
     items = parent.items(element)
     if items and not element.many:
-        raise not_applicable("the element has a value already: replace it")
+        raise not_applicable("the element already has a value; use replace")
     parent.store(element, [*items, (value, None)])
 
 
@@ -201,7 +202,7 @@ def _delete(node: _Node) -> None:
     items = parent.items(element)
     del items[node.index]
     parent.store(element, items)
-    if not parent.value:  # FHIR has no empty elements
+    if not parent.value:  # FHIR does not allow empty elements
         _delete(parent)
 
 
@@ -216,7 +217,7 @@ def _replace(node: _Node, part: Resource) -> None:
 
 def _single(nodes: list[_Node]) -> _Node:
     if len(nodes) != 1:
-        raise not_applicable("the path has to name exactly one element")
+        raise not_applicable("the path must select exactly one element")
     return nodes[0]
 
 
@@ -227,20 +228,20 @@ def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Valu
         items = parent.items(element)
         if element.many and len(items) == len(nodes):
             return parent, element, items
-    raise not_applicable("the path has to name one whole list")
+    raise not_applicable("the path must select one whole list")
 
 
 def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
-    """The value in `part`, and which of a choice of `elements` takes its type."""
+    """Returns the element among `elements` that accepts the value in `part`, and that value."""
     kind, value = _typed(part)
     fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
     if not fitting:
-        raise not_applicable("no element of this name takes a value of this type")
+        raise not_applicable("no element with this name accepts a value of this type")
     element = fitting[0]
     if value is not None:
         return element, value
     if "part" not in part:
-        raise malformed("the part value is missing")
+        raise malformed("the value part is missing")
     built = _Node({}, element.kind)
     for name, inner in _parts(part):
         _add(built, name, inner)
@@ -250,10 +251,10 @@ def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
 def _parts(parameter: Resource) -> Iterator[tuple[str, Resource]]:
     parts = _listed(parameter.get("part"))
     if len(parts) > PARTS_MAX:
-        raise too_costly(f"a parameter has at most {PARTS_MAX} parts")
+        raise too_costly(f"a parameter may have at most {PARTS_MAX} parts")
     for each in parts:
         if not isinstance(each, dict) or not isinstance(name := each.get("name"), str):
-            raise malformed("each part has a name")
+            raise malformed("each part needs a name")
         yield name, each
 
 
@@ -267,16 +268,16 @@ def _typed(part: Resource) -> tuple[str, Value]:
 def _text(parts: dict[str, Resource], name: str) -> str:
     _, value = _typed(parts.get(name, {}))
     if not isinstance(value, str):
-        raise malformed(f"the part {name} is missing, or is not a text")
+        raise malformed(f"the {name} part is missing or is not a string")
     return value
 
 
 def _index(parts: dict[str, Resource], name: str, last: int) -> int:
     _, value = _typed(parts.get(name, {}))
     if not isinstance(value, Number) or not value.text.isdigit():
-        raise malformed(f"the part {name} is missing, or is not a number from 0")
+        raise malformed(f"the {name} part is missing or is not a non-negative integer")
     if int(value.text) > last:
-        raise not_applicable(f"{name} lies beyond the end of the list")
+        raise not_applicable(f"{name} is past the end of the list")
     return int(value.text)
 
 

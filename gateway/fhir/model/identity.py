@@ -1,8 +1,8 @@
-"""Converts the ledger's ids to FHIR ids, and back.
+"""Converts between ledger ids and FHIR ids. Each `to_…` parser returns None for invalid text.
 
-A FHIR id has 1 to 64 characters of A-Z a-z 0-9 - . (FHIR R4 §2.24.0.1). The id of a record is
-exactly 64 hex digits. Longer ids of the ledger are base64 with - and . in place of + and /, without
-padding. Each id has one spelling; other spellings are not accepted.
+A FHIR id has 1 to 64 characters from A-Z a-z 0-9 - . (FHIR R4 §2.24.0.1). A record id is exactly 64
+hex digits. Other ledger ids use unpadded base64, with "-" and "." in place of "+" and "/". Only the
+canonical form of each id is accepted.
 """
 
 import re
@@ -18,7 +18,7 @@ CONSENT_BYTES: Final = 48
 ACCESS_BYTES: Final = 40
 
 FOREVER_MS: Final = 253_402_300_800_000
-"""The beginning of the year 10000, which FHIR cannot express."""
+"""The start of the year 10000, which FHIR cannot express."""
 
 ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 _HEX: Final = re.compile(r"(?:[0-9a-f]{2})+\Z")
@@ -27,68 +27,63 @@ _VERSION_MAX: Final = 2**32 - 1
 
 
 def record_id(record: bytes) -> str:
-    """The id of the resource in `record` (32 bytes)."""
+    """Returns the FHIR id of a 32-byte record id."""
     assert len(record) == RECORD_BYTES
     return record.hex()
 
 
 def to_record(text: str) -> bytes | None:
-    """The record that `text` names; None if it is not valid."""
     return _unhex(text, RECORD_BYTES)
 
 
 def pseudonym(patient: bytes) -> str:
-    """The other id of a patient's Patient resource: the pseudonym (16 bytes) in hex."""
+    """Returns a 16-byte pseudonym in hex, which also serves as an id of the Patient resource."""
     assert len(patient) == OWNER_BYTES
     return patient.hex()
 
 
 def to_pseudonym(text: str) -> bytes | None:
-    """The patient with the pseudonym `text`; None if it is not valid."""
     return _unhex(text, OWNER_BYTES)
 
 
 def consent_id(consent: bytes) -> str:
-    """The id of the Consent that the ledger keeps as `consent` (48 bytes): 64 characters."""
+    """Returns the 64-character FHIR id of a 48-byte consent id."""
     assert len(consent) == CONSENT_BYTES
     return _spell(consent)
 
 
 def to_consent(text: str) -> bytes | None:
-    """The consent that `text` names; None if it is not valid."""
     return _unspell(text, CONSENT_BYTES)
 
 
 def case_id(case: bytes) -> str:
-    """The id of a request, care plan, emergency or erasure (32 bytes): 43 characters."""
+    """Returns the 43-character FHIR id of a request, care plan, emergency or erasure."""
     assert len(case) == CASE_BYTES
     return _spell(case)
 
 
 def to_case(text: str) -> bytes | None:
-    """The case that `text` names; None if it is not valid."""
     return _unspell(text, CASE_BYTES)
 
 
 def access_id(access: bytes) -> str:
-    """The id of the AuditEvent for the logged `access` (40 bytes): 54 characters."""
+    """Returns the 54-character AuditEvent id of a 40-byte access id."""
     assert len(access) == ACCESS_BYTES
     return _spell(access)
 
 
 def to_access(text: str) -> bytes | None:
-    """The access that `text` names; None if it is not valid."""
     return _unspell(text, ACCESS_BYTES)
 
 
 def provenance_id(record: bytes, version: int) -> str:
-    """The id of the Provenance of one version of `record`: 43 characters, ".", the version."""
+    """Returns the Provenance id for a record's version: 43 characters, ".", then the version."""
     assert len(record) == RECORD_BYTES
     return f"{_spell(record)}.{version}"
 
 
 def to_provenance(text: str) -> tuple[bytes, int] | None:
-    """The record and version whose Provenance `text` names; None if it is not valid."""
+    """Parses a Provenance id into its record and version."""
     width = _width(RECORD_BYTES)
     record, version = _unspell(text[:width], RECORD_BYTES), to_version(text[width + 1 :])
     if record is None or version is None or text[width : width + 1] != ".":
@@ -97,24 +92,24 @@ def to_provenance(text: str) -> tuple[bytes, int] | None:
 
 
 def version_id(version: int) -> str:
-    """`meta.versionId` of a record's version."""
+    """Formats a version number as `meta.versionId`."""
     return str(version)
 
 
 def to_version(text: str) -> int | None:
-    """The version in a versionId, or in an ETag without its quotes; None if it is not valid."""
+    """Parses a versionId, or an ETag without its quotes."""
     if not _VERSION.match(text) or int(text) > _VERSION_MAX:
         return None
     return int(text)
 
 
 def etag(version: int) -> str:
-    """The weak ETag of a version (FHIR R4 §3.1.0.1.3): W/"3"."""
+    """Returns the weak ETag of a version, such as W/"3" (FHIR R4 §3.1.0.1.3)."""
     return f'W/"{version}"'
 
 
 def to_etag(text: str) -> int | None:
-    """The version that an ETag names, weak or not; None if it is not valid."""
+    """Parses a weak or strong ETag into a version number."""
     inside = text.removeprefix("W/")
     if len(inside) < 3 or inside[0] != '"' or inside[-1] != '"':
         return None
@@ -122,18 +117,15 @@ def to_etag(text: str) -> int | None:
 
 
 def instant(at_ms: int) -> str:
-    """UTC milliseconds as FHIR's `instant`, with all three digits (FHIR R4 §2.24.0.1).
-
-    FHIR's years end with 9999; later times are written as the last moment of that year.
-    """
+    """Formats UTC milliseconds as a FHIR `instant` (FHIR R4 §2.24.0.1), capped at the year 9999."""
     seconds, milliseconds = divmod(min(at_ms, FOREVER_MS - 1), 1_000)
     moment = datetime.fromtimestamp(seconds, UTC)
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{milliseconds:03d}Z"
 
 
 def to_milliseconds(text: str) -> int | None:
-    """UTC milliseconds (negative before 1970) of a `dateTime` with time and zone; None if it lacks
-    one of them, or is a leap second."""
+    """Parses a `dateTime` into UTC milliseconds, which are negative before 1970. Returns None if it
+    lacks a time or zone, or is a leap second."""
     if "T" not in text:
         return None
     try:

@@ -1,7 +1,7 @@
-"""The invariants of FHIR R4: the constraints of severity "error" of each type, under R4's keys.
+"""Checks the FHIR R4 invariants of severity "error", and reports them under their R4 keys.
 
-Most are generated. Those that look beyond their own element are written here: evaluated as HL7
-spells them, they would take quadratic time.
+Most are generated. Those that look outside their own element are written by hand here, because
+HL7's expressions for them would take quadratic time.
 """
 
 import re
@@ -21,8 +21,8 @@ _LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
 def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
-    """An issue for each invariant of type `kind` that `value` breaks. One that cannot be decided,
-    as for a range from grams to ounces, is not broken."""
+    """Yields an issue for each invariant of type `kind` that `value` violates. An undecidable
+    invariant, such as one for a range from grams to ounces, is not a violation."""
     for invariant, evaluate in _generated(kind):
         if evaluate(value) == [False]:
             where = f"{path}.{invariant.element}" if invariant.element else path
@@ -32,12 +32,12 @@ def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
 
 
 def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
-    """dom-3: a contained resource is referred to, or refers to its container."""
+    """Checks dom-3: a contained resource must be referenced, or must refer to its container."""
     contained = _objects(resource.get("contained"))
     used = set(_local_references(resource)) if contained else set()
     for index, each in enumerate(contained):
         if f"#{each.get('id')}" not in used and "#" not in _local_references(each):
-            text = "nothing refers to this contained resource; refer to it by #id, or leave it out"
+            text = "nothing refers to this contained resource; refer to it by #id or remove it"
             yield _issue("dom-3", text, f"{path}.contained[{index}]")
 
 
@@ -80,7 +80,10 @@ def _observation(value: Resource, path: str) -> Iterator[Issue]:
     if components and any(name.startswith(("value", "_value")) for name in value):
         own = _codings(value)
         if any(own & _codings(each) for each in components):
-            text = "a component has the Observation's own code; give the value only there"
+            text = (
+                "a component has the same code as the Observation; give the value only in "
+                "the component"
+            )
             yield _issue("obs-7", text, path)
 
 

@@ -1,7 +1,7 @@
-"""The elements that the server sets: added when a resource is read, removed before it is sealed.
+"""Adds the server's elements to a resource on read, and removes them before sealing.
 
-`id`, `meta.versionId` and `meta.lastUpdated` are the server's (FHIR R4 §2.26.3.1); everything else
-is the author's and is kept byte for byte, in the canonical spelling of `client.fhir_json`.
+The server controls `id`, `meta.versionId` and `meta.lastUpdated` (FHIR R4 §2.26.3.1). Everything
+else is kept exactly as the author wrote it, in the canonical form of `client.fhir_json`.
 """
 
 from typing import Final
@@ -16,7 +16,7 @@ _OURS: Final = ("versionId", "lastUpdated", "_versionId", "_lastUpdated")
 
 
 def without_server_elements(resource: Resource) -> Resource:
-    """`resource` for sealing: without `id` and the server's elements of `meta`."""
+    """Returns `resource` without `id`, `meta.versionId` and `meta.lastUpdated`."""
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     meta = kept.get("meta")
     if isinstance(meta, dict):
@@ -29,10 +29,8 @@ def without_server_elements(resource: Resource) -> Resource:
 
 
 def with_server_elements(resource: Resource, fhir_id: str, version: int, at_ms: int) -> Resource:
-    """`resource` for a response: with its id on this server, its version, and its commit time.
-
-    Replaces an id that was sealed with it (as `record put` does).
-    """
+    """Returns `resource` with the server's id, version and commit time. This replaces any id that
+    was sealed with it, for example by `record put`."""
     bare = without_server_elements(resource)
     meta = bare.get("meta")
     theirs = meta if isinstance(meta, dict) else {}
@@ -44,16 +42,14 @@ def with_server_elements(resource: Resource, fhir_id: str, version: int, at_ms: 
 
 
 def seal_form(resource: Resource) -> bytes:
-    """The bytes to seal."""
+    """Returns the bytes to seal for `resource`."""
     return canonical(without_server_elements(resource))
 
 
 def read_form(content: bytes, fhir_id: str, version: int, at_ms: int) -> bytes:
-    """The bytes for a response, from the bytes that were sealed.
-
-    Raises `InvalidMessage` if the author sealed something that is not a JSON object.
-    """
+    """Converts sealed bytes to response bytes. Raises `InvalidMessage` unless they are an
+    object."""
     value = parse(content)
     if not isinstance(value, dict):
-        raise InvalidMessage("fhir.not_a_resource", "", "an object expected")
+        raise InvalidMessage("fhir.not_a_resource", "", "expected an object")
     return canonical(with_server_elements(value, fhir_id, version, at_ms))

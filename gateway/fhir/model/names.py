@@ -1,8 +1,8 @@
-"""The names in the gateway's resources: code systems, identifier systems, extensions.
+"""The code systems, identifier systems and extensions used in the gateway's resources.
 
-FHIR's own if there is one; others are URNs, listed here and in docs/fhir.md. Members and principals
-are referred to logically, by identifier (FHIR R4 §2.3.0.3): the chain does not know the
-Organization and Practitioner resources that a hospital has about them.
+Standard FHIR names are used where they exist; the rest are URNs, listed in docs/fhir.md. Members
+and principals are referenced by identifier (FHIR R4 §2.3.0.3), because the chain does not know a
+hospital's Organization and Practitioner resources.
 """
 
 from dataclasses import dataclass
@@ -14,20 +14,20 @@ from gateway.fhir.model.identity import pseudonym
 Resource: TypeAlias = dict[str, Value]
 
 MEMBER: Final = "urn:medlock:organization"
-"""Identifiers of members of the consortium: "hospital-a"."""
+"""The identifier system for consortium members, such as "hospital-a"."""
 PRINCIPAL: Final = "urn:medlock:principal"
-"""Identifiers of persons, devices and services on the chain: 32 hex digits."""
+"""The identifier system for people, devices and services on the chain (32 hex digits)."""
 RECORD: Final = "urn:medlock:record"
-"""Identifiers of records whose type is not on the chain: 64 hex digits."""
+"""The identifier system for records of unknown type (64 hex digits)."""
 CATEGORY: Final = "urn:medlock:category"
-"""Codes of a patient's categories, which are opaque on purpose: 32 hex digits."""
+"""The code system for a patient's categories, which are deliberately opaque (32 hex digits)."""
 TRANSACTION: Final = "urn:medlock:transaction"
-"""Identifiers of transactions of the ledger: 64 hex digits."""
+"""The identifier system for ledger transactions (64 hex digits)."""
 LEDGER_POLICY: Final = "urn:medlock:policy:ledger"
-"""The policy of every consent of the ledger: its rules."""
+"""The policy URI of every consent, which stands for the ledger's rules."""
 
 EXTENSION: Final = "urn:medlock:extension:"
-"""The prefix of our extensions' URLs."""
+"""The URL prefix of Medlock's extensions."""
 
 ACT_REASON: Final = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
 ACT_CODE: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
@@ -37,7 +37,7 @@ PARTICIPATION: Final = "http://terminology.hl7.org/CodeSystem/v3-ParticipationTy
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An organization of the consortium; `name` is what the ledger calls it."""
+    """A member organization of the consortium. `name` is its display name on the ledger."""
 
     id: str
     name: str = ""
@@ -45,7 +45,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """A person, device or service on the chain, and its kind."""
+    """A person, device or service on the chain."""
 
     id: bytes
     kind: Literal["clinician", "patient", "proxy", "device", "service", "other"]
@@ -63,7 +63,7 @@ _TYPES: Final = {
 
 
 def reference_to(party: Party) -> Resource:
-    """A Reference to a member or principal: literal for a patient, by identifier for others."""
+    """Returns a Reference to `party`: a literal one for a patient, otherwise by identifier."""
     match party:
         case Member(member, name):
             reference: Resource = {
@@ -81,31 +81,30 @@ def reference_to(party: Party) -> Resource:
 
 
 def patient_reference(patient: bytes) -> Resource:
-    """A Reference to the Patient with pseudonym `patient`."""
+    """Returns a Reference to the Patient with this pseudonym."""
     return {"reference": f"Patient/{pseudonym(patient)}"}
 
 
 def coding(system: str, code: str, display: str = "") -> Resource:
-    """A Coding."""
     found: Resource = {"system": system, "code": code}
     return {**found, "display": display} if display else found
 
 
 def concept(system: str, code: str, display: str = "") -> Resource:
-    """A CodeableConcept with one coding."""
+    """Returns a CodeableConcept with one coding."""
     return {"coding": [coding(system, code, display)]}
 
 
 def extension(name: str, **value: Value) -> Resource:
-    """Our extension `name` with one value, named as FHIR names it: valueCode="accept"."""
+    """Returns a Medlock extension with one value, given by its FHIR name: valueCode="accept"."""
     return {"url": EXTENSION + name, **value}
 
 
 def extensions(name: str, *parts: Resource) -> Resource:
-    """Our extension `name` made of parts, whose URLs are relative to it (FHIR R4 §2.5.1.0)."""
+    """Returns a complex Medlock extension. Its parts have relative URLs (FHIR R4 §2.5.1.0)."""
     return {"url": EXTENSION + name, "extension": list(parts)}
 
 
 def part(name: str, **value: Value) -> Resource:
-    """A part of one of our extensions."""
+    """Returns one part of a complex extension."""
     return {"url": name, **value}

@@ -1,12 +1,11 @@
 """Checks that a narrative is plain XHTML that is safe to display (FHIR R4 §2.4, txt-1 and txt-2).
 
-One `div`, well-formed, with the formatting elements and attributes that the standard allows: no
-scripts, forms, event handlers or links that run code. Everything that is not listed here is
-refused.
+A narrative is one well-formed `div` that uses only the elements and attributes listed here, so it
+has no scripts, forms, event handlers or links that run code.
 
-The check reads XML, and a browser may read the same text as HTML. So what only one of the two
-takes for markup or for a part of a link is refused too: entities that XHTML does not have, CDATA
-sections, comments that HTML ends at once.
+This check parses XML, but a browser may parse the same text as HTML. Anything that the two read
+differently is therefore rejected too: non-XHTML entities, CDATA sections, and comments that HTML
+closes early.
 """
 
 import re
@@ -37,41 +36,39 @@ _ATTRIBUTES: Final = _names(
 _LINKS: Final = frozenset({"cite", "href", "src"})
 _LINK: Final = re.compile(r"(?:(?:https?|mailto|tel|urn):|[^:]*\Z|[^:/?#]*[/?#])", re.IGNORECASE)
 _AMBIGUOUS: Final = re.compile(r"[\x80-\x9f\u2329\u232a]")
-"""HTML reads references to these (`&#128;`, `&lang;`) as other characters than XHTML does."""
+"""Characters whose references (`&#128;`, `&lang;`) mean something else in HTML than in XHTML."""
 _IMAGE: Final = re.compile(r"data:image/", re.IGNORECASE)
 _RUNNING_STYLE: Final = re.compile(
-    # Escapes and comments could hide one of these words.
+    # Escapes and comments are rejected too, because they could disguise these keywords.
     r"expression|script|behavior|binding|@|\\|/\*",
     re.IGNORECASE,
 )
 _ENTITY: Final = re.compile(r"&([A-Za-z0-9]+);")
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
 _HIDDEN: Final = (
-    f'<div xmlns="{_XHTML}">The text of this resource is not shown, because it is not safe.</div>'
+    f'<div xmlns="{_XHTML}">The text of this resource is hidden because it is not safe.</div>'
 )
 
 
 class _Refused(Exception):  # noqa: N818 - a signal inside this module
-    """Something that is not allowed; the argument says what, without repeating content."""
+    """Raised for forbidden markup. The message describes it without quoting any content."""
 
 
 class _Reader:
-    """Handles the parser's events for one document."""
-
     def __init__(self) -> None:
         self.says_something = False
         self._depth = 0
 
     def start(self, name: str, attributes: dict[str, str]) -> None:
         if self._depth == 0 and name != "div":
-            raise _Refused("one div expected")
+            raise _Refused("the root element must be a div")
         if name not in _ELEMENTS:
-            raise _Refused("an element that narratives may not have")
+            raise _Refused("the narrative contains a forbidden element")
         for attribute, value in attributes.items():
             _check_attribute(attribute, value)
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise _Refused(f"at most {DEPTH_MAX} levels")
+            raise _Refused(f"the narrative is nested more than {DEPTH_MAX} levels deep")
         self.says_something = self.says_something or name == "img"
 
     def end(self, _: str) -> None:
@@ -82,14 +79,14 @@ class _Reader:
 
     def comment(self, text: str) -> None:
         if text.startswith((">", "->")):
-            raise _Refused("a comment that HTML ends at once")
+            raise _Refused("the narrative contains a comment that HTML would close early")
 
     def refuse(self, *_: object) -> None:
-        raise _Refused("no declarations, processing instructions or CDATA sections")
+        raise _Refused("declarations, processing instructions and CDATA sections are not allowed")
 
 
 def fault(div: str) -> tuple[str, str] | None:
-    """(invariant, cause) for the XHTML in `div`; None if it is valid."""
+    """Returns (invariant key, message) if the XHTML in `div` is invalid, or None."""
     reader = _Reader()
     parser = expat.ParserCreate()
     parser.StartElementHandler = reader.start
@@ -106,13 +103,13 @@ def fault(div: str) -> tuple[str, str] | None:
     except _Refused as refused:
         return "txt-1", str(refused)
     except (expat.ExpatError, ValueError):
-        return "txt-1", "well-formed XHTML expected"
-    return None if reader.says_something else ("txt-2", "a text that says something expected")
+        return "txt-1", "expected well-formed XHTML"
+    return None if reader.says_something else ("txt-2", "the narrative has no content")
 
 
 def sanitize(value: Value) -> Value:
-    """`value`, in which every narrative that is not valid is replaced by one that says so: its
-    author's software may have checked nothing."""
+    """Replaces each invalid narrative in `value` with a notice, because the author's software may
+    not have checked it."""
     match value:
         case {"div": div} if not isinstance(div, str) or fault(div) is not None:
             return {"status": "empty", "div": _HIDDEN}
@@ -125,20 +122,20 @@ def sanitize(value: Value) -> Value:
 
 
 def _character(entity: re.Match[str]) -> str:
-    """The entities of XHTML as references that XML knows. Others are left, and refused."""
+    """Converts an XHTML entity to a numeric reference. Unknown ones are left for XML to reject."""
     code = name2codepoint.get(entity[1])
     return entity[0] if code is None else f"&#{code};"
 
 
 def _check_attribute(name: str, value: str) -> None:
     if name not in _ATTRIBUTES:
-        raise _Refused("an attribute that narratives may not have")
+        raise _Refused("the narrative contains a forbidden attribute")
     if name == "xmlns" and value != _XHTML:
-        raise _Refused("the namespace of XHTML expected")
+        raise _Refused("expected the XHTML namespace")
     is_image = name == "src" and _IMAGE.match(value)
     if name in _LINKS and not is_image and not _LINK.match(value.strip()):
-        raise _Refused("a link of a kind that narratives may not have")
+        raise _Refused("the narrative contains a forbidden kind of link")
     if name in _LINKS and _AMBIGUOUS.search(value):
-        raise _Refused("a link that a browser may read differently")
+        raise _Refused("the narrative contains a link that browsers may interpret differently")
     if name == "style" and _RUNNING_STYLE.search(value):
-        raise _Refused("a style that runs something")
+        raise _Refused("the narrative contains a style that could run code")

@@ -1,9 +1,8 @@
-"""Refusals of the gateway: a status, the issues, and the OperationOutcome with them.
+"""FHIR errors: an HTTP status and a list of issues, sent as an OperationOutcome (R4 §2.28.9).
 
-OperationOutcome (FHIR R4 §2.28.9) is the body of every refusal below /fhir/R4. An issue has a code
-of FHIR's own (`issue-type`), a stable code of ours, a sentence, and FHIRPath expressions that point
-at the fault. No message repeats what was sent: `expression` names elements and positions, never
-values.
+Each issue has a FHIR `issue-type` code, a stable Medlock code, a message, and FHIRPath expressions
+that locate the error. Messages never echo the request, and expressions name elements and positions,
+never values.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,10 +16,10 @@ from ledger.access.decision import WHY, Decision, Why
 from ledger.codes import INVALID, REJECTIONS
 
 ISSUES_MAX: Final = 100
-"""Issues in one refusal; further ones are reported once these are corrected."""
+"""The most issues in one response. Further ones are reported once these are fixed."""
 
 CODES_URI: Final = "urn:medlock:problem"
-"""The code system of our codes in `issue.details`."""
+"""The code system of Medlock's error codes in `issue.details`."""
 
 IssueType = Literal[
     "business-rule",
@@ -124,10 +123,10 @@ _GONE: Final = frozenset({"attachment.erased", "record.retracted", "scope.erased
 
 @dataclass(frozen=True, slots=True)
 class Issue:
-    """One issue (OperationOutcome.issue).
+    """One OperationOutcome.issue.
 
-    `reason` is our stable code, `text` a sentence, `fix` what to do, `expression` FHIRPaths such as
-    "Patient.gender" or "Bundle.entry[3].resource.birthDate".
+    `reason` is Medlock's stable code, `text` the message, and `fix` the remedy. `expression` has
+    FHIRPaths such as "Patient.gender" or "Bundle.entry[3].resource.birthDate".
     """
 
     code: IssueType
@@ -138,7 +137,7 @@ class Issue:
     severity: Severity = "error"
 
     def document(self) -> dict[str, Value]:
-        """The element of OperationOutcome.issue."""
+        """Returns the issue as FHIR JSON."""
         coding: dict[str, Value] = {"system": CODES_URI, "code": self.reason}
         issue: dict[str, Value] = {
             "severity": self.severity,
@@ -153,12 +152,12 @@ class Issue:
 
 
 class FhirProblem(Exception):  # noqa: N818 - says what is the matter
-    """A refusal with every issue that was found. `headers` are added to the response."""
+    """An error response with all issues found. `headers` are added to the HTTP response."""
 
     def __init__(
         self, status: int, *issues: Issue, headers: Mapping[str, str] | None = None
     ) -> None:
-        assert issues, "a refusal says why"
+        assert issues, "a problem has at least one issue"
         super().__init__(issues[0].reason)
         self.status = status
         self.issues = issues[:ISSUES_MAX]
@@ -170,14 +169,12 @@ class FhirProblem(Exception):  # noqa: N818 - says what is the matter
         return self.issues[0].reason
 
     def document(self) -> dict[str, Value]:
-        """The OperationOutcome."""
+        """Returns the OperationOutcome as FHIR JSON."""
         return outcome(self.issues)
 
     def inside(self, place: str) -> "FhirProblem":
-        """The same refusal for a resource at `place`, such as "Bundle.entry[3].resource".
-
-        Replaces the type at the head of each expression with `place`.
-        """
+        """Returns a copy in which each expression starts with `place`, such as
+        "Bundle.entry[3].resource", instead of the resource type."""
         return FhirProblem(
             self.status,
             *(
@@ -203,42 +200,42 @@ def problem(
     code: IssueType | None = None,
     fix: str = "",
 ) -> FhirProblem:
-    """A refusal with one issue; its FHIR code follows from `status` unless it is given."""
+    """Returns an error with one issue. Its FHIR code is derived from `status` unless given."""
     return FhirProblem(status, Issue(code or issue_type(status), reason, text, expression, fix))
 
 
 def problem_for(status: int, issues: Iterable[Issue]) -> FhirProblem | None:
-    """A refusal for `issues`; None if there are none."""
+    """Returns an error with `issues`, or None if there are none."""
     found = tuple(issues)
     return FhirProblem(status, *found) if found else None
 
 
 def outcome(issues: Iterable[Issue]) -> dict[str, Value]:
-    """An OperationOutcome with `issues`; without any, one that reports success."""
+    """Returns an OperationOutcome with `issues`, or one that reports success if there are none."""
     found: list[Value] = [each.document() for each in issues]
     if not found:
         found.append(
-            Issue("informational", "ok", "no fault found", (), "", "information").document()
+            Issue("informational", "ok", "no issues found", (), "", "information").document()
         )
     return {"resourceType": "OperationOutcome", "issue": found}
 
 
 def issue_type(status: int) -> IssueType:
-    """FHIR's code for a refusal with HTTP status `status`."""
+    """Returns the FHIR issue code for an HTTP error status."""
     if status in _TYPE_OF_STATUS:
         return _TYPE_OF_STATUS[status]
     return "exception" if status >= 500 else "processing"
 
 
 def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
-    """The refusal for malformed input. `root` is the type in which the pointer begins."""
+    """Returns the error for malformed input. `root` is the type to prefix to the error's field."""
     status = 413 if error.code in _TOO_LARGE else 400
     explained = INVALID.get(error.code)
     expression = _expression(error.field, root)
     code: IssueType = "too-long" if status == 413 else "structure"
-    text = error.cause or (explained.rule if explained else "not what an honest sender makes")
+    text = error.cause or (explained.rule if explained else "the request is malformed")
     if status == 413 and explained and error.cause:
-        # The rule names the network's parameter, the cause its value.
+        # The rule names the network parameter, and the cause gives its value.
         text = f"{explained.rule.removesuffix('.')}: {error.cause}"
     return problem(
         status,
@@ -251,17 +248,14 @@ def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
 
 
 def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
-    """The refusal if the ledger's rules reject a write. `expression` is the part of the request
-    that is concerned.
-
-    The field of the rejection is a part of the transaction, which a FHIR client does not know.
-    """
+    """Returns the error for a write that the ledger rejected. `expression` locates it in the
+    request; the rejection's own field is in the transaction, which a FHIR client never sees."""
     explained = REJECTIONS.get(error.code)
     status, code = _of_rejection(error.code)
     return problem(
         status,
         error.code,
-        explained.rule if explained else "the ledger's rules refuse this",
+        explained.rule if explained else "the ledger rejected this request",
         *expression,
         code=code,
         fix=explained.fix if explained else "",
@@ -269,13 +263,13 @@ def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
 
 
 def from_denial(decision: Decision, *expression: str) -> FhirProblem:
-    """The refusal if the ledger's decision denies a read: 403, or 410 if it is erased."""
+    """Returns the error for a denied read: 403, or 410 if the record has been erased."""
     assert not decision.permit
     return from_denial_reason(decision.why, *expression)
 
 
 def from_denial_reason(why: Why, *expression: str) -> FhirProblem:
-    """As `from_denial`, from the reason alone."""
+    """Like `from_denial`, given only the reason for the denial."""
     if why == "scope.erased":
         return problem(410, why, WHY[why], *expression)
     return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_way_out(why))

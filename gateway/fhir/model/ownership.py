@@ -1,9 +1,8 @@
-"""To whom a resource belongs: the patient whom it is about, or the organization itself.
+"""Determines the owner of a resource: the patient that it is about, or the organization itself.
 
-The id of a record begins with its owner, and only keys of the owner's categories open it, so this
-is decided before ids are assigned. A mistake shows a record to the wrong patient, or to every
-member: where the signs disagree, the resource is refused. docs/fhir.md has the rules, under "Whose
-a resource is".
+A record's id starts with its owner, and only that owner's category keys open it, so this is decided
+before ids are assigned. A mistake would expose a record to the wrong patient or to every member, so
+a resource with conflicting evidence is rejected. docs/fhir.md describes the rules.
 """
 
 from collections import defaultdict
@@ -20,51 +19,51 @@ from gateway.fhir.model.references import references, type_of
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
 """The types that can belong to an organization, whose records every member can read."""
 _TELLING_TYPES: Final = frozenset({"Device", "Medication"})
-"""Shareable, but they tell something about a patient if they are written for only one."""
+"""Shareable types that reveal something about a patient when written for just that patient."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewPatient:
-    """The owner is the patient whom entry `index` of this bundle creates."""
+    """Ownership by the patient that entry `index` of this bundle creates."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class KnownPatient:
-    """The owner is the patient whose pseudonym is `patient`."""
+    """Ownership by the existing patient with the pseudonym `patient`."""
 
     patient: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class OwnOrganization:
-    """The organization of the gateway owns it, and every member can open it."""
+    """Ownership by the gateway's organization, which lets every member open the record."""
 
 
 Owner = NewPatient | KnownPatient | OwnOrganization
 
 
 class People(Protocol):
-    """What the hospital knows of its patients."""
+    """Looks up a hospital's patients."""
 
     def person(self, owner: bytes) -> bytes | None:
-        """The pseudonym in use for the patient `owner`; None if that is an organization."""
+        """Returns the patient's current pseudonym, or None if `owner` is an organization."""
         ...
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
-        """Who has this number: entries of the bundle, and pseudonyms. None if numbers of this
-        system identify nobody."""
+        """Returns the bundle entries and pseudonyms that have this patient number, or None if
+        `system` does not identify patients."""
         ...
 
     def sent_again(self, entry: Entry) -> tuple[str, bool] | None:
-        """The id of the stored Patient that `entry` would duplicate, and whether the caller may
-        update it."""
+        """Returns the id of the stored Patient that `entry` would duplicate, if any, and whether
+        the caller may update it."""
         ...
 
 
 class Referent(NamedTuple):
-    """What a reference leads to: an `entry` of the bundle, or a record of the owner `stored`."""
+    """The target of a reference: an `entry` of the bundle, or a record owned by `stored`."""
 
     type: str | None
     entry: int | None = None
@@ -72,14 +71,14 @@ class Referent(NamedTuple):
 
 
 class PatientReference(NamedTuple):
-    """The patient whom `reference` names, as it was written; `expression` says where."""
+    """A reference to a patient as written, and the FHIRPath `expression` that locates it."""
 
     reference: str
     expression: str
 
 
 def subjects(resource: Resource) -> Iterator[PatientReference]:
-    """Every reference in `resource` to its patient; URNs may turn out to denote something else."""
+    """Yields each reference from `resource` to its patient. A URN may turn out not to be one."""
     for path, each, _ in _mentions(resource):
         text = each.get("reference")
         if isinstance(text, str) and type_of(text) in {None, "Patient"}:
@@ -87,8 +86,7 @@ def subjects(resource: Resource) -> Iterator[PatientReference]:
 
 
 def _mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
-    """The References that can say whom `resource` is about: the path, the Reference, and whether
-    it has to be a patient."""
+    """Yields (path, Reference, must be a patient) for each element that can name the subject."""
     for path, each in objects_at(resource, SUBJECT_ELEMENTS):
         yield path, each, True
     parties = PARTY_ELEMENTS.get(str(resource.get("resourceType")), ())
@@ -98,7 +96,7 @@ def _mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
 
 
 def attachment_urls(value: Value) -> Iterator[str]:
-    """Every `url` inside `value`, among them those by which Attachments refer to a Binary."""
+    """Yields every `url` in `value`, including those by which an Attachment refers to a Binary."""
     if isinstance(value, dict) and isinstance(url := value.get("url"), str):
         yield url
     if isinstance(value, dict | list):
@@ -108,9 +106,9 @@ def attachment_urls(value: Value) -> Iterator[str]:
 
 @dataclass(slots=True)
 class _Signs:
-    """What one resource says of its patient. `binding` lead to the patient or to records of
-    theirs, each with its FHIRPath. `hints` decide nothing, but forbid a guess that they contradict.
-    `unclear`: it mentions somebody who may be any patient."""
+    """The evidence in one resource about its patient. `binding` references, with their FHIRPaths,
+    point to the patient or their records. `hints` decide nothing, but rule out a guess that they
+    contradict. `unclear` means that the resource mentions someone who could be any patient."""
 
     binding: list[tuple[Referent, str]] = field(default_factory=list)
     hints: list[Referent] = field(default_factory=list)
@@ -118,7 +116,7 @@ class _Signs:
 
 
 class Ownership:
-    """Finds the owners of what one transaction writes."""
+    """Determines the owners of the resources that one transaction writes."""
 
     def __init__(
         self,
@@ -127,16 +125,16 @@ class Ownership:
         locate: Callable[[str, Entry], Referent],
         people: People,
     ) -> None:
-        """`written` are the entries that create or update, `stored` the owners of the entries that
-        exist already, both by index. `locate` resolves a reference in an entry."""
+        """`written` has the entries that create or update, and `stored` the owners of entries that
+        already exist, both by index. `locate` resolves a reference in an entry."""
         self._written, self._stored, self._locate, self._people = written, stored, locate, people
         self._owners = {index: self._stored_owner(owner) for index, owner in stored.items()}
         self._signs: dict[int, _Signs] = {}
         self._problems: dict[int, FhirProblem] = {}
 
     def owners(self, arriving: Collection[int]) -> dict[int, Owner]:
-        """The owners of the new resources. `arriving` are the entries that bring a Patient, new or
-        sent again. Raises `FhirProblem`, also for an update that is about somebody else."""
+        """Returns the owners of the new resources. `arriving` are the entries with a new or resent
+        Patient. Raises `FhirProblem`, including for an update that changes the patient."""
         for index in arriving:
             self._owners.setdefault(index, NewPatient(index))
         self._each(self._read, [i for i, e in self._written.items() if _type(e) != "Patient"])
@@ -161,11 +159,9 @@ class Ownership:
     def _open(self) -> list[int]:
         return [each for each in self._signs if each not in self._owners]
 
-    # What a resource says.
-
     def _read(self, index: int) -> None:
         entry, signs = self._written[index], _Signs()
-        assert entry.resource is not None, "what is written has a content"
+        assert entry.resource is not None, "a written entry has a resource"
         for path, mention, is_subject in _mentions(entry.resource):
             where = f"{entry.resource_expression}.{path}"
             found = self._mentioned(entry, mention, where)
@@ -190,13 +186,14 @@ class Ownership:
             elif found.type != "Patient" and self._is_personal(found):
                 signs.binding.append((found, f"{entry.resource_expression}.{path}"))
             else:
-                # A parent can be the performer, and a pump serves one patient after another.
+                # Only a hint: the performer may be a parent, and a pump serves many patients in
+                # turn.
                 signs.hints.append(found)
         for _, each in objects_at(resource, ("contained",)):
             signs.unclear |= each.get("resourceType") not in SHAREABLE_TYPES
 
     def _mentioned(self, entry: Entry, mention: Resource, where: str) -> Referent:
-        """What a Reference leads to, by its literal reference and by its identifier."""
+        """Resolves a Reference, using both its literal reference and its identifier."""
         text, kind = mention.get("reference"), mention.get("type")
         found = Referent(kind if isinstance(kind, str) else None)
         if isinstance(text, str):
@@ -211,8 +208,8 @@ class Ownership:
             return found
         if numbered is not None:
             if len(numbered) != 1:
-                cause = "no patient has this number, or several have"
-                fix = "create the Patient first, or name them by id"
+                cause = "this patient number does not match exactly one patient"
+                fix = "create the Patient first, or refer to it by id"
                 raise problem(412, "reference.not_identifying", cause, where, fix=fix)
             return next(iter(numbered.values()))
         if found.type == "Patient" and text is not None:
@@ -224,7 +221,7 @@ class Ownership:
         return found
 
     def _numbered(self, mention: Resource) -> dict[Owner | None, Referent] | None:
-        """The people who have the identifier of a Reference; None if it is no patient's number."""
+        """Returns the people with the Reference's identifier, or None if not a patient number."""
         match mention.get("identifier"):
             case {"system": str(system), "value": str(value)}:
                 holders = self._people.numbered(system, value)
@@ -238,10 +235,8 @@ class Ownership:
         ]
         return {self._person(self._owner(each)): each for each in found}
 
-    # What follows from it.
-
     def _follow_references(self) -> None:
-        """Gives a resource the owner of what it is bound to, through any number of entries."""
+        """Propagates owners along binding references, through any number of entries."""
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
@@ -257,7 +252,7 @@ class Ownership:
                 ready += waiting.pop(index, ())
 
     def _follow_referrers(self) -> None:
-        """Gives a resource the owner of those that refer to it, if they are about one patient."""
+        """Gives a resource the owner of the resources that refer to it, if that is one patient."""
         wanting = {
             index
             for index in self._open()
@@ -280,8 +275,8 @@ class Ownership:
         self._follow_references()
 
     def _guess(self, index: int, only: Owner | None) -> None:
-        """What nothing else decides goes with the `only` patient of the bundle, so that one key
-        opens all that came together; else to the organization, if it can."""
+        """Assigns an undecided resource to the bundle's `only` patient, so that one key opens
+        everything sent together, or else to the organization if its type allows that."""
         entry = self._written[index]
         if self._signs[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -306,7 +301,7 @@ class Ownership:
             raise _owner_changed(here)
 
     def _is_personal(self, found: Referent) -> bool:
-        """True for a Patient who is here or in the bundle, and for a record about one."""
+        """Returns whether the target is a stored or bundled Patient, or a record about one."""
         there = found.entry is not None or isinstance(self._owner(found), KnownPatient)
         return there and found.type not in SHAREABLE_TYPES
 
@@ -319,7 +314,7 @@ class Ownership:
         return OwnOrganization() if self._people.person(owner) is None else KnownPatient(owner)
 
     def _person(self, owner: Owner | None) -> Owner | None:
-        """The same value for all pseudonyms of one person."""
+        """Normalizes `owner`, so that all pseudonyms of one person compare equal."""
         if isinstance(owner, KnownPatient):
             return KnownPatient(self._people.person(owner.patient) or owner.patient)
         return owner
@@ -330,25 +325,25 @@ def _type(entry: Entry) -> str:
 
 
 def _is_shared(entry: Entry) -> bool:
-    """True for what is written so that later bundles, about other patients, find it again."""
+    """Returns whether the entry is written for reuse by later bundles about other patients."""
     request = entry.request
-    assert request is not None, "what has no request was refused"
+    assert request is not None, "entries without a request are rejected earlier"
     findable = request.if_none_exist is not None or request.method == "PUT"
     return findable and _type(entry) in SHAREABLE_TYPES
 
 
 def _no_patient(where: str) -> FhirProblem:
-    cause = "it is not clear which patient on this server the resource is about"
-    fix = "name the Patient as its subject, by id or by a number of theirs"
+    cause = "cannot determine which patient on this server the resource is about"
+    fix = "set its subject to the Patient, by id or by patient number"
     return FhirProblem(400, Issue("business-rule", "bundle.no_patient", cause, (where,), fix))
 
 
 def _several(where: str) -> FhirProblem:
-    cause, fix = "the resource is about several patients", "write one for each patient"
+    cause, fix = "the resource is about several patients", "write one resource per patient"
     return problem(400, "bundle.several_patients", cause, where, code="business-rule", fix=fix)
 
 
 def _owner_changed(where: str) -> FhirProblem:
-    cause = "it belongs to another patient or to the organization, which an update cannot change"
+    cause = "an update cannot move a resource to a different patient or out of the organization"
     fix = "create a new resource for this patient"
     return problem(422, "record.owner_changed", cause, where, code="business-rule", fix=fix)

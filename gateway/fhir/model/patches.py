@@ -1,7 +1,7 @@
 """Applies a patch to a resource (FHIR R4 §3.1.0.6).
 
-Three formats: JSON Patch (RFC 6902), FHIRPath Patch, and JSON Merge Patch (RFC 7396), which fhirpy
-sends. The shape tells them apart: an array, a Parameters resource, any other object.
+The format is inferred from the JSON: an array is a JSON Patch (RFC 6902), a Parameters resource is
+a FHIRPath Patch, and any other object is a JSON Merge Patch (RFC 7396), which fhirpy sends.
 """
 
 from base64 import b64decode
@@ -19,13 +19,13 @@ JSON_PATCH: Final = "application/json-patch+json"
 MERGE_PATCH: Final = "application/merge-patch+json"
 OPERATIONS_MAX: Final = 256
 COPIED_BYTES_MAX: Final = 65_536
-"""What the `copy` operations of one patch may add. Each could double the resource."""
+"""The most that one patch's `copy` operations may add, since each could double the resource."""
 
 
 def patch_in(resource: Resource) -> Value:
-    """The patch in a bundle's entry: Parameters, or a valid Binary with a JSON Patch.
+    """Extracts the patch from a bundle entry: Parameters, or a valid Binary with a JSON patch.
 
-    Raises `FhirProblem` (400) for another resource, `InvalidMessage` if the data is not JSON.
+    Raises `FhirProblem` (400) for other resources, and `InvalidMessage` if the data is not JSON.
     """
     match resource:
         case {"resourceType": "Parameters"}:
@@ -34,15 +34,15 @@ def patch_in(resource: Resource) -> Value:
             media_type.partition(";")[0] in {JSON_PATCH, MERGE_PATCH}
         ):
             return parse(b64decode(data))
-    raise malformed(f"Parameters, or a Binary of the type {JSON_PATCH}, expected")
+    raise malformed(f"expected Parameters, or a Binary of type {JSON_PATCH}")
 
 
 def patched(resource: Resource, patch: Value) -> Resource:
-    """A copy of `resource` with `patch` applied, not yet validated. Numbers keep their digits.
+    """Returns a patched, unvalidated copy of `resource`. Numbers keep their digits.
 
-    Raises `FhirProblem`: 400 for a malformed patch, 409 if a `test` fails, 413 beyond the limits,
-    422 if it does not fit the resource or changes its type or id. `InvalidMessage` if the result
-    exceeds the limits of JSON.
+    Raises `FhirProblem`: 400 for a malformed patch, 409 if a `test` fails, 413 if it exceeds a
+    limit, and 422 if it does not apply or changes the type or id. Raises `InvalidMessage` if the
+    result exceeds the JSON limits.
     """
     try:
         result = _copy(_applied(_copy(resource), _copy(patch)))
@@ -51,7 +51,7 @@ def patched(resource: Resource, patch: Value) -> Resource:
     if not isinstance(result, dict) or any(
         result.get(name) != resource.get(name) for name in ("resourceType", "id")
     ):
-        raise not_applicable("a patch cannot change the type or the id of a resource")
+        raise not_applicable("a patch cannot change the resource's type or id")
     return result
 
 
@@ -60,7 +60,7 @@ def _copy(value: Value) -> Value:
 
 
 def _applied(resource: Value, patch: Value) -> Value:
-    assert isinstance(resource, dict), "it is the copy of a resource"
+    assert isinstance(resource, dict), "a resource is an object"
     match patch:
         case list():
             return _json_patch(resource, _operations(patch))
@@ -71,28 +71,29 @@ def _applied(resource: Value, patch: Value) -> Value:
             return resource
         case dict():
             return _merged(resource, patch)
-    raise malformed("an array of operations, or an object, expected")
+    raise malformed("expected an array of operations, or an object")
 
 
 def _operations(value: Value) -> list[Value]:
     if not isinstance(value, list):
-        raise malformed("an array of operations expected")
+        raise malformed("expected an array of operations")
     if len(value) > OPERATIONS_MAX:
-        raise too_costly(f"a patch has at most {OPERATIONS_MAX} operations")
+        raise too_costly(f"a patch may have at most {OPERATIONS_MAX} operations")
     return value
 
 
 def _json_patch(document: Any, operations: list[Any]) -> Value:
-    """The library's errors quote the document, so none of them is passed on."""
+    """Applies a JSON Patch. The library's errors quote the document, so they are never passed
+    on."""
     room = COPIED_BYTES_MAX
     for number, each in enumerate(operations):
         if not _is_operation(each):
-            raise malformed(f"operation {number} is not one of RFC 6902")
+            raise malformed(f"operation {number} is not a valid RFC 6902 operation")
         try:
             if each["op"] == "copy":
                 room -= len(canonical(jsonpointer.resolve_pointer(document, each["from"])))
                 if room < 0:
-                    raise too_costly(f"a patch copies at most {COPIED_BYTES_MAX} bytes")
+                    raise too_costly(f"a patch may copy at most {COPIED_BYTES_MAX} bytes")
             document = jsonpatch.apply_patch(document, [each], in_place=True)
         except jsonpatch.JsonPatchTestFailed:
             text = f"the test in operation {number} failed"
@@ -103,7 +104,7 @@ def _json_patch(document: Any, operations: list[Any]) -> Value:
             TypeError,
             ValueError,
         ):
-            raise not_applicable(f"operation {number} names no place in the resource") from None
+            raise not_applicable(f"the path in operation {number} does not exist") from None
     result: Value = document
     return result
 

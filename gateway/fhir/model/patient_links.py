@@ -1,7 +1,7 @@
-"""Shows in Patient.link which other Patients are the same person (FHIR R4, Patient.link).
+"""Shows merged patients in Patient.link.
 
-A hospital says it on the chain, so every member's gateway shows it. What a client writes back is
-left out: a link in a resource merges nobody.
+A hospital records a merge on the chain, so every member's gateway shows it. These links are
+stripped on write: a link in a resource never merges anyone.
 """
 
 import re
@@ -18,7 +18,7 @@ _PSEUDONYM: Final = re.compile(r"Patient/[0-9a-f]{32}\Z")
 
 
 def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
-    """A Patient with the links that the chain knows."""
+    """Adds the merges recorded on the chain to a Patient's links."""
     shown: list[Value] = [
         {"other": {"reference": f"Patient/{pseudonym(each.other)}"}, "type": each.kind}
         for each in links
@@ -30,7 +30,7 @@ def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
 
 
 def without_links(resource: Resource) -> Resource:
-    """`resource` without what `with_links` adds."""
+    """Removes the links that `with_links` adds."""
     links = resource.get("link")
     if not isinstance(links, list):
         return resource

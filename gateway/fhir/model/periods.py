@@ -1,8 +1,8 @@
 """Converts between FHIR's Period, which includes its end, and the ledger's, which does not.
 
-FHIR R4 §2.24.0.11: an end given as a day includes all of that day. The ledger counts UTC
-milliseconds from `start_ms` up to, but excluding, `end_ms`. Dates without a time are local days.
-An end in the year 9999, which many systems write for an open period, counts as none.
+In FHIR, an end date includes that whole day (R4 §2.24.0.11), and dates without a time are local.
+The ledger uses UTC milliseconds. Many systems write the year 9999 for an open end, so that is
+treated as no end.
 """
 
 from datetime import UTC, tzinfo
@@ -14,8 +14,7 @@ from gateway.fhir.model.search.ranges import DateRange, parse_date
 
 
 def period(start_ms: int | None, end_ms: int | None) -> Resource:
-    """The Period from `start_ms` up to, but excluding, `end_ms`; each may be None, or so far away
-    that it counts as open."""
+    """Returns the Period for [`start_ms`, `end_ms`). A bound that is None or extreme is open."""
     found: Resource = {}
     if start_ms:
         found["start"] = instant(start_ms)
@@ -25,13 +24,13 @@ def period(start_ms: int | None, end_ms: int | None) -> Resource:
 
 
 def start_of(value: Value, zone: tzinfo = UTC) -> int | None:
-    """The first millisecond of a valid Period; None if it has no start."""
+    """Returns the first millisecond of a valid Period, or None if it has no start."""
     text = value.get("start") if isinstance(value, dict) else None
     return _range(text, zone).low if isinstance(text, str) else None
 
 
 def end_of(value: Value, zone: tzinfo = UTC) -> int | None:
-    """The first millisecond after a valid Period; None if it has no end."""
+    """Returns the first millisecond after a valid Period, or None if it has no end."""
     text = value.get("end") if isinstance(value, dict) else None
     if not isinstance(text, str) or text.startswith("9999"):
         return None

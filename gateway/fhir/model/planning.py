@@ -1,12 +1,11 @@
-"""Plans a transaction: the ids, owners, references and order of what is to be written.
+"""Plans the ids, owners, references and order of a transaction's writes (FHIR R4 §3.1.0.11.2).
 
-FHIR R4 §3.1.0.11.2. Pure: the caller first answers the bundle's `lookups` (what its index finds for
-each condition), then assigns ids to new resources, and gets the steps in the order in which FHIR
-processes them: DELETE, POST, PUT, then reads. If anything is wrong, there is one refusal with every
-issue, and nothing has been done.
+This module does no I/O. The caller resolves the bundle's `lookups` in its index, assigns ids to new
+resources, and receives the steps in FHIR's processing order: DELETE, POST, PUT, then reads. If
+anything is wrong, one error lists every issue.
 
-A bundle may be about several patients: the steps name the owner of each record, and the caller
-finds the key. A batch is planned as many transactions of one entry.
+A bundle may cover several patients: each step names its owner, and the caller finds the key. A
+batch is planned as one transaction per entry.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -23,17 +22,17 @@ from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_s
 from ledger.ids import owner_of
 
 LOOKUPS_MAX: Final = 3_000
-"""Distinct conditions of one bundle."""
+"""The most distinct conditions in one bundle."""
 
 Action = Literal["create", "update", "delete", "keep", "read"]
-"""`keep`: a conditional create that found a match (200, nothing is written)."""
+"""The action of a step. `keep` is a conditional create that found a match and writes nothing."""
 
 _ORDER: Final[Mapping[str, int]] = {"DELETE": 0, "POST": 1, "PUT": 2, "GET": 3, "HEAD": 3}
 
 
 @dataclass(frozen=True, slots=True)
 class Lookup:
-    """A condition: the resources of `type` that `query` (a search, as it was written) finds."""
+    """A condition: a search of `type` with `query`, as the client wrote it."""
 
     type: str
     query: str
@@ -41,8 +40,7 @@ class Lookup:
 
 @dataclass(frozen=True, slots=True)
 class ExternalReference:
-    """A reference to something outside of the bundle, which must exist; `expression` says where it
-    is."""
+    """A reference, at `expression`, to a resource outside the bundle that must exist."""
 
     type: str
     id: str
@@ -52,8 +50,8 @@ class ExternalReference:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Step:
-    """What to do for one entry. `resource` is to be sealed as it is; `owner` is set for a create,
-    and `id` is the new or the existing id."""
+    """The action for one entry. `resource` is ready to be sealed, `owner` is set for a create, and
+    `id` is the new or existing id."""
 
     entry: Entry
     action: Action
@@ -68,26 +66,30 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The steps in the order of processing, and the references whose targets the caller has to look
-    up."""
+    """The steps in processing order, and the references whose targets the caller must verify."""
 
     steps: tuple[Step, ...]
     external: tuple[ExternalReference, ...]
 
 
 Assign = Callable[[Entry, Owner], str]
-"""Returns the FHIR id of a new resource. It is called for patients first, because the ids of their
-records begin with theirs."""
+"""Returns the FHIR id for a new resource. It is called for Patients first, because the ids of their
+records start with their pseudonym."""
 
 
 def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
-    """The distinct conditions in `entries`. Raises `FhirProblem` (413) for too many."""
+    """Returns the distinct conditions in `entries`. Raises `FhirProblem` (413) for too many."""
     found: dict[Lookup, None] = {}
     for entry in entries:
         for each in _conditions(entry):
             found[each] = None
     if len(found) > LOOKUPS_MAX:
-        raise problem(413, "bundle.too_many_conditions", f"at most {LOOKUPS_MAX}", "Bundle.entry")
+        raise problem(
+            413,
+            "bundle.too_many_conditions",
+            f"the limit is {LOOKUPS_MAX} conditions",
+            "Bundle.entry",
+        )
     return tuple(found)
 
 
@@ -98,11 +100,11 @@ def plan(
     people: People,
     base: str = "",
 ) -> Plan:
-    """The steps for `entries`, as one transaction.
+    """Plans `entries` as one transaction.
 
-    `found` has the ids that match each of `lookups(entries)`; `base` is the service's own URL.
-    Raises `FhirProblem`: 412 if a condition finds several matches or a conditional reference none,
-    400 for references that cannot be resolved and for resources without an owner.
+    `found` has the ids that match each of `lookups(entries)`, and `base` is this server's URL.
+    Raises `FhirProblem`: 412 if a condition has several matches or a conditional reference has
+    none, and 400 for unresolvable references and for resources without an owner.
     """
     work = _Planning(tuple(entries), found, assign, people, base)
     return work.run()
@@ -119,12 +121,12 @@ class _Planning:
     conflicts: list[Issue] = field(default_factory=list)
     actions: dict[int, tuple[Action, str | None]] = field(default_factory=dict)
     targets: dict[str, Target] = field(default_factory=dict)
-    """By fullUrl: the new references to the entries' resources."""
+    """The new reference to each entry's resource, by fullUrl."""
     names: dict[str, int] = field(default_factory=dict)
-    """The index of an entry, by its fullUrl, and by "Type/id" if only the bundle can define the
-    id, and one entry has it."""
+    """Entry indexes by fullUrl, and by "Type/id" for ids that are unique and local to the
+    bundle."""
     shared: set[str] = field(default_factory=set)
-    """The "Type/id" of several entries, which names none of them."""
+    """Each "Type/id" that several entries use, and that therefore identifies none of them."""
     by_index: dict[int, Entry] = field(default_factory=dict)
     external: dict[ExternalReference, None] = field(default_factory=dict)
 
@@ -149,11 +151,9 @@ class _Planning:
         if self.issues or self.conflicts:
             raise FhirProblem(400 if self.issues else 412, *self.issues, *self.conflicts)
 
-    # What each entry does.
-
     def resolve(self, entry: Entry) -> tuple[Action, str | None]:
         request = entry.request
-        assert request is not None, "what has no request was refused"
+        assert request is not None, "entries without a request are rejected earlier"
         if request.is_read:
             return "read", request.id
         if request.method == "POST" or (request.new_name is not None and request.query is None):
@@ -166,7 +166,7 @@ class _Planning:
         action: Action = "update" if request.method == "PUT" else "delete"
         if request.id is not None:
             return action, request.id
-        assert request.query is not None, "an id or a condition"
+        assert request.query is not None, "a request has an id or a condition"
         there = self.one(request.type, request.query, entry.request_expression("url"))
         if there is None and action == "update":
             return "create", None
@@ -176,14 +176,14 @@ class _Planning:
                 Issue(
                     "value",
                     "bundle.wrong_id",
-                    "the id differs from that of the matching resource",
+                    "the id does not match the resource that the condition found",
                     (f"{entry.resource_expression}.id",),
                 )
             )
         return action, there
 
     def one(self, resource_type: str, query: str, place: str) -> str | None:
-        """The only match of a condition; None if there is none."""
+        """Returns the id that matches a condition, or None. Several matches are a conflict."""
         answers = self.found[Lookup(resource_type, query)]
         if len(answers) > 1:
             self.conflicts.append(
@@ -215,8 +215,6 @@ class _Planning:
                     self.issues.append(_repeated(f"{entry.expression}.request"))
                 conditions.add(lookup)
 
-    # What each entry is called.
-
     def name(self, entry: Entry) -> None:
         if entry.resource is None:
             return
@@ -232,7 +230,7 @@ class _Planning:
                 self.names[name] = entry.index
 
     def publish(self, ids: Mapping[int, str]) -> None:
-        """Makes references to the entries' resources resolve to their ids on this server."""
+        """Maps the names of the entries' resources to their ids on this server."""
         for name, index in self.names.items():
             fhir_id = ids.get(index, self.actions[index][1])
             resource = self.by_index[index].resource
@@ -241,13 +239,11 @@ class _Planning:
                 self.targets[name] = Target(f"{kind}/{fhir_id}", kind)
 
     def entry_of(self, reference: str, source: Entry) -> int | None:
-        """The entry of the bundle that `reference`, in `source`, denotes (FHIR R4 §2.36.4.1)."""
+        """Returns the index of the entry that `reference` points to (FHIR R4 §2.36.4.1)."""
         for name in _spellings(reference, source):
             if name in self.names:
                 return self.names[name]
         return None
-
-    # Whose each is.
 
     def created(self) -> Iterator[Entry]:
         for entry in self.entries:
@@ -255,7 +251,7 @@ class _Planning:
                 yield entry
 
     def recognize(self, arriving: Sequence[Entry]) -> None:
-        """Turns the create of a Patient who is here already into an update of that resource."""
+        """Turns the create of a Patient who already exists into an update of that resource."""
         planned = set(self.actions.values())
         for entry in arriving:
             assert entry.request is not None
@@ -280,7 +276,7 @@ class _Planning:
         return ownership.owners([each.index for each in arriving])
 
     def locate(self, reference: str, source: Entry) -> Referent:
-        """What `reference`, in `source`, leads to."""
+        """Resolves `reference`, which occurs in `source`."""
         index = self.entry_of(reference, source)
         if index is not None:
             return Referent(str((self.by_index[index].resource or {})["resourceType"]), index)
@@ -290,8 +286,6 @@ class _Planning:
             local = relative(reference, self.base)
             ids = () if local is None else (local[1],)
         return Referent(type_of(reference), None, _owner_of(ids[0]) if ids else None)
-
-    # Ids, and what is written.
 
     def assigned(self, owners: Mapping[int, Owner]) -> dict[int, str]:
         created = sorted(self.created(), key=lambda each: not _is_patient(each))
@@ -316,7 +310,7 @@ class _Planning:
         return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
 
     def replace(self, text: str, use: Use, path: str, source: Entry) -> Target | Issue | None:
-        """What a reference, URI or link becomes (see `rewriting.Replace`)."""
+        """Returns the replacement for a reference, URI or link, as a `rewriting.Replace` does."""
         if use != "reference":
             found = by_table(self.targets, text)
             return found if found is not None and _is_full_url(text) else None
@@ -364,7 +358,7 @@ def _conditions(entry: Entry) -> Iterator[Lookup]:
 
 
 def _spellings(reference: str, source: Entry) -> Iterator[str]:
-    """The names by which `reference` in `source` can denote an entry."""
+    """Yields the entry names that `reference` can match when it occurs in `source`."""
     bare = split_suffix(reference)[0].partition("/_history/")[0]
     if form_of(bare) is not Form.RELATIVE:
         yield bare
@@ -388,7 +382,7 @@ def _is_patient(entry: Entry) -> bool:
 
 
 def _owner_of(fhir_id: str) -> bytes | None:
-    """The owner that the id of a record, or a pseudonym, stands for."""
+    """Returns the owner of a record id, or the patient of a pseudonym."""
     record = to_record(fhir_id)
     return to_pseudonym(fhir_id) if record is None else owner_of(record)
 

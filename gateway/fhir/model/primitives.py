@@ -1,8 +1,4 @@
-"""The primitive types of FHIR R4 (§2.24.0.1): their JSON types and valid values.
-
-fhir.resources accepts more than FHIR allows ("yes" as a boolean, a number as a string), and stops
-at the first fault; so validity is decided here, for every primitive in one table.
-"""
+"""Validates the JSON type and format of each FHIR R4 primitive type (§2.24.0.1)."""
 
 import binascii
 import re
@@ -14,9 +10,8 @@ from typing import Final, NamedTuple
 from client.fhir_json import Number, Value
 
 STRING_LENGTH_MAX: Final = 1 << 20
-"""Characters of a string."""
 DECIMAL_EXPONENT_MAX: Final = 400
-"""Larger exponents overflow the arithmetic of many readers; no measured value needs them."""
+"""Larger exponents overflow in many clients, and no measurement needs them."""
 
 _YEAR: Final = r"([0-9]{4})"
 _MONTH: Final = r"(0[1-9]|1[0-2])"
@@ -40,31 +35,28 @@ _INTEGER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,9})\Z")
 
 
 class Fault(NamedTuple):
-    """What is wrong with a value. `json_type` is True if even its JSON type is wrong."""
+    """The reason why a value is invalid. `json_type` is true if its JSON type is wrong."""
 
     json_type: bool
     text: str
 
 
 def fault(kind: str, value: Value) -> Fault | None:
-    """What is wrong with `value` as the primitive `kind`; None if it is valid.
-
-    The text never repeats the value.
-    """
+    """Returns why `value` is not a valid `kind`, without quoting it, or None if it is valid."""
     if kind == "boolean":
         return (
             None
             if isinstance(value, bool)
-            else Fault(json_type=True, text="true or false expected")
+            else Fault(json_type=True, text="expected true or false")
         )
     if kind in _NUMBERS:
         if not isinstance(value, Number):
-            return Fault(json_type=True, text="a number expected")
+            return Fault(json_type=True, text="expected a number")
         return _fault(_NUMBERS[kind](value.text))
     if not isinstance(value, str):
-        return Fault(json_type=True, text="a string expected")
+        return Fault(json_type=True, text="expected a string")
     if not value or value.isspace():
-        return Fault(json_type=False, text="an empty string; leave the element out")
+        return Fault(json_type=False, text="empty strings are not allowed; omit the element")
     return _fault(_TEXTS[kind](value))
 
 
@@ -73,22 +65,21 @@ def _fault(text: str | None) -> Fault | None:
 
 
 def is_primitive(kind: str) -> bool:
-    """True if FHIR's type `kind` is a primitive."""
     return kind == "boolean" or kind in _NUMBERS or kind in _TEXTS
 
 
 def _string(text: str) -> str | None:
     if len(text) > STRING_LENGTH_MAX:
-        return f"longer than {STRING_LENGTH_MAX} characters"
+        return f"the string exceeds {STRING_LENGTH_MAX} characters"
     if _CONTROL.search(text):
-        return "control characters"
+        return "control characters are not allowed"
     return None
 
 
 def _matching(pattern: re.Pattern[str], expected: str) -> Callable[[str], str | None]:
     def check(text: str) -> str | None:
         if len(text) > STRING_LENGTH_MAX or not pattern.match(text) or _CONTROL.search(text):
-            return f"{expected} expected"
+            return f"expected {expected}"
         return None
 
     return check
@@ -98,12 +89,12 @@ def _dated(pattern: re.Pattern[str], expected: str) -> Callable[[str], str | Non
     def check(text: str) -> str | None:
         parts = pattern.match(text)
         if parts is None:
-            return f"{expected} expected"
+            return f"expected {expected}"
         year, month, day = parts.groups()
         if int(year) == 0:
             return "there is no year 0"
         if day is not None and int(day) > monthrange(int(year), int(month))[1]:
-            return "the month has no such day"
+            return "the month does not have this day"
         return None
 
     return check
@@ -120,17 +111,17 @@ def _base64(text: str) -> str | None:
 def _decimal(text: str) -> str | None:
     parts = _DECIMAL.match(text)
     if parts is None:
-        return "a decimal number expected"
+        return "expected a decimal number"
     exponent = parts.group(1)
     if exponent is not None and abs(int(exponent)) > DECIMAL_EXPONENT_MAX:
-        return f"an exponent beyond {DECIMAL_EXPONENT_MAX}"
+        return f"the exponent exceeds {DECIMAL_EXPONENT_MAX}"
     return None
 
 
 def _between(lowest: int, highest: int) -> Callable[[str], str | None]:
     def check(text: str) -> str | None:
         if not _INTEGER.match(text) or not lowest <= int(text) <= highest:
-            return f"a whole number between {lowest} and {highest} expected"
+            return f"expected an integer from {lowest} to {highest}"
         return None
 
     return check
@@ -147,19 +138,19 @@ _NUMBERS: Final[Mapping[str, Callable[[str], str | None]]] = MappingProxyType(
 _TEXTS: Final[Mapping[str, Callable[[str], str | None]]] = MappingProxyType(
     {
         "base64Binary": _base64,
-        "canonical": _matching(_URI, "a URI without white space"),
-        "code": _matching(_CODE, "a code without white space around or twice inside"),
+        "canonical": _matching(_URI, "a URI without whitespace"),
+        "code": _matching(_CODE, "a code without leading, trailing or repeated whitespace"),
         "date": _dated(_DATE, "a date as YYYY, YYYY-MM or YYYY-MM-DD"),
-        "dateTime": _dated(_DATE_TIME, "a date, or a date with a time to the second and its zone,"),
-        "id": _matching(_ID, "1 to 64 characters of A-Z a-z 0-9 - ."),
-        "instant": _dated(_INSTANT, "a date with a time to the second and its zone"),
+        "dateTime": _dated(_DATE_TIME, "a date, or a date and time with seconds and a time zone"),
+        "id": _matching(_ID, "1 to 64 characters from A-Z a-z 0-9 - ."),
+        "instant": _dated(_INSTANT, "a date and time with seconds and a time zone"),
         "markdown": _string,
         "oid": _matching(_OID, "an OID as urn:oid:…"),
         "string": _string,
         "time": _matching(_TIME, "a time as hh:mm:ss"),
-        "uri": _matching(_URI, "a URI without white space"),
-        "url": _matching(_URI, "a URL without white space"),
-        "uuid": _matching(_UUID, "a UUID as urn:uuid:…, in lower case"),
+        "uri": _matching(_URI, "a URI without whitespace"),
+        "url": _matching(_URI, "a URL without whitespace"),
+        "uuid": _matching(_UUID, "a lowercase UUID as urn:uuid:…"),
         "xhtml": _string,
     }
 )

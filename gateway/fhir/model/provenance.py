@@ -1,5 +1,5 @@
-"""The origin of a version of a record as FHIR Provenance (R4 §6.3): who wrote and who signed it,
-when it was committed, and the receipt that proves it to anyone, offline."""
+"""Builds the FHIR Provenance (R4 §6.3) of a record's version: its author, signer and commit time,
+and the receipt with which anyone can verify it offline."""
 
 from base64 import b64encode
 from typing import Final
@@ -18,7 +18,7 @@ from gateway.fhir.model.names import (
 from ledger.schema.record import RecordEntry
 
 RECEIPT_FORMAT: Final = "application/vnd.medlock.receipt"
-"""The bytes that `medlock receipt verify` reads."""
+"""The media type of the receipts that `medlock receipt verify` reads."""
 _PARTICIPANT: Final = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"
 _SIGNATURE: Final = "urn:iso-astm:E1762-95:2013"
 _SOURCE_SIGNATURE: Final = "1.2.840.10065.1.12.1.14"
@@ -32,10 +32,9 @@ def provenance(
     signer: Party,
     receipt: bytes | None = None,
 ) -> Resource:
-    """The Provenance of one version of `record`, which contains a `resource_type`.
+    """Returns the Provenance of one version of `record`, with the encoded `receipt` if given.
 
-    `author` is the organization, or the patient for what patients report themselves; `signer`
-    signed the transaction. With the encoded `receipt` it includes the proof.
+    `author` is the organization, or the patient for self-reports. `signer` signed the transaction.
     """
     at = instant(entry.timestamp_ms)
     target = f"{resource_type}/{record_id(record)}/_history/{entry.version}"

@@ -1,8 +1,8 @@
-"""Literal references between resources: their forms, and where they occur.
+"""Parses and finds literal references (FHIR R4 §2.3.0.1), including contained (§2.20.3) and
+conditional ones (§3.1.0.11.1).
 
-FHIR R4 §2.3.0.1 (literal references), §2.20.3 (contained), §3.1.0.11.1 (conditional). Must not know
-definitions: a member `reference` that is a string is a literal reference, at any depth, including
-extensions and contained resources.
+This module does not use type definitions. Any string member named `reference` counts, at any depth,
+including in extensions and contained resources.
 """
 
 import re
@@ -29,7 +29,7 @@ _CONDITIONAL: Final = re.compile(r"([A-Z][A-Za-z]{1,63})\?(\S+)\Z")
 
 
 class Form(Enum):
-    """How a literal reference names its target."""
+    """The syntactic form of a literal reference."""
 
     RELATIVE = "relative"
     ABSOLUTE = "absolute"
@@ -40,7 +40,6 @@ class Form(Enum):
 
 
 def form_of(reference: str) -> Form:
-    """The form of the literal `reference`."""
     if len(reference) > REFERENCE_LENGTH_MAX:
         return Form.WRONG
     if reference.startswith("#"):
@@ -57,7 +56,7 @@ def form_of(reference: str) -> Form:
 
 
 def type_of(reference: str) -> str | None:
-    """The resource type that `reference` names; None if it does not name one."""
+    """Returns the resource type in `reference`, or None if it has none."""
     named = (
         _RELATIVE.match(reference) or _ABSOLUTE.match(reference) or _CONDITIONAL.match(reference)
     )
@@ -65,10 +64,8 @@ def type_of(reference: str) -> str | None:
 
 
 def relative(reference: str, base: str = "") -> tuple[str, str, str | None] | None:
-    """(type, id, version) of a reference to this server; None for any other.
-
-    `base` is this server's own URL; an absolute reference below it counts as relative.
-    """
+    """Returns (type, id, version) for a reference to this server, or None. An absolute reference
+    under `base`, this server's URL, counts as relative."""
     if base and reference.startswith(base.rstrip("/") + "/"):
         reference = reference[len(base.rstrip("/")) + 1 :]
     parts = _RELATIVE.match(reference)
@@ -76,13 +73,13 @@ def relative(reference: str, base: str = "") -> tuple[str, str, str | None] | No
 
 
 def conditional(reference: str) -> tuple[str, str] | None:
-    """(type, query) of a conditional reference; None for any other."""
+    """Returns (type, query) for a conditional reference, or None."""
     parts = _CONDITIONAL.match(reference)
     return None if parts is None else (parts.group(1), parts.group(2))
 
 
 def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
-    """Every literal reference inside `value`: (where, as "subject.reference", the reference)."""
+    """Yields (path, reference) for every literal reference in `value`."""
     match value:
         case dict():
             for name, member in value.items():

@@ -1,9 +1,9 @@
-"""Rewrites what in a resource names another entry of its bundle; nothing else changes.
+"""Rewrites a resource's references to other entries of its bundle, and changes nothing else.
 
-FHIR R4 §3.1.0.11.2: a server that assigns ids updates the references between the entries, in
-elements of the types Reference, uri, url, oid, uuid and canonical, and in links and images of
-narratives. Which element is which, the definitions say: a string that looks like a URN (the value
-of an Identifier, say) stays what it is. Numbers keep their text, members their order.
+A server that assigns ids must update Reference, uri, url, oid, uuid and canonical elements, and
+links and images in narratives (FHIR R4 §3.1.0.11.2). Type definitions identify these, so a string
+that only looks like a URN, such as an Identifier's value, is left alone. Numbers keep their text,
+and members keep their order.
 """
 
 import re
@@ -23,27 +23,26 @@ from gateway.fhir.model.outcome import Issue
 Resource = dict[str, Value]
 
 Use = Literal["reference", "uri", "link"]
-"""Where a candidate occurs: in Reference.reference, in a URI, in a narrative."""
+"""The place where a candidate occurs: Reference.reference, a URI element, or a narrative link."""
 
 _URIS: Final = frozenset({"uri", "url", "oid", "uuid", "canonical"})
 _SUFFIX: Final = re.compile(r"[#|]")
 _LINK: Final = re.compile(
     r"""(<(?:a\b[^<>]*?\bhref|img\b[^<>]*?\bsrc)\s*=\s*)(["'])([^"'<>]*)\2""", re.IGNORECASE
 )
-"""Stops at the next tag, so that a text of a megabyte that begins many costs no more than its
-length."""
+"""Matches a link or image URL. It stops at the next tag, so that matching takes linear time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The replacement of a candidate. `type` is the type of the resource that it denotes."""
+    """The replacement text for a candidate, and the type of the resource that it points to."""
 
     text: str
     type: str
 
 
 Replace = Callable[[str, Use, str], "Target | Issue | None"]
-"""Maps (candidate, use, its FHIRPath) to its replacement, an issue, or None to keep it."""
+"""Maps (candidate, use, FHIRPath) to a replacement, an issue, or None to keep the candidate."""
 
 
 @dataclass(slots=True)
@@ -120,7 +119,7 @@ class _Rewriting:
                         Issue(
                             "value",
                             "fhir.wrong_target",
-                            f"a reference to {' or '.join(element.targets)} expected",
+                            f"expected a reference to {' or '.join(element.targets)}",
                             (here,),
                         )
                     )
@@ -132,12 +131,12 @@ class _Rewriting:
 
 
 def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, list[Issue]]:
-    """`resource`, whose FHIRPath is `path`, with the replacements by `replace`; and the issues.
+    """Applies `replace` throughout `resource`, whose FHIRPath is `path`, and collects issues.
 
-    Unchanged parts are shared with the argument, which is not modified.
+    The argument is not modified. The result shares its unchanged parts.
     """
     definition = resource_definition(str(resource.get("resourceType")))
-    assert definition is not None, "validated before"
+    assert definition is not None, "the resource was validated"
     work = _Rewriting(replace)
     value = work.object(resource, definition, path)
     assert isinstance(value, dict)
@@ -145,13 +144,13 @@ def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, 
 
 
 def split_suffix(text: str) -> tuple[str, str]:
-    """A URI and the suffix that says more about its target: "#…" or, of a canonical, "|…"."""
+    """Splits a URI from its suffix: a "#" fragment, or the "|" version of a canonical."""
     found = _SUFFIX.search(text)
     return (text, "") if found is None else (text[: found.start()], text[found.start() :])
 
 
 def by_table(targets: Mapping[str, Target], text: str) -> Target | None:
-    """The replacement of `text` in the table, with its suffix; None if there is none."""
+    """Looks up `text` in `targets`, preserving its suffix. Returns None if it is not there."""
     name, suffix = split_suffix(text)
     found = targets.get(name)
     return None if found is None else Target(found.text + suffix, found.type)

@@ -1,4 +1,4 @@
-"""Tells the records of two people apart who shared one pseudonym."""
+"""Separates the records of two people who were filed under one pseudonym."""
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -13,20 +13,19 @@ from gateway.fhir.model.rewriting import split_suffix
 from ledger.ids import owner_of
 
 _ID: Final = re.compile(rb"(?<![0-9a-f])(?:[0-9a-f]{64}|[0-9a-f]{32})(?![0-9a-f])")
-"""A record or a pseudonym, wherever it stands."""
+"""Matches a record id or pseudonym anywhere in a resource."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class StoredRecord:
-    """A record of a pseudonym. `transaction` is the one that brought it; `resource` is empty if
-    it is none of FHIR's."""
+    """A record and the transaction that created it. `resource` is empty if it is not FHIR."""
 
     record: bytes
     transaction: bytes
     resource: dict[str, Value]
 
     def names(self) -> Iterator[str]:
-        """How others refer to it: by its id here, or by the one with which it was sealed."""
+        """Yields the references that can point to this record: by server id or by sealed id."""
         kind, own_id = self.resource.get("resourceType"), self.resource.get("id")
         yield f"{kind}/{record_id(self.record)}"
         if isinstance(own_id, str):
@@ -36,18 +35,18 @@ class StoredRecord:
 
 @dataclass(frozen=True, slots=True)
 class Separation:
-    """`moved` belong to the other person, their Patient resources last. `unclear` do not say to
-    which of the two, and stay."""
+    """The result of a separation. `moved` belong to the other person, with Patient resources last.
+    `unclear` could belong to either person, and stay where they are."""
 
     moved: tuple[bytes, ...]
     unclear: tuple[bytes, ...]
 
 
 def separate_records(held: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
-    """Which of `held` belong to the other person if `chosen` do.
+    """Determines which records belong to the other person, given that `chosen` do.
 
-    With a Patient goes what is about it. What names neither Patient goes with the one that came in
-    the same transaction, or with what refers to it.
+    A resource follows the Patient that it is about. If it names neither, it follows the Patient
+    written in the same transaction, or else the resources that refer to it.
     """
     patients = [each for each in held if _is_patient(each)]
     sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}
@@ -70,7 +69,7 @@ def separate_records(held: Sequence[StoredRecord], chosen: Collection[bytes]) ->
 
 
 def _sides(told: Iterable[tuple[str | bytes, bool]]) -> dict[str | bytes, set[bool]]:
-    """On which sides each name is found."""
+    """Returns the sides on which each name occurs."""
     found: dict[str | bytes, set[bool]] = {}
     for name, side in told:
         found.setdefault(name, set()).add(side)
@@ -83,7 +82,7 @@ def _decide(
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
-    """Adds those of `held` to `sides` whose `names` are known on one side only."""
+    """Assigns a side to each undecided record whose `names` occur on only one side."""
     for each in held:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:
@@ -91,7 +90,7 @@ def _decide(
 
 
 def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
-    """`content` with the new ids of the records in `moved`, and of their patient."""
+    """Replaces the ids of `moved` records and of their patient in `content` with the new ones."""
     ids = {record_id(old).encode(): record_id(new).encode() for old, new in moved.items()}
     for old, new in moved.items():
         ids[pseudonym(owner_of(old)).encode()] = pseudonym(owner_of(new)).encode()
@@ -108,5 +107,5 @@ def _subjects(held: StoredRecord) -> Iterator[str]:
 
 
 def _bare(reference: str) -> str:
-    """Without a version, and without what follows "#"."""
+    """Strips the version and fragment from a reference."""
     return split_suffix(reference)[0].partition("/_history/")[0]

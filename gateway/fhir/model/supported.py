@@ -1,7 +1,6 @@
-"""The types that the gateway supports, with their interactions.
+"""The supported resource types and interactions, for the REST API and the CapabilityStatement.
 
-The CapabilityStatement and the REST interface use this table. To add a type, add its row and run
-`scripts/definitions`.
+To add a type, add it here and run `scripts/definitions`.
 """
 
 from collections.abc import Mapping
@@ -25,18 +24,17 @@ SystemInteraction = Literal["transaction", "batch", "search-system", "history-sy
 
 @dataclass(frozen=True, slots=True)
 class Support:
-    """What the gateway supports for a type. `note` says what differs from plain FHIR."""
+    """The interactions supported for a type. `note` explains differences from standard FHIR."""
 
     interactions: tuple[Interaction, ...]
     note: str = ""
 
     def allows(self, interaction: Interaction) -> bool:
-        """True if the gateway supports this interaction for the type."""
         return interaction in self.interactions
 
     @property
     def conditional(self) -> bool:
-        """True if it can be created, updated and deleted conditionally."""
+        """Whether conditional create, update and delete are supported."""
         return self.allows("update") and self.allows("search-type")
 
 
@@ -100,29 +98,31 @@ SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
         **{name: Support(_RECORD) for name in _RECORDS},
         "AuditEvent": Support(
             _LEDGER,
-            "The ledger's access log. Nobody writes to it but the ledger.",
+            "The ledger's access log. Read-only.",
         ),
         "Binary": Support(
             ("read", "vread", "delete", "history-instance", "create"),
-            "Streamed from and to sealed attachments; never searched.",
+            "Streamed to and from encrypted attachments. Not searchable.",
         ),
         "Consent": Support(
             ("read", "create", "search-type"),
-            "The ledger's consents. Only the patient grants and revokes; what is posted here is a "
-            "request for access that the patient answers.",
+            (
+                "The ledger's consents. Only the patient can grant or revoke consent; posting a "
+                "Consent creates an access request for the patient to answer."
+            ),
         ),
         "Provenance": Support(
             _LEDGER,
-            "Who wrote which version and when, with the ledger's receipt as signature.",
+            "The author and time of each version, with the ledger's receipt as its signature.",
         ),
     }
 )
-"""Every type below /fhir/R4; others are refused with 404, not-supported."""
+"""All types served under /fhir/R4. Others are rejected with 404, not-supported."""
 
 LASTING_TYPES: Final = frozenset(
     {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}
 )
-"""Their date says when something was noted that goes on being true, not when care took place."""
+"""Types whose date records when an ongoing fact was noted, rather than when care took place."""
 
 KNOWN_TYPES: Final = frozenset(SUPPORTED) | {
     "Basic",
@@ -134,6 +134,6 @@ KNOWN_TYPES: Final = frozenset(SUPPORTED) | {
     "Parameters",
     "Substance",
 }
-"""The types that can be validated, and so may be contained in others."""
+"""The types that can be validated, and can therefore be contained in other resources."""
 
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)

@@ -1,12 +1,8 @@
 """Validates FHIR R4 resources, and reports every issue with its position.
 
-Checks the JSON against the definitions of fhir.resources: unknown elements, wrong JSON types,
-cardinalities, choices of types, primitives, references, required bindings, and invariants. The
-parser of fhir.resources is not used: it accepts what is not FHIR ("yes" as a boolean, an object as
-a string), stops at the first kind of fault, and rounds decimals. What is stored are the bytes of
-`client.fhir_json`, never a model.
-
-Takes about 0.2 ms for a resource, 2 ms for a large claim: callers run it in a thread.
+It checks for unknown elements, JSON types, cardinality, choices of types, primitives, references,
+required bindings and invariants. It works directly on the JSON, so decimals are never rounded. A
+typical resource takes 0.2 ms and a large claim 2 ms, so callers run it in a thread.
 """
 
 from collections.abc import Iterator, Mapping
@@ -36,32 +32,30 @@ from gateway.fhir.model.primitives import fault
 from gateway.fhir.model.references import Form, form_of, type_of
 
 DEPTH_MAX: Final = 32
-"""Levels of elements inside of a resource; extensions of extensions count."""
+"""The deepest nesting of elements in a resource, including nested extensions."""
 ELEMENTS_MAX: Final = 100_000
-"""JSON values of one resource."""
+"""The most JSON values in one resource."""
 
 _CODES_NAMED_MAX: Final = 40
-"""An issue does not list the codes of longer value sets."""
+"""The largest value set whose codes are listed in an error message."""
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""The walk does not enter a value with such an issue, so `ELEMENTS_MAX` does not bound it. The
-invariants of the objects around it are not evaluated."""
+"""Issues whose values are not traversed, and so are not bounded by `ELEMENTS_MAX`. Invariants are
+not evaluated on the objects that contain them."""
 
 Resource = dict[str, Value]
 
 
 def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
-    """The resource in `raw`, of which only the type has been checked.
-
-    Raises `FhirProblem`: malformed JSON, not an object, no type, another type than `expected`.
-    """
+    """Parses a resource and checks only its type. Raises `FhirProblem` if the JSON is malformed or
+    not an object, or if its type is missing, unknown or not `expected`."""
     try:
         value = parse(raw)
     except InvalidMessage as error:
         raise from_invalid(error, expected or "") from None
     if not isinstance(value, dict):
-        raise problem(400, "fhir.not_a_resource", "an object expected", code="structure")
+        raise problem(400, "fhir.not_a_resource", "expected an object", code="structure")
     wrong = wrong_type(value, expected)
     if wrong is not None:
         raise FhirProblem(400, wrong)
@@ -69,7 +63,7 @@ def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
 
 
 def validate(resource: Resource) -> FhirProblem | None:
-    """None if `resource` is valid; else a refusal (422) with every issue, up to `ISSUES_MAX`."""
+    """Returns an error (422) with up to `ISSUES_MAX` issues, or None if `resource` is valid."""
     wrong = wrong_type(resource, None)
     if wrong is not None:
         return FhirProblem(422, wrong)
@@ -82,7 +76,7 @@ def validate(resource: Resource) -> FhirProblem | None:
 
 
 def validate_frame(bundle: Resource) -> tuple[Issue, ...]:
-    """What is wrong with a Bundle outside of the resources in it (FHIR R4 §2.36)."""
+    """Returns the issues of a Bundle, ignoring the resources in its entries (FHIR R4 §2.36)."""
     entries = bundle.get("entry")
     frame = dict(bundle)
     if isinstance(entries, list):
@@ -98,29 +92,29 @@ def validate_frame(bundle: Resource) -> tuple[Issue, ...]:
 
 
 _NOTHING: Final[Value] = {"resourceType": "Basic", "code": {"text": "the resource"}}
-"""Stands for the parent of a resource that is validated on its own."""
+"""A valid placeholder for an entry's resource, which is validated separately."""
 
 
 def wrong_type(resource: Resource, expected: str | None) -> Issue | None:
-    """The issue with the resource's type; None if there is none."""
+    """Returns an issue if the resource's type is missing, unknown or not `expected`."""
     name = resource.get("resourceType")
     if not isinstance(name, str):
-        return Issue("structure", "fhir.no_type", "resourceType expected", ("resourceType",))
+        return Issue("structure", "fhir.no_type", "resourceType is required", ("resourceType",))
     if resource_definition(name) is None:
         return Issue(
-            "not-supported", "fhir.unknown_type", "no type that is known here", ("resourceType",)
+            "not-supported", "fhir.unknown_type", "unsupported resource type", ("resourceType",)
         )
     if expected is not None and name != expected:
-        return Issue("invalid", "fhir.wrong_type", f"{expected} expected", ("resourceType",))
+        return Issue("invalid", "fhir.wrong_type", f"expected {expected}", ("resourceType",))
     return None
 
 
 class _Full(Exception):  # noqa: N818 - a signal inside this module
-    """Raised when one response cannot contain more issues."""
+    """Raised to stop validation once a limit is reached."""
 
 
 class _Walk:
-    """One validation: the issues found so far, and its limits."""
+    """Traverses one resource and collects its issues."""
 
     def __init__(self) -> None:
         self.issues: list[Issue] = []
@@ -128,7 +122,7 @@ class _Walk:
         self._contained: frozenset[str] = frozenset()
 
     def resource(self, value: Resource, definition: Definition, path: str, depth: int) -> None:
-        """Checks a whole resource, including contained ones."""
+        """Validates a whole resource, including the resources that it contains."""
         self._contained = frozenset(_contained_ids(value))
         with suppress(_Full):
             self._object(value, definition, path, depth)
@@ -140,13 +134,13 @@ class _Walk:
 
     def _object(self, value: Value, definition: Definition, path: str, depth: int) -> None:
         if not isinstance(value, dict):
-            self._say("structure", "fhir.wrong_json_type", "an object expected", path)
+            self._say("structure", "fhir.wrong_json_type", "expected an object", path)
             return
         if depth > DEPTH_MAX:
-            self._say("too-long", "fhir.too_deep", f"at most {DEPTH_MAX} levels", path)
+            self._say("too-long", "fhir.too_deep", f"nested more than {DEPTH_MAX} levels", path)
             return
         if not value:
-            self._say("structure", "fhir.empty", "an empty object; leave it out", path)
+            self._say("structure", "fhir.empty", "empty objects are not allowed", path)
             return
         before = len(self.issues)
         for name, member in value.items():
@@ -180,7 +174,7 @@ class _Walk:
         extends = name.startswith("_")
         element = definition.elements.get(name[1:] if extends else name)
         if element is None or (extends and not element.primitive):
-            self._say("structure", "fhir.unknown_element", "no such element", below(path, name))
+            self._say("structure", "fhir.unknown_element", "unknown element", below(path, name))
             return
         here = f"{path}.{element.path}"
         if extends:
@@ -200,10 +194,10 @@ class _Walk:
         depth: int,
     ) -> None:
         if not isinstance(member, list):
-            self._say("structure", "fhir.wrong_json_type", "an array expected", path)
+            self._say("structure", "fhir.wrong_json_type", "expected an array", path)
             return
         if not member:
-            self._say("structure", "fhir.empty", "an empty array; leave it out", path)
+            self._say("structure", "fhir.empty", "empty arrays are not allowed", path)
             return
         siblings = owner.get(f"_{element.name}") if element.primitive else None
         for index, item in enumerate(member):
@@ -217,7 +211,7 @@ class _Walk:
         self, member: Value, element: Element, definition: Definition, path: str, depth: int
     ) -> None:
         if member is None:
-            self._say("structure", "fhir.null", "null; leave it out", path)
+            self._say("structure", "fhir.null", "null is not allowed; omit the element", path)
         elif element.primitive:
             self._primitive(member, element, definition, path)
         elif element.kind == "Resource":
@@ -229,12 +223,12 @@ class _Walk:
             elif binding := CODINGS.get((definition.name, element.name)):
                 self._concept(member, binding, path)
             if isinstance(member, dict) and len(member) == 1 and "id" in member:
-                self._say("invariant", "fhir.ele-1", "nothing but an id; leave it out", path)
+                self._say("invariant", "fhir.ele-1", "an element needs more than an id", path)
 
     def _inner(self, member: Value, path: str, depth: int) -> None:
-        """A contained resource (FHIR R4 §2.20.3), or one in a bundle."""
+        """Validates a contained resource (FHIR R4 §2.20.3) or a resource in a bundle."""
         if not isinstance(member, dict):
-            self._say("structure", "fhir.wrong_json_type", "a resource expected", path)
+            self._say("structure", "fhir.wrong_json_type", "expected a resource", path)
             return
         wrong = wrong_type(member, None)
         if wrong is not None:
@@ -244,7 +238,7 @@ class _Walk:
             self._say(
                 "invariant",
                 "fhir.nested_contained",
-                "contained resources contain none (dom-2)",
+                "a contained resource cannot contain others (dom-2)",
                 f"{path}.contained",
             )
             return
@@ -269,16 +263,16 @@ class _Walk:
     def _extended(
         self, member: Value, owner: Resource, element: Element, path: str, depth: int
     ) -> None:
-        """The id and extensions of a primitive, beside it as `_name` (FHIR R4 §2.6.2.3)."""
+        """Validates `_name`, which has the id and extensions of a primitive (FHIR R4 §2.6.2.3)."""
         if not element.many:
             self._extension(member, path, depth)
             return
         if not isinstance(member, list) or not member:
-            self._say("structure", "fhir.wrong_json_type", "an array expected", path)
+            self._say("structure", "fhir.wrong_json_type", "expected an array", path)
             return
         values = owner.get(element.name)
         if isinstance(values, list) and len(values) != len(member):
-            self._say("structure", "fhir.uneven_arrays", "as long as the array of its values", path)
+            self._say("structure", "fhir.uneven_arrays", "must be as long as the value array", path)
         for index, item in enumerate(member):
             if item is not None:
                 self._extension(item, f"{path}[{index}]", depth)
@@ -296,17 +290,19 @@ class _Walk:
             self._say(
                 "value",
                 "fhir.wrong_reference",
-                "Type/id, an absolute URL, urn:uuid:…, urn:oid:… or #id expected",
+                "expected Type/id, an absolute URL, urn:uuid:…, urn:oid:… or #id",
                 here,
             )
         elif form is Form.CONTAINED and target[1:] not in self._contained and target != "#":
-            self._say("invariant", "fhir.nothing_contained", "nothing contained has this id", here)
+            self._say(
+                "invariant", "fhir.nothing_contained", "no contained resource has this id", here
+            )
         named = type_of(target)
         if element.targets and named is not None and named not in element.targets:
             self._say(
                 "value",
                 "fhir.wrong_target",
-                f"a reference to {' or '.join(element.targets)} expected",
+                f"expected a reference to {' or '.join(element.targets)}",
                 here,
             )
 
@@ -323,7 +319,10 @@ class _Walk:
         for choice, count in chosen.items():
             if count > 1:
                 self._say(
-                    "structure", "fhir.several_choices", "one type at a time", f"{path}.{choice}"
+                    "structure",
+                    "fhir.several_choices",
+                    "only one type is allowed",
+                    f"{path}.{choice}",
                 )
         for choice in sorted(definition.required_choices - chosen.keys()):
             self._say("required", "fhir.missing", "missing", f"{path}.{choice}")
@@ -345,22 +344,24 @@ class _Walk:
                 for system, codes in binding.items()
             ):
                 return
-        text = ", or ".join(f"{_expected(codes)} of {system}" for system, codes in binding.items())
+        text = ", or ".join(
+            f"{_expected(codes)} from {system}" for system, codes in binding.items()
+        )
         self._say("code-invalid", "fhir.wrong_code", text, f"{path}.coding")
 
     def _count(self, path: str) -> None:
         self._elements += 1
         if self._elements > ELEMENTS_MAX:
             self.issues.append(
-                Issue("too-long", "fhir.too_large", f"at most {ELEMENTS_MAX} values", (path,))
+                Issue("too-long", "fhir.too_large", f"the limit is {ELEMENTS_MAX} values", (path,))
             )
             raise _Full
 
 
 def _expected(codes: frozenset[str]) -> str:
     if len(codes) > _CODES_NAMED_MAX:
-        return "a code of the required value set expected"
-    return f"one of {', '.join(sorted(codes))} expected"
+        return "expected a code from the required value set"
+    return f"expected one of {', '.join(sorted(codes))}"
 
 
 def _is_one_of(coding: Resource, codes: frozenset[str]) -> bool:

@@ -1,7 +1,7 @@
-"""What HL7 defines for the types of the gateway: FHIR R4 (4.0.1), as data.
+"""HL7's FHIR R4 (4.0.1) definitions for the gateway's resource types.
 
-`scripts/definitions` generates `definitions.json` in the shapes below (ADR 0046). A backbone
-element's type is named by its path without dots: "Patient.contact" is PatientContact.
+`scripts/definitions` generates the JSON files in this package (ADR 0046). A backbone element's type
+is named after its path, so "Patient.contact" is PatientContact.
 """
 
 from importlib.resources import files
@@ -13,14 +13,14 @@ Kind: TypeAlias = Literal[
     "token", "date", "reference", "string", "number", "quantity", "uri", "composite"
 ]
 Expression: TypeAlias = list[Any]
-"""Parsed FHIRPath: an operation's name, then its operands. See `gateway.fhir.model.fhirpath`."""
+"""A parsed FHIRPath expression: the operation's name, followed by its operands."""
 
 
 class Path(Struct, frozen=True, omit_defaults=True):
-    """Where values stand: names of JSON members from the resource down, through arrays.
+    """The location of a parameter's values, as JSON member names that descend through arrays.
 
-    `where` keeps only the objects with this (member, value), and `then` goes on from them. With
-    `presence`, all that counts is whether anything is there.
+    `where` keeps only objects with that (member, value), and `then` continues from them. If
+    `presence` is true, only the existence of a value matters.
     """
 
     elements: tuple[str, ...]
@@ -30,20 +30,19 @@ class Path(Struct, frozen=True, omit_defaults=True):
 
 
 class Pair(Struct, frozen=True, omit_defaults=True):
-    """The two parameters that a composite one joins, in the order of their values in a query.
-    Both must match in the same repetition of the element `within`; "" is the resource."""
+    """The two parameters of a composite, in the order of their values in a query. Both must match
+    in the same repetition of the element `within`, where "" is the resource itself."""
 
     names: tuple[str, str]
     within: str = ""
 
 
 class Parameter(Struct, frozen=True, omit_defaults=True):
-    """One search parameter of one type.
+    """A search parameter of one resource type.
 
-    `targets` are the types that a reference may lead to, () for any. `value_set` gives a bare code
-    its system. `compartment` marks the references that say whose record this is: they also lead to
-    the patient who owns it. `identifier` marks the tokens of that datatype. A composite parameter
-    matches if one of its `pairs` does.
+    `targets` are the types that a reference can point to; empty means any. `value_set` supplies the
+    system of a bare code. `compartment` marks references to the record's subject, which also match
+    its owner. `identifier` marks Identifier tokens. A composite matches if any of its `pairs` does.
     """
 
     name: str
@@ -58,8 +57,9 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
 
 
 class ResourceType(Struct, frozen=True):
-    """`mandatory` and `summary` (Σ) are JSON members; `choices` maps those of a choice of types to
-    its name. `compartment` names the parameters that put a resource in a patient's compartment."""
+    """A resource type. `mandatory` and `summary` (Σ) list JSON members, and `choices` maps each
+    member of a choice of types to the choice's name. `compartment` lists the parameters that put a
+    resource in a patient's compartment."""
 
     mandatory: frozenset[str]
     summary: frozenset[str]
@@ -69,7 +69,7 @@ class ResourceType(Struct, frozen=True):
 
 
 class Invariant(Struct, frozen=True, omit_defaults=True):
-    """A constraint of severity "error". `element` is the one at fault; "" for the whole object."""
+    """A constraint of severity "error". `element` is the one to report, or "" for the object."""
 
     key: str
     text: str
@@ -78,8 +78,9 @@ class Invariant(Struct, frozen=True, omit_defaults=True):
 
 
 class Definitions(Struct, frozen=True):
-    """`common` are the parameters of every type. `bindings` has the required value set by type and
-    element; `value_sets` the codes by system, none where HL7 does not maintain the system."""
+    """The content of definitions.json. `common` has the parameters of all types, and `bindings` the
+    required value set by type and element. `value_sets` has the codes by system, which are empty
+    for systems that HL7 does not maintain."""
 
     source: str
     common: tuple[Parameter, ...]

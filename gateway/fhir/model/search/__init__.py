@@ -1,6 +1,5 @@
-"""Search for the FHIR R4 gateway, as values.
+"""The parts of FHIR search that need no I/O or clock. The index is in `gateway.fhir.index`.
 
-`extract` makes the index entry of a resource, `query` parses a request, `paging` names the next
-page, `summary` reduces resources. Nothing here reads a clock, a file or the network; the index
-itself is in `gateway.fhir.index`.
+`extract` builds a resource's index entry, `query` parses a request, `paging` makes page tokens, and
+`summary` trims resources.
 """

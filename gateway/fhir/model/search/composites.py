@@ -15,9 +15,9 @@ from gateway.fhir.model.search.text import fold_code, soundex_codes
 def composite(
     resource_type: str, parameter: Parameter, name: str, text: str, operands: OperandReader
 ) -> Composite:
-    """`code$value` (FHIR R4 §3.1.1.4.17)."""
+    """Parses `code$value` into ordinary filters (FHIR R4 §3.1.1.4.17)."""
     table = parameters_of(resource_type)
-    wrong = SearchProblem("search.wrong_composite", name, "a code and a value, joined by $")
+    wrong = SearchProblem("search.wrong_composite", name, "expected a code and a value joined by $")
 
     def read(alternative: str) -> Iterator[tuple[Filter, ...]]:
         parts = split(alternative, "$")
@@ -43,12 +43,12 @@ def composite(
 
 
 def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
-    """`system|code|value`: an identifier by its type and value (FHIR R4 §3.1.1.4.10)."""
+    """Parses `system|code|value`, an identifier's type and value (FHIR R4 §3.1.1.4.10)."""
     by_type: dict[Parameter, list[TokenOperand]] = {}
     for alternative in alternatives(name, text):
         parts = [unescape(each).strip() for each in split(alternative, "|")]
         if len(parts) != 3 or not all(parts):
-            raise SearchProblem("search.wrong_token", name, "system|code|value expected")
+            raise SearchProblem("search.wrong_token", name, "expected system|code|value")
         system, code, value = parts
         derived = qualified(parameter, system, fold_code(code))
         by_type.setdefault(derived, []).append(TokenOperand(None, fold_code(value)))
@@ -59,7 +59,7 @@ def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
 
 
 def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
-    """Words, each of which must sound like a word of a name."""
+    """Parses words into filters that each require a similar-sounding word in a name."""
     found = tuple(
         tuple(
             Filter(parameter, "", (TextOperand(one, one),)) for one in soundex_codes(unescape(each))
@@ -67,5 +67,5 @@ def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
         for each in alternatives(name, text)
     )
     if not all(found):
-        raise SearchProblem("search.empty_value", name, "nothing to compare")
+        raise SearchProblem("search.empty_value", name, "the value has no letters to match")
     return Composite(parameter, found)

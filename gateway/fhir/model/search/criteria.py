@@ -1,7 +1,4 @@
-"""What a search asks for, read and checked: a closed set of conditions on one resource.
-
-All values of a filter are alternatives; all criteria of a query must hold.
-"""
+"""Parsed search criteria. A filter's values are alternatives; all criteria must match."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,28 +12,29 @@ Modifier: TypeAlias = Literal["", "exact", "contains", "not", "text", "identifie
 
 
 class TokenOperand(NamedTuple):
-    """`system`: None any, "" none; `code`: folded, None any."""
+    """A token. `system` is None for any system and "" for none; `code` is folded, or None for
+    any."""
 
     system: str | None
     code: str | None
 
 
 class TextOperand(NamedTuple):
-    """A string or uri, as it was written and folded."""
+    """A string or uri, both as written and folded."""
 
     written: str
     folded: str
 
 
 class DateOperand(NamedTuple):
-    """For "ap", `range` is already as wide as it has to be."""
+    """A date. For the "ap" prefix, `range` has already been widened."""
 
     prefix: Prefix
     range: DateRange
 
 
 class NumberOperand(NamedTuple):
-    """`system`: None any; `unit`: a code or a unit's name, None any."""
+    """A number or quantity. `unit` is a code or unit name. None matches any system or unit."""
 
     prefix: Prefix
     number: Decimal
@@ -45,7 +43,8 @@ class NumberOperand(NamedTuple):
 
 
 class ReferenceOperand(NamedTuple):
-    """`type` "" and a `name` with a colon is a URI; `type` "" and an id may lead to any type."""
+    """A reference. If `type` is "", `name` is a URI if it has a colon, or else an id of any
+    type."""
 
     type: str
     name: str
@@ -56,7 +55,7 @@ Operand: TypeAlias = TokenOperand | TextOperand | DateOperand | NumberOperand | 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """One of `operands` fits one of the resource's values (none fits any, for "not")."""
+    """Matches if any operand matches any of the resource's values, or, for "not", if none does."""
 
     parameter: Parameter
     modifier: Modifier
@@ -65,7 +64,7 @@ class Filter:
 
 @dataclass(frozen=True, slots=True)
 class Composite:
-    """All filters of one of `alternatives` hold (FHIR R4 §3.1.1.4.17)."""
+    """Matches if all filters of one of the `alternatives` match (FHIR R4 §3.1.1.4.17)."""
 
     parameter: Parameter
     alternatives: tuple[tuple[Filter, ...], ...]
@@ -73,7 +72,7 @@ class Composite:
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """The resource has no such element (or has one, where not `absent`)."""
+    """Matches if the resource lacks the element or, when `absent` is false, has it."""
 
     parameter: Parameter
     absent: bool
@@ -81,7 +80,7 @@ class Missing:
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """What `parameter` refers to is of one of these types and fits that type's criterion."""
+    """Matches if the target of `parameter` has a branch's type and matches its criterion."""
 
     parameter: Parameter
     branches: tuple[tuple[str, "Criterion"], ...]
@@ -89,7 +88,8 @@ class Chain:
 
 @dataclass(frozen=True, slots=True)
 class Has:
-    """A resource of `type` that fits `criterion` refers to this one by `parameter`."""
+    """Matches if a resource of `type` that matches `criterion` refers to this one by
+    `parameter`."""
 
     type: str
     parameter: Parameter
@@ -105,8 +105,8 @@ class SortKey(NamedTuple):
 
 
 class Include(NamedTuple):
-    """From resources of `source` along `parameter` (None: every reference) to those of `target`
-    ("" for any). Backwards for `_revinclude`."""
+    """Follows `parameter` (None for every reference) from resources of type `source` to those of
+    type `target` ("" for any). `_revinclude` follows it backward."""
 
     source: str
     parameter: Parameter | None
@@ -115,7 +115,7 @@ class Include(NamedTuple):
 
 
 def depth(criterion: Criterion) -> int:
-    """How many references lie between the resource and the value that is compared."""
+    """Returns the number of references between the resource and the compared value."""
     match criterion:
         case Filter() | Composite() | Missing():
             return 0
@@ -126,7 +126,7 @@ def depth(criterion: Criterion) -> int:
 
 
 def parameters(criterion: Criterion, resource_type: str) -> Iterator[tuple[str, Parameter]]:
-    """Every (type, parameter) that answering looks at: what a caller needs a scope for."""
+    """Yields every (type, parameter) that `criterion` reads. The caller needs a scope for each."""
     match criterion:
         case Filter() | Composite() | Missing():
             yield resource_type, criterion.parameter

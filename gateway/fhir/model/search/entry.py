@@ -1,8 +1,7 @@
-"""What the index keeps of a resource: a compact record, canonical MessagePack.
+"""A resource's index entry, encoded as canonical MessagePack.
 
-It contains clinical content and names, so on disk it is stored encrypted only. Each map goes
-from a parameter's name to the values that the resource has for it; the names of derived
-parameters (`parameters.qualified`) are among them.
+It contains clinical content and names, so it is only stored encrypted. Each map has the resource's
+values by parameter name, including derived parameters (`parameters.qualified`).
 """
 
 from typing import Final, TypeAlias
@@ -16,19 +15,19 @@ from gateway.fhir.model.search.parameters import TABLE_EDITION
 ENTRY_BYTES_MAX: Final = 65_536
 
 Token: TypeAlias = tuple[str, str]
-"""(system, code), the code folded; "" for a system that there is not."""
+"""(system, folded code). The system is "" if there is none."""
 Reference: TypeAlias = tuple[str, str]
-"""(type, id) of a literal reference; ("", text) of any other: urn:uuid, absolute, canonical."""
+"""(type, id) for a relative reference, or ("", text) for a URN, absolute URL or canonical."""
 Quantity: TypeAlias = tuple[str, str, str, str, str]
-"""(low, high, system, code, unit), bounds as decimals, "" where open."""
+"""(low, high, system, code, unit). The bounds are decimals, or "" if open."""
 
 
 class Entry(Record, frozen=True, gc=False):
-    """One resource.
+    """The searchable values of one resource.
 
-    `own_id` is the id that it was sealed with, if any. `texts` is what `:text` searches,
-    `identifiers` what `:identifier` does. `bare` are parameters whose element exists without a
-    value to search for; `cut` those with values left out.
+    `own_id` is the id that it was sealed with, if any. `texts` serves `:text`, and `identifiers`
+    serves `:identifier`. `bare` lists parameters whose element exists but has no searchable value,
+    and `cut` those whose values were truncated.
     """
 
     edition: int
@@ -45,7 +44,7 @@ class Entry(Record, frozen=True, gc=False):
     cut: tuple[str, ...]
 
     def present(self) -> set[str]:
-        """The parameters whose element the resource has (`:missing=false`)."""
+        """Returns the parameters whose element the resource has (`:missing=false`)."""
         values = (self.tokens, self.dates, self.strings, self.references, self.quantities)
         return set(self.bare).union(self.identifiers, *values)
 
@@ -55,14 +54,16 @@ _READ: Final = msgspec.msgpack.Decoder(Entry).decode
 
 
 def decode_entry(raw: bytes) -> Entry:
-    """The entry in bytes from outside of the index; `InvalidMessage` where they are none, or of
-    another edition (`search.edition`: extract the resource anew)."""
+    """Decodes and validates an entry. Raises `InvalidMessage` if it is malformed, or if it is from
+    another edition (`search.edition`) and must be extracted again."""
     entry = ENTRY.decode(raw)
     if entry.edition != TABLE_EDITION:
-        raise InvalidMessage("search.edition", "index_entry.edition", "extracted by another table")
+        raise InvalidMessage(
+            "search.edition", "index_entry.edition", "extracted under different rules"
+        )
     return entry
 
 
 def decode_trusted(raw: bytes) -> Entry:
-    """The entry in bytes that `decode_entry` has accepted before."""
+    """Decodes an entry that `decode_entry` has already accepted, skipping validation."""
     return _READ(memoryview(raw)[1:])

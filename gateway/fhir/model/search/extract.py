@@ -1,7 +1,7 @@
-"""Extracts the values of search parameters from a resource: its index entry.
+"""Extracts the values of search parameters from a resource to build its index entry.
 
-Accepts any JSON object that has a type. Elements without the shape that FHIR defines have no value,
-and cause no error: records written by other tools are indexed as far as possible.
+Any JSON object with a resource type is accepted. Malformed elements are skipped without an error,
+so that records written by other tools are indexed as far as possible.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -42,7 +42,7 @@ _T = TypeVar("_T")
 _Code = tuple[str | None, str]
 
 VALUES_MAX: Final = 256
-"""Values of one kind that a resource may have for one parameter; the rest is cut."""
+"""The most values of one kind indexed per parameter. The rest are dropped."""
 CODE_CHARACTERS_MAX: Final = 512
 _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
@@ -59,17 +59,17 @@ _ADDRESS_PARTS: Final = (
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
-    """The index entry of `resource`; its encoding has at most `ENTRY_BYTES_MAX` bytes. Dates
-    without a time are read in `zone`."""
+    """Returns the index entry of `resource`, truncated to fit `ENTRY_BYTES_MAX`. Dates without a
+    time are interpreted in `zone`."""
     for values_max in _VALUES_CUT:
         entry = _Extraction(values_max, zone).of(resource)
         if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
             return entry
-    raise AssertionError("an entry without values fits")
+    raise AssertionError("an entry without values always fits")
 
 
 def extract_bytes(resource: dict[str, Value], zone: tzinfo = UTC) -> bytes:
-    """The index entry of `resource`, encoded."""
+    """Returns the encoded index entry of `resource`."""
     return ENTRY.encode(extract(resource, zone))
 
 
@@ -115,7 +115,7 @@ class _Extraction:
         )
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:
-        """Keeps what `resource` has for `parameter`; whether there was anything."""
+        """Collects the values of `parameter`, and returns whether there were any."""
         values = tuple(_values(parameter, resource))
         match parameter.kind:
             case "token":
@@ -143,7 +143,7 @@ class _Extraction:
     def _take_pairs(
         self, pair: Pair, table: Mapping[str, Parameter], resource: dict[str, Value]
     ) -> None:
-        """Keeps the values of each repetition of an element under the codes of that repetition."""
+        """Indexes the values in each repetition of an element under that repetition's codes."""
         coded, valued = sorted(map(table.__getitem__, pair.names), key=code_first)
 
         def pairs(read: Callable[[tuple[Value, ...]], Iterable[_T]]) -> Iterator[tuple[_Code, _T]]:
@@ -168,7 +168,7 @@ class _Extraction:
         parameter: Parameter,
         found: Iterator[tuple[_Code, _T]],
     ) -> None:
-        # Twice as many, since a code is kept with its system and without.
+        # Allow twice as many, because each code is indexed with and without its system.
         for code, value in dict.fromkeys(islice(found, 2 * self.values_max)):
             name = qualified(parameter, *code).name
             kept[name] = (*kept.get(name, ()), value)
@@ -190,8 +190,8 @@ class _Extraction:
 
 @cache
 def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
-    """The parameters that have values, by name, each with the members of a resource without which
-    it has none. That something is absent is a value, so those with `presence` need no member."""
+    """Returns a type's extractable parameters, each with the members that can hold its values. That
+    set is empty for `presence` parameters, for which absence is itself a value."""
     return tuple(
         (
             each,
@@ -236,7 +236,7 @@ def _flat(value: Value) -> Iterable[Value]:
 def _present(parameter: Parameter, resource: dict[str, Value]) -> bool:
     found = [each for path in parameter.paths for each in _at(path, resource)]
     if parameter.kind == "reference":
-        # What leads to another type is another parameter's.
+        # A literal reference to another type belongs to a different parameter.
         return any(isinstance(each, dict) and "reference" not in each for each in found)
     return bool(found)
 
@@ -267,7 +267,7 @@ def _tokens(
 
 
 def _token(value: Value, value_set: str) -> Iterator[Token]:
-    """(system, code) of a code, boolean, CodeableConcept, Coding, Identifier or ContactPoint."""
+    """Yields (system, code) for a code, boolean, concept, Coding, Identifier or ContactPoint."""
     match value:
         case str():
             systems = R4.value_sets.get(value_set, {})
@@ -281,7 +281,7 @@ def _token(value: Value, value_set: str) -> Iterator[Token]:
         case {"code": str(code)}:
             yield _text(_member(value, "system")), code
         case {"value": str(text), "system": str(system)}:
-            yield (system if ":" in system else ""), text  # "phone" is no system
+            yield (system if ":" in system else ""), text  # "phone" is not a code system
         case {"value": str(text)}:
             yield "", text
         case {"system": str(system)} if ":" in system:
@@ -291,7 +291,7 @@ def _token(value: Value, value_set: str) -> Iterator[Token]:
 
 
 def _typed(identifiers: tuple[Value, ...]) -> Iterator[tuple[_Code, Token]]:
-    """What `:of-type` looks at: each coding of Identifier.type, with Identifier.value."""
+    """Yields the values for `:of-type`: each coding of Identifier.type with Identifier.value."""
     for identifier in identifiers:
         value = _text(_member(identifier, "value"))
         for system, code in _token(_member(identifier, "type"), ""):
@@ -300,7 +300,7 @@ def _typed(identifiers: tuple[Value, ...]) -> Iterator[tuple[_Code, Token]]:
 
 
 def _texts(values: tuple[Value, ...]) -> Iterator[str]:
-    """What `:text` looks at: CodeableConcept.text, Coding.display, Identifier.type.text."""
+    """Yields the values for `:text`: CodeableConcept.text, Coding.display, Identifier.type.text."""
     for value in values:
         candidates = [_member(value, "text"), _member(value, "display")]
         candidates.append(_member(_member(value, "type"), "text"))
@@ -321,7 +321,7 @@ def _dates(values: tuple[Value, ...], zone: tzinfo) -> Iterator[tuple[int, int]]
 
 
 def _date(value: Value, zone: tzinfo) -> Iterator[tuple[int, int]]:
-    """Ranges of a date, dateTime or instant, a Period, or a Timing."""
+    """Yields the ranges of a date, dateTime, instant, Period or Timing."""
     if isinstance(value, str):
         found = parse_date(value, zone)
         if found is not None:
@@ -352,7 +352,7 @@ def _strings(values: tuple[Value, ...]) -> Iterator[str]:
 
 
 def _string(value: Value) -> Iterator[str]:
-    """A string itself, or the parts of a HumanName or Address."""
+    """Yields a string, or the parts of a HumanName or Address."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict):
@@ -384,7 +384,7 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
 
 
 def _decimal(value: Value) -> str:
-    """A number's text where it can be compared; "" otherwise."""
+    """Returns the text of an indexable number, or ""."""
     if isinstance(value, Number) and parse_number(value.text) is not None:
         return value.text
     return ""
@@ -404,7 +404,7 @@ def _references(parameter: Parameter, values: tuple[Value, ...]) -> Iterator[Ref
         if not leads_to or not parameter.targets or leads_to in parameter.targets:
             yield found
             if isinstance(value, str) and "|" in text:
-                yield read_reference(text.partition("|")[0])  # a canonical, in any version
+                yield read_reference(text.partition("|")[0])  # also match any version
 
 
 def _reference_identifiers(values: tuple[Value, ...]) -> Iterator[Token]:

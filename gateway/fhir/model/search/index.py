@@ -1,4 +1,4 @@
-"""What goes into the search index and what comes out of it. `gateway.fhir.index` keeps it."""
+"""The input and result types of the search index, which is in `gateway.fhir.index`."""
 
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
@@ -6,19 +6,18 @@ from typing import Final, NamedTuple, TypeAlias
 from ledger.ids import OWNER_BYTES
 
 INCLUDED_MAX: Final = 1_000
-"""Included resources on one page."""
+"""The most included resources on one page."""
 
 Group: TypeAlias = tuple[bytes, bytes, bytes]
-"""The unit of a decision: owner, category and author, 16 bytes each."""
+"""The unit of an access decision: owner, category and author, 16 bytes each."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SearchItem:
-    """One record to be found: `record` begins with its owner. `entry` is an encoded `Entry`, or
-    None for a record that is not a FHIR resource.
+    """A record to index. `entry` is an encoded `Entry`, or None if the record is not FHIR.
 
-    `id` is its FHIR id where that is not the record in hex, as for what the ledger itself keeps.
-    `updated_ms` is the time of the block with this version. `public`: the owner is an organization.
+    `id` is set if the FHIR id is not the record id in hex, as for ledger resources. `updated_ms` is
+    the block time of this version. `public` means that the owner is an organization.
     """
 
     record: bytes
@@ -32,15 +31,14 @@ class SearchItem:
 
     @property
     def group(self) -> Group:
-        """Owner, category and author."""
         return self.record[:OWNER_BYTES], self.category, self.author
 
 
 class Position(NamedTuple):
-    """Where the next page begins: after the version of the record `after` that was written at
-    `after_ms`. It was match number `offset`, which counts in a sorted search if it is gone.
+    """The start of the next page: after the version of record `after` written at `after_ms`.
 
-    Only versions up to `bound_ms` are counted, so that pages are consistent.
+    If that match is gone, a sorted search falls back on its rank, `offset`. Versions newer than
+    `bound_ms` are ignored, so that pages stay consistent.
     """
 
     bound_ms: int
@@ -51,8 +49,8 @@ class Position(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SearchResult:
-    """One page of records. `total` counts every visible match, and is None if they were not
-    counted; `truncated`: there were more included resources than `INCLUDED_MAX`."""
+    """One page of records. `total` counts all visible matches, or is None if they were not counted.
+    `truncated` means that there were more than `INCLUDED_MAX` included resources."""
 
     matches: tuple[bytes, ...]
     total: int | None
@@ -62,7 +60,7 @@ class SearchResult:
 
     @property
     def at_least(self) -> int:
-        """The total, or without one the matches on this page."""
+        """The total if it is known, or else the number of matches on this page."""
         return len(self.matches) if self.total is None else self.total
 
 
@@ -76,7 +74,7 @@ class Version(NamedTuple):
 
 
 class History(NamedTuple):
-    """One page of versions, the newest first."""
+    """One page of versions, newest first."""
 
     versions: tuple[Version, ...]
     next: Position | None

@@ -1,4 +1,4 @@
-"""Parses the values of search parameters, by kind and modifier (FHIR R4 §3.1.1.4)."""
+"""Parses search values according to the parameter's kind and modifier (FHIR R4 §3.1.1.4)."""
 
 import re
 from collections.abc import Callable
@@ -27,7 +27,7 @@ from gateway.fhir.model.search.references import read_reference
 from gateway.fhir.model.search.text import fold, fold_code
 
 ALTERNATIVES_MAX: Final = 128
-"""Values with commas between them."""
+"""The most comma-separated values in one parameter."""
 VALUE_CHARACTERS_MAX: Final = 512
 
 _ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
@@ -36,8 +36,8 @@ _URI: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.\-]*:\S+\Z")
 
 
 class OperandReader:
-    """Parses the values of one query. `base` is the gateway's own URL: references below it count as
-    relative. `now_ms` is the reference point of "ap"; `zone` applies to dates that name none."""
+    """Parses the values of one query. References under `base`, the gateway's URL, count as
+    relative. "ap" is measured from `now_ms`, and `zone` applies to dates without a time zone."""
 
     def __init__(self, now_ms: int, base: str | None, zone: tzinfo) -> None:
         self._zone = zone
@@ -47,8 +47,8 @@ class OperandReader:
     def read(
         self, name: str, kind: Kind, modifier: Modifier, resource_type: str, text: str
     ) -> tuple[Operand, ...]:
-        """The alternatives in `text`, each as `kind` reads it; `resource_type` is what a
-        reference's own modifier says. Raises `SearchProblem` at `name`."""
+        """Parses the comma-separated values in `text` as `kind`. `resource_type` comes from a
+        reference's type modifier. Raises `SearchProblem` for the parameter `name`."""
         read = self._reader(kind, modifier, resource_type)
         return tuple(read(name, part) for part in alternatives(name, text))
 
@@ -69,13 +69,13 @@ class OperandReader:
             case "reference":
                 return lambda name, text: self._reference(name, text, resource_type)
             case "composite":
-                raise AssertionError("the parts of a composite are read, each by its own kind")
+                raise AssertionError("the parts of a composite are parsed separately")
 
     def _date(self, name: str, text: str) -> Operand:
         prefix, rest = _prefix(text)
         wanted = parse_date(rest, self._zone)
         if wanted is None:
-            raise SearchProblem("search.wrong_date", name, "a date or dateTime expected")
+            raise SearchProblem("search.wrong_date", name, "expected a date or dateTime")
         if prefix == "ap":
             wanted = approximate(wanted, self._now_ms)
         return DateOperand(prefix, wanted)
@@ -86,31 +86,33 @@ class OperandReader:
             text = text[len(self._base) :]
         kind, literal = read_reference(text)
         if not kind and not _BARE_ID.match(literal) and not _URI.match(literal):
-            raise SearchProblem("search.wrong_reference", name, "Type/id, an id or a URI expected")
+            raise SearchProblem("search.wrong_reference", name, "expected Type/id, an id or a URI")
         if kind and resource_type and kind != resource_type:
-            raise SearchProblem("search.wrong_reference", name, "another type than the modifier's")
+            raise SearchProblem(
+                "search.wrong_reference", name, "the type does not match the modifier"
+            )
         return ReferenceOperand(kind or (resource_type if _BARE_ID.match(literal) else ""), literal)
 
 
 def alternatives(name: str, text: str) -> list[str]:
-    """The values between the commas of `text`, still escaped; raises `SearchProblem` at `name`."""
+    """Splits `text` at commas, keeping escapes. Raises `SearchProblem` for the parameter `name`."""
     parts = split(text, ",")
     if len(parts) > ALTERNATIVES_MAX:
         raise SearchProblem(
-            "search.too_many_values", name, f"at most {ALTERNATIVES_MAX}", "too-costly"
+            "search.too_many_values", name, f"the limit is {ALTERNATIVES_MAX} values", "too-costly"
         )
     for part in parts:
         if not part.strip():
             raise SearchProblem("search.empty_value", name, "a value is empty")
         if len(part) > VALUE_CHARACTERS_MAX:
             raise SearchProblem(
-                "search.value_too_long", name, f"at most {VALUE_CHARACTERS_MAX} characters"
+                "search.value_too_long", name, f"a value exceeds {VALUE_CHARACTERS_MAX} characters"
             )
     return parts
 
 
 def split(text: str, separator: str) -> list[str]:
-    """`text` at every `separator` that has no backslash before it; backslashes stay."""
+    """Splits `text` at each unescaped `separator`, keeping the backslashes."""
     parts, start, index = [], 0, 0
     while index < len(text):
         if text[index] == "\\":
@@ -124,7 +126,7 @@ def split(text: str, separator: str) -> list[str]:
 
 
 def unescape(text: str) -> str:
-    """FHIR R4 §3.1.1.4.4, escaping search parameters."""
+    """Removes backslash escapes (FHIR R4 §3.1.1.4.4)."""
     return _ESCAPED.sub(r"\1", text)
 
 
@@ -138,7 +140,9 @@ def _prefix(text: str) -> tuple[Prefix, str]:
 def _token(name: str, text: str) -> Operand:
     parts = [unescape(each) for each in split(text, "|")]
     if len(parts) > 2 or not any(parts):
-        raise SearchProblem("search.wrong_token", name, "code, system|code, |code or system|")
+        raise SearchProblem(
+            "search.wrong_token", name, "expected code, system|code, |code or system|"
+        )
     if len(parts) == 1:
         return TokenOperand(None, fold_code(parts[0]))
     return TokenOperand(parts[0], fold_code(parts[1]) if parts[1] else None)
@@ -148,7 +152,7 @@ def _text(name: str, text: str) -> Operand:
     written = unescape(text).strip()
     folded = fold(written)
     if not folded:
-        raise SearchProblem("search.empty_value", name, "nothing to compare")
+        raise SearchProblem("search.empty_value", name, "the value has no text to match")
     return TextOperand(written, folded)
 
 
@@ -157,8 +161,6 @@ def _number(name: str, text: str) -> Operand:
     prefix, rest = _prefix(parts[0])
     number = parse_number(rest)
     if number is None or len(parts) not in {1, 3}:
-        raise SearchProblem(
-            "search.wrong_quantity", name, "a number, or number|system|code, expected"
-        )
+        raise SearchProblem("search.wrong_quantity", name, "expected number or number|system|code")
     system, unit = (parts[1] or None, parts[2] or None) if len(parts) == 3 else (None, None)
     return NumberOperand(prefix, number, system, unit)

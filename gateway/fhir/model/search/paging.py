@@ -1,8 +1,7 @@
-"""The token in a link to the next page: its position, for whom it is valid, and until when.
+"""The page tokens in `next` links.
 
-It contains ids of records, which are in their URLs anyway, and nothing of the query, because links
-end up in logs. A MAC (HMAC-SHA-256) binds it to the query, the caller and a time, so it is not
-valid for others.
+Links end up in logs, so a token has only a position with a record id, which appears in URLs anyway,
+and nothing from the query. An HMAC-SHA-256 binds it to the query, the caller and a time.
 """
 
 from typing import Annotated, Final
@@ -38,8 +37,8 @@ _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
 def seal_position(
     position: Position, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> str:
-    """The token for `position` in the query with `digest`, valid for `reader` only: bytes that
-    identify the caller and the purpose. `key` has `KEY_BYTES`."""
+    """Returns a token for `position` in the query with `digest`. It is valid only for `reader`,
+    which identifies the caller and purpose. `key` is `KEY_BYTES` long."""
     body = _PAGE.encode(_Page(digest, now_ms, *position))
     return seal_page(body, key, _DOMAIN, reader)
 
@@ -47,8 +46,8 @@ def seal_position(
 def open_position(
     token: str, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> Position:
-    """The position in `token`; raises `SearchProblem` unless it was made by `seal_position` with
-    the same arguments at most `AGE_MS_MAX` ago."""
+    """Returns the position in `token`. Raises `SearchProblem` unless `seal_position` created it
+    with the same arguments within the last `AGE_MS_MAX`."""
     body = open_page(token, key, _DOMAIN, reader)
     if body is None:
         raise _wrong()
@@ -59,9 +58,13 @@ def open_position(
     if page is None or page.digest != digest:
         raise _wrong()
     if not 0 <= now_ms - page.issued_ms <= AGE_MS_MAX:
-        raise SearchProblem("search.page_expired", PAGE, "search again", "expired")
+        raise SearchProblem(
+            "search.page_expired", PAGE, "the link has expired; search again", "expired"
+        )
     return Position(page.bound_ms, page.offset, page.after, page.after_ms)
 
 
 def _wrong() -> SearchProblem:
-    return SearchProblem("search.wrong_page", PAGE, "not a page of this search", "invalid")
+    return SearchProblem(
+        "search.wrong_page", PAGE, "the link is not valid for this search", "invalid"
+    )

@@ -1,10 +1,9 @@
 """The search parameters of each type (FHIR R4 §3.1.1), from the generated definitions.
 
-Types that the gateway does not support are found by the parameters of `COMMON` alone.
+Unsupported types have only the `COMMON` parameters.
 
-Two kinds of search need values that belong together: `:of-type` and composites. The index has no
-structure for them. One value becomes part of the name of a derived parameter, under which the other
-is indexed and searched like any value.
+`:of-type` and composites match pairs of values, for which the index has no structure. Instead, one
+value becomes part of the name of a derived parameter, under which the other is indexed.
 """
 
 import json
@@ -17,17 +16,16 @@ from gateway.fhir.model.r4 import Kind as Kind  # noqa: PLC0414 - exported
 from gateway.fhir.model.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
 
 _EXTRACTION: Final = 2
-"""Raise it with every change of how values are extracted."""
+"""The version of the extraction rules. Increment it whenever they change."""
 TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
-"""Changes with the definitions and with `_EXTRACTION`: entries of another edition are extracted
-anew."""
+"""A checksum of the definitions and `_EXTRACTION`. Entries of other editions are re-extracted."""
 
 ID: Final = Parameter("_id", "token")
 LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
-"""These two are of the record and its version, not of the resource."""
+"""`ID` and `LAST_UPDATED` come from the record and its version, not from the resource's content."""
 
 COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
-"""What every resource is found by, apart from `ID` and `LAST_UPDATED`."""
+"""The parameters that all types have, in addition to `ID` and `LAST_UPDATED`."""
 _TABLE: Final = {
     name: {each.name: each for each in (*R4.common, *defined.parameters)}
     for name, defined in R4.resources.items()
@@ -39,36 +37,36 @@ TYPES: Final = tuple(sorted(_TABLE))
 
 
 def parameters_of(resource_type: str) -> Mapping[str, Parameter]:
-    """What resources of this type are found by, without `ID` and `LAST_UPDATED`."""
+    """Returns a type's search parameters, excluding `ID` and `LAST_UPDATED`."""
     return _TABLE.get(resource_type, COMMON)
 
 
 def find_parameter(resource_type: str, name: str) -> Parameter | None:
-    """The parameter `name` of a type; None where there is none."""
+    """Returns a type's search parameter by name, or None."""
     if name == ID.name:
         return ID
     return LAST_UPDATED if name == LAST_UPDATED.name else parameters_of(resource_type).get(name)
 
 
 def reference_types(parameter: Parameter) -> tuple[str, ...]:
-    """The types of the table to which a reference may lead."""
+    """Returns the searchable types that a reference parameter can point to."""
     if not parameter.targets:
         return TYPES
     return tuple(each for each in parameter.targets if each in _TABLE)
 
 
 def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
-    """The derived parameter for those values of `parameter` that go with a code: an identifier's
-    type, or the code of a component. `system` None is any; `code` is folded."""
+    """Returns the derived parameter for the values that are paired with a folded `code`, such as an
+    identifier's type or a component's code. A `system` of None matches any."""
     name = f"{parameter.name}${json.dumps([system, code])}"
     return Parameter(name, parameter.kind, targets=parameter.targets)
 
 
 def unqualified(name: str) -> str:
-    """The name of the parameter from which `name` is derived; `name` if it is not derived."""
+    """Returns the base name of a derived parameter, or `name` itself if it is not derived."""
     return name.partition("$")[0]
 
 
 def code_first(parameter: Parameter) -> bool:
-    """Sorts the two parameters of a composite: first the one whose code qualifies the other."""
+    """Returns a sort key that puts a composite's code parameter before its value parameter."""
     return parameter.kind != "token"

@@ -1,4 +1,4 @@
-"""What is wrong with a search, in a form that maps directly to an OperationOutcome."""
+"""Search errors, in a form that maps directly to an OperationOutcome."""
 
 import re
 from typing import Final, Literal, TypeAlias
@@ -9,12 +9,12 @@ Issue: TypeAlias = Literal["invalid", "value", "not-supported", "too-costly", "e
 """Codes of FHIR R4's value set `issue-type`."""
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.:\-]{0,99}\Z")
-"""Names of parameters have no digits, unlike record numbers, which must not be repeated."""
+"""Parameter names that are safe to echo. They have no digits, unlike patient numbers."""
 
 
 class SearchProblem(InvalidMessage):
-    """An error of the client. `field` is the expression, "http." and the parameter's name (FHIR R4
-    §2.27.4, OperationOutcome.issue.expression); `code` is stable; `cause` never repeats a value."""
+    """An invalid search. `field` is the expression "http.<parameter>" (FHIR R4 §2.27.4), `code` is
+    stable, and `cause` never quotes a value."""
 
     def __init__(self, code: str, name: str, cause: str, issue: Issue = "value") -> None:
         super().__init__(code, expression(name), cause)
@@ -22,6 +22,6 @@ class SearchProblem(InvalidMessage):
 
 
 def expression(name: str) -> str:
-    """The expression for parameter `name`; unusual names, which may be personal data, are not
-    repeated."""
+    """Returns the expression for a parameter. An unusual name may be personal data, so it is
+    "?"."""
     return f"http.{name if _PLAIN_NAME.match(name) else '?'}"

@@ -1,7 +1,7 @@
-"""Parses a query string, or the body of a POST to `_search`, into a checked `Query`.
+"""Parses a query string or posted search form into a validated `Query`.
 
-Whatever is not supported is a `SearchProblem` at its parameter: ignoring a parameter would return
-more than was asked for (FHIR R4 §3.1.1.3, Prefer: handling).
+Anything unsupported raises `SearchProblem`, because ignoring a parameter would return more than the
+client asked for (FHIR R4 §3.1.1.3, Prefer: handling).
 """
 
 import re
@@ -42,8 +42,8 @@ from gateway.fhir.model.search.problem import SearchProblem
 QUERY_CHARACTERS_MAX: Final = 32_768
 PARAMETERS_MAX: Final = 64
 FILTERS_MAX: Final = 256
-"""Comparisons in one query: a chain has one for each type that it may lead to, a composite one
-for each part of each value."""
+"""The most comparisons in one query. A chain counts once per target type, and a composite once per
+part of each value."""
 CHAIN_DEPTH_MAX: Final = 2
 SORT_KEYS_MAX: Final = 4
 INCLUDES_MAX: Final = 16
@@ -52,18 +52,18 @@ COUNT_DEFAULT: Final = 50
 COUNT_MAX: Final = 500
 
 PAGE: Final = "_page"
-"""The parameter with the page token in the gateway's own links."""
+"""The parameter that carries the page token in the gateway's links."""
 
 Summary: TypeAlias = Literal["true", "text", "data", "count", "false"]
 Total: TypeAlias = Literal["none", "estimate", "accurate"]
 Pairs: TypeAlias = tuple[tuple[str, str], ...]
 IdOf: TypeAlias = Callable[[str, str], str]
-"""The id of the resource of a type that has a second name; else the name itself."""
+"""Maps (type, client-assigned id) to the ledger id, and returns any other id unchanged."""
 
 _SUMMARIES: Final = ("true", "text", "data", "count", "false")
 _TOTALS: Final = ("none", "estimate", "accurate")
 _UNHEEDED: Final = frozenset({"_format", "_pretty"})
-"""How an answer is spelled is for who writes it."""
+"""Parameters that affect only the response format, and are handled by the HTTP layer."""
 _ONCE: Final = frozenset({"_count", "_sort", "_summary", "_elements", "_total", PAGE})
 _REPEATED: Final = frozenset({"_include", "_revinclude"})
 _MODIFIERS: Final[dict[Kind, frozenset[str]]] = {
@@ -82,10 +82,10 @@ _COUNT: Final = re.compile(r"[0-9]{1,9}\Z", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What to find, in which order, what to include, and how to reduce the resources.
+    """A parsed search: its criteria, sort order, includes and summary options.
 
-    `used` are the parameters that took effect, for the link "self"; `ignored` the names of those
-    that a lenient client allows to be ignored. `digest` identifies the query without the page.
+    `used` has the parameters that took effect, for the "self" link, and `ignored` the names that
+    were skipped for a lenient client. `digest` identifies the query regardless of the page.
     """
 
     type: str
@@ -102,14 +102,17 @@ class Query:
     ignored: tuple[str, ...] = ()
     digest: bytes = b""
     types: tuple[str, ...] = ()
-    """The types to search instead of `type`; each has all parameters of the query."""
+    """The types to search instead of `type`. Each of them has all of the query's parameters."""
 
 
 def decode_pairs(*texts: str) -> Pairs:
-    """The parameters in a query string and the body of a form, in their order."""
+    """Decodes query strings or form bodies into (name, value) pairs, in order."""
     if sum(map(len, texts)) > QUERY_CHARACTERS_MAX:
         raise SearchProblem(
-            "search.too_long", "", f"at most {QUERY_CHARACTERS_MAX} characters", "too-costly"
+            "search.too_long",
+            "",
+            f"the query exceeds {QUERY_CHARACTERS_MAX} characters",
+            "too-costly",
         )
     pairs: list[tuple[str, str]] = []
     for text in texts:
@@ -119,7 +122,7 @@ def decode_pairs(*texts: str) -> Pairs:
             pass
         else:
             continue
-        raise SearchProblem("search.not_utf8", "", "percent-encoded UTF-8 expected", "invalid")
+        raise SearchProblem("search.not_utf8", "", "expected percent-encoded UTF-8", "invalid")
     return tuple(pairs)
 
 
@@ -133,15 +136,18 @@ def parse_query(
     zone: tzinfo = UTC,
     id_of: IdOf = lambda _, name: name,
 ) -> Query:
-    """The query for resources of `resource_type`; raises `SearchProblem`.
+    """Parses a search of `resource_type`, or raises `SearchProblem`.
 
-    `lenient` (Prefer: handling=lenient) ignores unknown parameters and unsupported modifiers; wrong
-    values are still errors. `base` is the gateway's own URL, `zone` its time zone.
+    `lenient` (Prefer: handling=lenient) ignores unknown parameters and unsupported modifiers, but
+    not invalid values. `base` is the gateway's URL and `zone` its time zone.
     """
     pairs = tuple((name, value) for name, value in pairs if name not in _UNHEEDED)
     if len(pairs) > PARAMETERS_MAX:
         raise SearchProblem(
-            "search.too_many_parameters", "", f"at most {PARAMETERS_MAX}", "too-costly"
+            "search.too_many_parameters",
+            "",
+            f"the limit is {PARAMETERS_MAX} parameters",
+            "too-costly",
         )
     return _Parser(resource_type, OperandReader(now_ms, base, zone), id_of, lenient=lenient).read(
         pairs
@@ -195,7 +201,7 @@ class _Parser:
             raise SearchProblem(
                 "search.unknown_parameter",
                 whole,
-                "not a search parameter that is supported here",
+                "unknown or unsupported search parameter",
                 "not-supported",
             )
         if dot:
@@ -206,7 +212,7 @@ class _Parser:
             raise SearchProblem(
                 "search.too_many_values",
                 whole,
-                f"at most {FILTERS_MAX} comparisons; give fewer values, or the types of a chain",
+                f"the limit is {FILTERS_MAX} comparisons; use fewer values or give chains a type",
                 "too-costly",
             )
         return found
@@ -222,7 +228,7 @@ class _Parser:
         if not parameter.pairs and (not parameter.phonetic or modifier == "missing"):
             return self._filter(parameter, modifier, value, whole)
         if modifier:
-            raise _unsupported(whole, "this parameter has no such modifier here")
+            raise _unsupported(whole, "this parameter does not support the modifier")
         if parameter.phonetic:
             return phonetic(parameter, whole, value)
         return composite(resource_type, parameter, whole, value, self._operands)
@@ -231,7 +237,7 @@ class _Parser:
         self, parameter: Parameter, modifier: str, rest: str, value: str, whole: str
     ) -> Criterion:
         if parameter.kind != "reference":
-            raise _unsupported(whole, "only references are followed")
+            raise _unsupported(whole, "only reference parameters can be chained")
         types = reference_types(parameter)
         if modifier:
             _check_target(parameter, modifier, whole)
@@ -246,19 +252,21 @@ class _Parser:
                     raise
                 refusal = problem
         if not branches:
-            raise refusal or _unsupported(whole, "nothing here is of the types that it leads to")
+            raise refusal or _unsupported(
+                whole, "none of the reference's target types is supported"
+            )
         return Chain(parameter, tuple(branches))
 
     def _has(self, resource_type: str, name: str, value: str, whole: str) -> Criterion:
         parts = name.split(":", 3)
         if len(parts) < 4 or not _TYPE_NAME.match(parts[1]) or not parts[3]:
             raise SearchProblem(
-                "search.wrong_has", whole, "_has:Type:reference:parameter expected", "invalid"
+                "search.wrong_has", whole, "expected _has:Type:reference:parameter", "invalid"
             )
         _, source, reference, rest = parts
         parameter = find_parameter(source, reference)
         if parameter is None or parameter.kind != "reference":
-            raise _unsupported(whole, "not a reference parameter of that type")
+            raise _unsupported(whole, "that type has no such reference parameter")
         _check_target(parameter, resource_type, whole)
         return Has(source, parameter, self._criterion(source, rest, value, whole))
 
@@ -267,21 +275,21 @@ class _Parser:
     ) -> Filter | Missing:
         if modifier == "missing" and parameter not in {ID, LAST_UPDATED}:
             if value not in {"true", "false"}:
-                raise SearchProblem("search.wrong_missing", whole, "true or false expected")
+                raise SearchProblem("search.wrong_missing", whole, "expected true or false")
             return Missing(parameter, absent=value == "true")
         target = ""
         if parameter.kind == "reference" and _TYPE_NAME.match(modifier):
             _check_target(parameter, modifier, whole)
             target, modifier = modifier, ""
         if modifier and (parameter is ID or modifier not in _MODIFIERS[parameter.kind]):
-            raise _unsupported(whole, "this parameter has no such modifier here")
+            raise _unsupported(whole, "this parameter does not support the modifier")
         checked = cast("Modifier", modifier)
         written = self._operands.read(whole, parameter.kind, checked, target, value)
         meant = (one for each in written for one in self._meant(parameter, each))
         return Filter(parameter, checked, tuple(meant))
 
     def _meant(self, parameter: Parameter, operand: Operand) -> list[Operand]:
-        """A reference by a second name as references by id. Without a type it can mean several."""
+        """Resolves a client-assigned id in a reference. Without a type, it may match several."""
         if not isinstance(operand, ReferenceOperand):
             return [operand]
         any_of = ("Patient",) if parameter.compartment else reference_types(parameter)
@@ -304,7 +312,10 @@ class _Parser:
         revincludes = tuple(self._includes("_revinclude", results))
         if len(includes) + len(revincludes) > INCLUDES_MAX:
             raise SearchProblem(
-                "search.too_many_includes", "_include", f"at most {INCLUDES_MAX}", "too-costly"
+                "search.too_many_includes",
+                "_include",
+                f"the limit is {INCLUDES_MAX} includes",
+                "too-costly",
             )
         used = tuple(self._used)
         return Query(
@@ -328,10 +339,10 @@ class _Parser:
             if stem in _REPEATED:
                 continue
             if len(found) > 1:
-                raise SearchProblem("search.repeated", stem, "given more than once", "invalid")
+                raise SearchProblem("search.repeated", stem, "repeated parameter", "invalid")
             name, value = found[0]
             if name != stem:
-                raise _unsupported(name, "this parameter has no modifiers")
+                raise _unsupported(name, "this parameter does not support modifiers")
             if stem != PAGE:
                 self._used.append((name, value))
             yield stem, value
@@ -342,14 +353,20 @@ class _Parser:
         parts = text.split(",")
         if len(parts) > SORT_KEYS_MAX:
             raise SearchProblem(
-                "search.too_many_keys", "_sort", f"at most {SORT_KEYS_MAX}", "too-costly"
+                "search.too_many_keys",
+                "_sort",
+                f"the limit is {SORT_KEYS_MAX} sort keys",
+                "too-costly",
             )
         keys = []
         for part in parts:
             parameter = find_parameter(self._type, part.removeprefix("-"))
             if parameter is None or parameter.pairs:
                 raise SearchProblem(
-                    "search.unknown_sort", "_sort", "not a simple parameter of this type", "value"
+                    "search.unknown_sort",
+                    "_sort",
+                    "cannot sort this type by that parameter",
+                    "value",
                 )
             keys.append(SortKey(parameter, part.startswith("-")))
         return tuple(keys)
@@ -367,7 +384,7 @@ class _Parser:
             return Include(self._type, None, "", iterate)
         source, _, rest = value.partition(":")
         reference, _, target = rest.partition(":")
-        wrong = SearchProblem("search.wrong_include", name, "Type:reference or Type:reference:Type")
+        wrong = SearchProblem("search.wrong_include", name, "expected Type:reference[:Type]")
         if source not in TYPES or not reference or (target and not _TYPE_NAME.match(target)):
             raise wrong
         parameter = None if reference == "*" else find_parameter(source, reference)
@@ -394,20 +411,20 @@ def _check_target(parameter: Parameter, resource_type: str, whole: str) -> None:
     if not _TYPE_NAME.match(resource_type) or (
         parameter.targets and resource_type not in parameter.targets
     ):
-        raise _unsupported(whole, "the reference does not lead to that type")
+        raise _unsupported(whole, "the reference cannot point to that type")
 
 
 def _count(text: str | None) -> int:
     if text is None:
         return COUNT_DEFAULT
     if not _COUNT.match(text):
-        raise SearchProblem("search.wrong_count", "_count", "a number from 0 expected")
+        raise SearchProblem("search.wrong_count", "_count", "expected a non-negative integer")
     return min(int(text), COUNT_MAX)
 
 
 def _choice(name: str, text: str, choices: tuple[str, ...]) -> str:
     if text not in choices:
-        raise SearchProblem("search.wrong_choice", name, f"one of {', '.join(choices)}")
+        raise SearchProblem("search.wrong_choice", name, f"expected one of {', '.join(choices)}")
     return text
 
 
@@ -417,7 +434,7 @@ def _elements(text: str | None) -> tuple[str, ...]:
     parts = tuple(split(text, ","))
     if len(parts) > ELEMENTS_MAX or not all(map(_ELEMENT.match, parts)):
         raise SearchProblem(
-            "search.wrong_elements", "_elements", f"1 to {ELEMENTS_MAX} names of elements"
+            "search.wrong_elements", "_elements", f"expected 1 to {ELEMENTS_MAX} element names"
         )
     return parts
 
@@ -428,5 +445,8 @@ def _unsupported(name: str, cause: str) -> SearchProblem:
 
 def _too_deep(name: str) -> SearchProblem:
     return SearchProblem(
-        "search.too_deep", name, f"at most {CHAIN_DEPTH_MAX} references deep", "too-costly"
+        "search.too_deep",
+        name,
+        f"a chain may follow at most {CHAIN_DEPTH_MAX} references",
+        "too-costly",
     )

@@ -1,9 +1,8 @@
-"""Dates and numbers as FHIR defines them: ranges whose width is the precision.
+"""FHIR dates and numbers as ranges whose width is their precision.
 
-A date is [low, high) in milliseconds since 1970 in UTC (FHIR R4 §3.1.1.4.7): "2013" is a whole
-year. Without a time zone the server's is meant. A number in a query covers half of its last digit
-on both sides (§3.1.1.4.6); a number in a resource is exact, unless it is a range or has a
-comparator.
+A date is [low, high) in Unix milliseconds, so "2013" is a whole year (FHIR R4 §3.1.1.4.7). The
+server's time zone applies if it has none. A number in a query extends half a unit of its last digit
+each way (§3.1.1.4.6). A number in a resource is exact, unless it is a range or has a comparator.
 """
 
 import re
@@ -19,7 +18,7 @@ PREFIXES: Final[tuple[Prefix, ...]] = get_args(Prefix)
 
 OPEN_LOW_MS: Final = -(1 << 62)
 OPEN_HIGH_MS: Final = 1 << 62
-"""Ends of a period that has none."""
+"""The bounds used for the open ends of a period."""
 DIGITS_MAX: Final = 40
 EXPONENT_MAX: Final = 400
 _DAY_MS: Final = 86_400_000
@@ -28,7 +27,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - what a clock shows, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
 _EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
-"""From 1900 to 2060."""
+"""The days from 1900 to 2060, counted from 1970."""
 _DATE: Final = re.compile(
     r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
     r"(Z|[+\- ]\d\d:\d\d)?)?)?)?\Z",
@@ -40,24 +39,22 @@ _TENTH: Final = Decimal("0.1")
 
 
 class DateRange(NamedTuple):
-    """[low, high) in milliseconds since 1970, UTC."""
+    """The range [low, high) in Unix milliseconds."""
 
     low: int
     high: int
 
 
 class NumberRange(NamedTuple):
-    """The numbers from `low` to `high`."""
-
     low: Decimal
     high: Decimal
 
 
 def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
-    """The range of `text`; None if it is not a date, dateTime or instant.
+    """Returns the range of a date, dateTime or instant, or None if `text` is invalid.
 
-    `zone` applies if `text` names none, so a day may have 23 or 25 hours. A time that occurs twice
-    is the first one. A space in place of the sign of a zone is a plus that was decoded as one.
+    `zone` applies if `text` has none, so a day may last 23 or 25 hours. An ambiguous local time
+    means its first occurrence. A space before the offset is read as a URL-decoded plus sign.
     """
     match = _DATE.match(text)
     if match is None or "00" in match.group(2, 3):
@@ -77,9 +74,9 @@ def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
 
 @cache
 def zone_edition(zone: tzinfo) -> str:
-    """A digest of when days begin in `zone`. Stored ranges are stale once it differs.
+    """Returns a digest of when days start in `zone`. Stored ranges are stale if it changes.
 
-    A zone's name would not do: its rules change with the law, and the system's may have no name.
+    The zone's name would not work: its rules change over time, and the system zone may be unnamed.
     """
     days = _EDITION_DAYS if zone.utcoffset(None) is None else (0,)
     starts = [_utc_ms(day * _DAY_MS, zone) for day in days]
@@ -87,9 +84,9 @@ def zone_edition(zone: tzinfo) -> str:
 
 
 def _utc_ms(local_ms: int, zone: tzinfo) -> int:
-    """The moment at which clocks in `zone` show `local_ms`."""
+    """Converts a local time in `zone` to UTC milliseconds."""
     offset = zone.utcoffset(_LOCAL_EPOCH + min(local_ms, _LAST_LOCAL_MS) * _MILLISECOND)
-    assert offset is not None, "a zone has an offset at every time"
+    assert offset is not None, "a time zone always has an offset"
     return local_ms - offset // _MILLISECOND
 
 
@@ -115,7 +112,7 @@ def _moment(low: int, match: re.Match[str], zone: tzinfo) -> DateRange | None:
 
 
 def _offset_ms(zone: str) -> int | None:
-    """How far a zone is east of Greenwich; at most 14 hours (FHIR R4 §2.24.0.1, dateTime)."""
+    """Parses a UTC offset, or returns None if it exceeds 14 hours (FHIR R4 §2.24.0.1, dateTime)."""
     if zone == "Z":
         return 0
     hours, minutes = int(zone[1:3]), int(zone[4:6])
@@ -126,13 +123,13 @@ def _offset_ms(zone: str) -> int | None:
 
 
 def approximate(wanted: DateRange, now_ms: int) -> DateRange:
-    """`wanted`, wider by a tenth of its distance from now on both sides (§3.1.1.4.5, ap)."""
+    """Widens `wanted` on both sides by 10% of its distance from now (§3.1.1.4.5, ap)."""
     margin = max(abs(now_ms - wanted.low), abs(now_ms - wanted.high)) // 10
     return DateRange(wanted.low - margin, wanted.high + margin)
 
 
 def parse_number(text: str) -> Decimal | None:
-    """The number in `text`; None where it is none, or beyond what is indexed."""
+    """Parses a number, or returns None if it is invalid or outside the indexable range."""
     if not _NUMBER.match(text):
         return None
     try:
@@ -143,12 +140,12 @@ def parse_number(text: str) -> Decimal | None:
 
 
 def implied(number: Decimal) -> NumberRange:
-    """What a number that is searched for covers: half of its last digit on both sides."""
+    """Returns the range implied by a number's precision: half a unit of its last digit each way."""
     half = Decimal(5).scaleb(cast("int", number.as_tuple().exponent) - 1, _EXACT)
     return NumberRange(_EXACT.subtract(number, half), _EXACT.add(number, half))
 
 
 def nearby(number: Decimal) -> NumberRange:
-    """What "ap" covers: a tenth of `number` on both sides (§3.1.1.4.6)."""
+    """Returns the range for the "ap" prefix: within 10% of `number` (§3.1.1.4.6)."""
     margin = _EXACT.multiply(abs(number), _TENTH)
     return NumberRange(_EXACT.subtract(number, margin), _EXACT.add(number, margin))

@@ -1,4 +1,4 @@
-"""How references are written (FHIR R4 §2.3.0.5), and the record ids in them."""
+"""Parses references for search (FHIR R4 §2.3.0.5)."""
 
 import re
 from typing import Final
@@ -12,12 +12,12 @@ _RELATIVE: Final = re.compile(
 
 
 def read_reference(text: str) -> tuple[str, str]:
-    """(type, id) of a relative reference, its version left out; ("", text) of any other."""
+    """Returns (type, id) for a relative reference, ignoring its version, or else ("", text)."""
     match = _RELATIVE.match(text)
     return (match.group(1), match.group(2)) if match else ("", text)
 
 
 def reference_key(reference: tuple[str, str]) -> str:
-    """The one spelling of a read reference."""
+    """Returns the canonical text of a parsed reference."""
     resource_type, name = reference
     return f"{resource_type}/{name}" if resource_type else name

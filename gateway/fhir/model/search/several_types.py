@@ -12,8 +12,8 @@ from gateway.fhir.model.search.query import Query
 
 
 def combined(queries: Sequence[Query]) -> Query:
-    """One query of the same parameters, parsed for each type. Raises `SearchProblem` unless they
-    mean the same for all."""
+    """Merges one search, parsed for each of several types, into one query (FHIR R4 §3.1.1.2).
+    Raises `SearchProblem` unless its parameters mean the same for all types."""
     first, *others = queries
     if not others:
         return first
@@ -36,7 +36,7 @@ def _criterion(criteria: Sequence[Criterion]) -> Criterion:
     if not isinstance(first, Filter | Missing):
         raise _not_common(first.parameter.name)
     if isinstance(first, Filter):
-        # A name that a client chose stands for another id in each type.
+        # A client-assigned id resolves to a different ledger id for each type.
         operands = (one for each in criteria if isinstance(each, Filter) for one in each.operands)
         others = dict.fromkeys(each for each in operands if each not in first.operands)
         first = replace(first, operands=(*first.operands, *others))
@@ -56,5 +56,5 @@ def _parameter(parameters: Sequence[Parameter]) -> Parameter:
 
 
 def _not_common(name: str) -> SearchProblem:
-    cause = "several types are searched by plain parameters that they share: search type by type"
+    cause = "a search across types supports only simple shared parameters; search each type alone"
     return SearchProblem("search.unsupported", name, cause, "not-supported")

@@ -1,8 +1,4 @@
-"""Reduces resources to what a client asked for (FHIR R4 §3.1.1.5.8, _summary; §3.1.1.5.9,
-_elements).
-
-The elements of each type are those that FHIR R4 marks as mandatory and as part of the summary (Σ).
-"""
+"""Trims resources for `_summary` (FHIR R4 §3.1.1.5.8) and `_elements` (§3.1.1.5.9)."""
 
 from typing import Final
 
@@ -14,7 +10,7 @@ SUBSETTED: Final[dict[str, Value]] = {
     "system": "http://terminology.hl7.org/CodeSystem/v3-ObservationValue",
     "code": "SUBSETTED",
 }
-"""Tags an incomplete resource, which must not be used for an update."""
+"""The tag that marks an incomplete resource, which must not be used for an update."""
 
 
 _ALWAYS: Final = frozenset({"resourceType", "id", "meta", "implicitRules"})
@@ -24,11 +20,10 @@ _UNKNOWN: Final = ResourceType(frozenset(), frozenset(), {}, (), ())
 def subset(
     resource: dict[str, Value], summary: Summary, elements: tuple[str, ...] = ()
 ) -> dict[str, Value]:
-    """The requested part of `resource`, tagged as `SUBSETTED`; the same object if nothing was
-    removed.
+    """Returns the requested part of `resource`, tagged `SUBSETTED`, or `resource` itself if all of
+    it is requested.
 
-    Mandatory elements always stay. For a type that the gateway does not support, a summary is
-    everything except the narrative.
+    Mandatory elements always stay. For unsupported types, a summary omits only the narrative.
     """
     if summary == "false" and not elements:
         return resource

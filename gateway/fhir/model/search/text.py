@@ -1,4 +1,4 @@
-"""Normalises text for comparison: without case, accents and repeated spaces, in any locale."""
+"""Normalizes text for comparison by removing case, accents and extra spaces, in any locale."""
 
 import re
 import unicodedata
@@ -6,31 +6,30 @@ from itertools import groupby
 from typing import Final
 
 TEXT_CHARACTERS_MAX: Final = 512
-"""Characters of a string that are indexed or searched for; the rest is ignored."""
+"""The number of leading characters of a string that are indexed or searched for."""
 _WORD: Final = re.compile(r"[^\W\d_]+")
 _SOUNDS: Final = str.maketrans("aeiouybfpvcgjkqsxzdtlmnr", "000000111122222222334556", "hw")
 
 
 def fold(text: str) -> str:
-    """`text` as strings are compared (FHIR R4 §3.1.1.4.8: case and accents do not count)."""
+    """Normalizes `text` for string search, which ignores case and accents (FHIR R4 §3.1.1.4.8)."""
     text = text[:TEXT_CHARACTERS_MAX]
     if text.isascii():
         return " ".join(text.lower().split())
-    # Case first: the capital I with a dot folds to two characters, the second of which is a mark.
+    # Fold case first, because a dotted capital I folds to a letter plus a combining mark.
     parts = unicodedata.normalize("NFKD", text.casefold())
     bare = "".join(each for each in parts if not unicodedata.combining(each))
     return " ".join(bare.casefold().split())[:TEXT_CHARACTERS_MAX]
 
 
 def fold_code(code: str) -> str:
-    """`code` as tokens are compared: without case (FHIR R4 §3.1.1.4.10, when in doubt), accents
-    count."""
+    """Normalizes `code` for token search, which ignores case but not accents (R4 §3.1.1.4.10)."""
     code = code.strip()
     return code.lower() if code.isascii() else unicodedata.normalize("NFC", code.casefold())
 
 
 def soundex_codes(text: str) -> list[str]:
-    """The American Soundex code of each word, for `phonetic`; other scripts are only folded."""
+    """Returns the American Soundex code of each word. Words in other scripts are only folded."""
     found = []
     for word in _WORD.findall(fold(text).replace("'", "").replace("’", "")):
         digits = "".join(digit for digit, _ in groupby(word.translate(_SOUNDS)))
