@@ -1,4 +1,4 @@
-"""Whole networks in one thread: the shipped node over a virtual clock, network and disk.
+"""Runs whole networks of production nodes in one thread, on a virtual clock, network and disk.
 
-`Simulation` is the way in; `docs/simulator.md` explains it to readers.
+`simulator.simulation.Simulation` is the entry point. See docs/simulator.md.
 """

@@ -1,9 +1,7 @@
-"""The members' administrators: how they open proposals and vote, until that is on the chain.
+"""Simulated administrators, who open proposals and vote until the result is on the chain.
 
-All of it goes through the shipped ledger, handed to nodes like any transaction; readiness is what
-the nodes themselves sign. Administrators see the chain of the honest machine that is furthest, talk
-to any node that runs, and know nothing else. What they want is in `simulator.membership` and
-`simulator.amendments`.
+They submit ordinary transactions to any running node and read the state of the most advanced honest
+machine. `simulator.membership` and `simulator.amendments` decide what they propose.
 """
 
 from collections.abc import Callable, Mapping
@@ -21,18 +19,17 @@ from storage import keyspace
 
 STEP_S_MIN: Final = 0.1
 STEP_S_MAX: Final = 0.8
-"""How often an administrator looks whether there is something left to do."""
+"""Bounds of the random delay between two steps of an administrator."""
 REJECTED_PAUSE_S: Final = 1.0
-"""The pause after a rejection."""
 RETRY_S: Final = 3.0
-"""How long an administrator waits for a receipt before trying again, perhaps at another node."""
+"""The time to wait for a receipt before retrying, possibly at another node."""
 
 Attempts = dict[str, tuple[float, Submission]]
-"""For one matter, by the member that acts: when it last did, and what came of that."""
+"""The time and submission of each member's latest attempt at one task."""
 
 
 class Administrators:
-    """Those of one cluster. `deliver` gives a submission to its node."""
+    """The administrators of one cluster. `deliver` sends a submission to its node."""
 
     def __init__(self, cluster: Cluster, deliver: Callable[[Submission], None]) -> None:
         self._cluster = cluster
@@ -40,17 +37,14 @@ class Administrators:
         self._rng = cluster.streams["membership"]
         self._proposals = 0
         self.submissions: list[Submission] = []
-        """All that administrators handed to nodes."""
-
-    # What they do.
 
     def new_proposal(self) -> bytes:
-        """An id that no proposal has."""
+        """Returns an unused proposal ID."""
         self._proposals += 1
         return b"proposal%08d" % self._proposals
 
     def schedule(self, callback: Callable[[], None]) -> None:
-        """Calls `callback` when an administrator next has time."""
+        """Calls `callback` after a random delay."""
         self._cluster.loop.call_later(self._rng.uniform(STEP_S_MIN, STEP_S_MAX), callback)
 
     def decide(
@@ -60,8 +54,7 @@ class Administrators:
         get_readiness: Callable[[], tuple[SignedReadiness, ...]],
         attempts: Attempts,
     ) -> None:
-        """Takes the next step: one opens the proposal, or all who have not yet voted for it do,
-        with the readiness that is `get_readiness`."""
+        """Opens the proposal if it does not exist yet; otherwise casts the missing votes for it."""
         entry = self.read(PROPOSAL.key(proposal))
         if entry is None:
             proposer = self._rng.choice(self._cluster.consortium.names)
@@ -71,7 +64,7 @@ class Administrators:
                 self.act(voter, ProposalVote(proposal, "for", get_readiness()), attempts)
 
     def _voters(self, proposal: bytes, subject: Subject) -> list[str]:
-        """Who has not voted yet, in no order."""
+        """Returns the members that have not voted yet, in random order."""
         voters = [
             name
             for name in self._cluster.consortium.names
@@ -82,8 +75,7 @@ class Administrators:
         return voters
 
     def act(self, member: str, action: Action, attempts: Attempts) -> None:
-        """An administrator of `member` signs `action` and submits it to a node, unless an earlier
-        attempt is still pending."""
+        """Submits `action` for `member` to a random node, unless it is too soon to retry."""
         cluster = self._cluster
         tried_s, last = attempts.get(member, (0.0, None))
         waits_s = RETRY_S if last is not None and last.state == "pending" else REJECTED_PAUSE_S
@@ -105,10 +97,8 @@ class Administrators:
         self.submissions.append(submission)
         self._deliver(submission)
 
-    # What they see.
-
     def readiness(self, keys: Mapping[str, bytes | None]) -> tuple[SignedReadiness, ...]:
-        """What the running nodes of these members sign for these keys."""
+        """Returns the readiness statements that running nodes sign for `keys`, given by member."""
         found: list[SignedReadiness] = []
         for member, key in keys.items():
             process = self._cluster.machines[member].process
@@ -122,25 +112,25 @@ class Administrators:
         return tuple(found)
 
     def readiness_of_validators(self, excluding: str | None = None) -> tuple[SignedReadiness, ...]:
-        """What those who vote next sign for the keys of their seats."""
+        """Returns the readiness statements of the current validators."""
         validators = self._cluster.validators.current
         return self.readiness(
             {each.member: each.public_key for each in validators if each.member != excluding}
         )
 
     def announced_key(self, member: str) -> bytes | None:
-        """The consensus key of the member's node; None where the member has announced no node."""
+        """Returns the consensus key that `member` has announced, or None if it has no node."""
         raw = self.read(ORGANIZATION.key(member))
         node = ORGANIZATION.decode(raw).node if raw is not None else None
         return node.consensus_key if node is not None else None
 
     def is_known(self, member: str) -> bool:
-        """True where others connect with the member's node."""
+        """Returns whether other nodes know about the node of `member` and connect to it."""
         standbys = self._cluster.consortium.standbys
         return member not in standbys or self.announced_key(member) is not None
 
     def read(self, key: bytes) -> bytes | None:
-        """An entry of the state, as the furthest honest machine has it."""
+        """Returns a state entry from the honest machine with the highest block."""
         machines = [each for each in self._cluster.machines.values() if each.honest]
         furthest = max(machines, key=lambda each: each.height)
         return furthest.ledger.pairs.get(keyspace.STATE + key)

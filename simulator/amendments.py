@@ -1,5 +1,4 @@
-"""Changes of the parameters and activations of rules: administrators vote on them, repeatedly,
-until they are on the chain."""
+"""Parameter changes and rule activations, which administrators retry until they are decided."""
 
 from dataclasses import dataclass, field
 
@@ -11,7 +10,7 @@ from simulator.cluster import Cluster
 
 @dataclass(slots=True, eq=False)
 class Amendment:
-    """One proposal that administrators want enacted."""
+    """A proposal that the administrators are trying to pass."""
 
     proposal: bytes
     subject: ParametersChange | RulesActivate
@@ -19,7 +18,7 @@ class Amendment:
 
 
 class Amendments:
-    """Of one cluster."""
+    """The pending parameter changes and rule activations of one cluster."""
 
     def __init__(self, cluster: Cluster, administrators: Administrators) -> None:
         self._cluster = cluster
@@ -28,24 +27,23 @@ class Amendments:
         self._pending: list[Amendment] = []
 
     def change(self, **values: int) -> None:
-        """The members vote, until it is decided, that the parameters get these values."""
+        """Makes the members vote to set the given parameters."""
         named = sorted(values.items())
         self._cluster.fault("parameters", "", " ".join(f"{name}={each}" for name, each in named))
         self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
 
     def activate(self, subject: RulesActivate) -> None:
-        """The members vote for it until its version is decided, with whatever readiness the nodes
-        of the validators give: also where that is too little."""
+        """Makes the members vote for the activation, even if too few validators are ready."""
         self._cluster.fault("activation", "", "forced" if subject.forced else "")
         self._request(subject)
 
     def stop(self) -> None:
-        """Administrators give up what they wanted. What they handed in may still come to be."""
+        """Abandons all pending amendments. Transactions already submitted may still commit."""
         self._pending.clear()
 
     @property
     def pending(self) -> list[Amendment]:
-        """What is wanted and is not so yet, as far as any honest machine knows."""
+        """The amendments that no honest machine has committed yet."""
         self._pending = [each for each in self._pending if not self._is_settled(each)]
         return self._pending
 

@@ -1,7 +1,6 @@
-"""Many runs, in several processes: seeds of the swarm, or scenario files under seeds.
+"""Runs many seeds or scenario files in parallel worker processes.
 
-A worker that dies or exceeds its time limit is reported as a failure of its run. Some seeds run
-twice: a different trace hash is a failure as well.
+A run fails if its worker dies or times out. Some seeds run twice to detect nondeterminism.
 """
 
 import gc
@@ -23,16 +22,16 @@ from simulator.scenarios.runner import play
 from simulator.scenarios.scenario import load_scenario
 
 SEED_S_MAX: Final = 300
-"""Time limit for one run, in wall-clock seconds."""
+"""The time limit for one run, in wall-clock seconds."""
 KILL_S: Final = 30
-"""How much longer a worker may take for it (twice, where it runs twice) before it is killed."""
+"""The grace period after the time limit before a worker is killed."""
 TWICE_EVERY: Final = 50
 GARBAGE_OBJECTS: Final = 50_000
-"""New objects, of those that can be in a cycle, between two looks for garbage."""
+"""The number of new container objects that triggers a garbage collection in a worker."""
 
 
 class Run(NamedTuple):
-    """A seed of the swarm, or of a scenario file."""
+    """A seed, with the path of its scenario file or "" for a random (swarm) run."""
 
     seed: int
     scenario: str = ""
@@ -46,7 +45,7 @@ def run_campaign(
     real_signatures: bool = False,
     progress: Callable[[Report], None] = lambda _: None,
 ) -> Report:
-    """Runs the seeds `first` to `last`, both included."""
+    """Runs the seeds from `first` to `last`, inclusive."""
     runs = [Run(seed) for seed in range(first, last + 1)]
     return run_all(runs, jobs=jobs, real_signatures=real_signatures, progress=progress)
 
@@ -58,7 +57,7 @@ def run_all(
     real_signatures: bool = False,
     progress: Callable[[Report], None] = lambda _: None,
 ) -> Report:
-    """Runs them. An interrupt ends the campaign early, with the results so far."""
+    """Executes `runs` and returns their report, which is partial if the user interrupts."""
     report = Report(runs[0].seed, runs[-1].seed, current_commit())
     began_s = time.monotonic()
     try:
@@ -77,7 +76,7 @@ def run_all(
 
 
 def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Iterator[Outcome | str]:
-    """The outcome of each run, or the cause if a worker died without a run."""
+    """Yields the outcome of each run, and an error message for each worker that died idle."""
     if min(jobs, len(runs)) == 1:
         yield from map(partial(run_checked, real_signatures=real_signatures), runs)
         return
@@ -96,9 +95,11 @@ def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Itera
 
 
 def prepare_worker() -> None:
-    """Prepares a worker process. Turns logging off: nodes under faults log a lot, and the trace has
-    what matters. Makes garbage collection rare: a simulation exists for a second and is then collected
-    as a whole (see `run_and_clean_up`)."""
+    """Disables logging and makes garbage collection rare in a worker process.
+
+    Nodes under faults log heavily, and the trace already has what matters. A simulation is
+    short-lived, so `run_and_clean_up` collects it as a whole.
+    """
     logging.disable(logging.CRITICAL)
     gc.collect()
     gc.freeze()
@@ -106,8 +107,7 @@ def prepare_worker() -> None:
 
 
 def run_and_clean_up(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """`run_checked` in a worker, followed by garbage collection: a small process is a tenth
-    faster."""
+    """Calls `run_checked` and then collects garbage, which makes a worker about 10% faster."""
     try:
         return run_checked(run, real_signatures=real_signatures)
     finally:
@@ -115,7 +115,7 @@ def run_and_clean_up(run: Run, *, real_signatures: bool = False) -> Outcome:
 
 
 def run_checked(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """One run; twice for some seeds."""
+    """Executes `run`, and repeats it for every `TWICE_EVERY`th seed to compare trace hashes."""
     began_s = time.monotonic()
     outcome = run_once(run, real_signatures=real_signatures)
     if run.seed % TWICE_EVERY == 0 and not outcome.harness_error:
@@ -127,7 +127,6 @@ def run_checked(run: Run, *, real_signatures: bool = False) -> Outcome:
 
 
 def run_once(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """One run, once."""
     if not run.scenario:
         return run_guarded(run.seed, real_signatures=real_signatures)
     scenario = load_scenario(Path(run.scenario))
@@ -135,13 +134,12 @@ def run_once(run: Run, *, real_signatures: bool = False) -> Outcome:
 
 
 def run_guarded(seed: int, **arguments: object) -> Outcome:
-    """Like `run_seed`; an error of the simulator, or a run without end, is an outcome too."""
+    """Calls `run_seed`, reporting a simulator error or a timeout as a failed outcome."""
     return guarded(Run(seed), partial(run_seed, seed, **arguments))  # type: ignore[arg-type]
 
 
 def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
-    """What `function` returns, within `seconds_max` wall-clock seconds; an error of the simulator is an
-    outcome too."""
+    """Calls `function` with a time limit, reporting any exception as a failed outcome."""
     try:
         with _alarm(seconds_max or SEED_S_MAX):
             return function()
@@ -156,7 +154,7 @@ def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None =
 
 
 class _TimedOut(SystemExit):
-    """A run took too long. Of a kind that asyncio lets out of a task."""
+    """A run exceeded its time limit. Derives from `SystemExit` so that asyncio propagates it."""
 
 
 @contextmanager
@@ -174,7 +172,7 @@ def _alarm(seconds: int) -> Iterator[None]:
 
 
 def current_commit() -> str:
-    """The commit that runs, where it runs from a checkout; "+" marks one with changes."""
+    """Returns the checkout's commit, with "+" if it has local changes, or "unknown"."""
     here = Path(__file__).parent
 
     def git(*arguments: str) -> str:
@@ -187,7 +185,7 @@ def current_commit() -> str:
         return done.stdout.strip() if done.returncode == 0 else ""
 
     try:
-        # Installed, it may lie within the repository of a project that only uses it.
+        # An installed package may be inside the Git repository of another project.
         commit = git("ls-files", Path(__file__).name) and git("rev-parse", "--short=12", "HEAD")
         return commit + "+" * bool(git("status", "--porcelain")) if commit else "unknown"
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Clients of simulated nodes: each hands over one transaction and waits for its receipt."""
+"""Simulated clients, each of which submits one transaction and waits for its receipt."""
 
 import asyncio
 from collections.abc import Callable
@@ -16,15 +16,15 @@ from simulator.runtime.machine import NodeProcess
 from storage.errors import StoreProblem
 
 RECEIPT_TIMEOUT_S: Final = 30 * 86_400.0
-"""How long a simulated client waits for its receipt: longer than any outage that is simulated."""
+"""Longer than any simulated outage."""
 SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 
 
 @dataclass(slots=True, eq=False)
 class Submission:
-    """A transaction that a client handed to a node.
+    """A transaction that a client submitted to a node.
 
-    "unknown": the node ended before it answered, or its disk is at fault.
+    The state is "unknown" if the node stopped or hit a disk error before it responded.
     """
 
     node: str
@@ -37,12 +37,12 @@ class Submission:
 
     @property
     def name(self) -> str:
-        """What the trace calls it."""
+        """The short name of the transaction in traces."""
         return sha256(self.raw).hexdigest()[:8]
 
 
 class Clients:
-    """All of a simulation. `acknowledged` hears of each receipt, `report` of a client that fails."""
+    """The clients of one simulation. Receipts go to `acknowledged`, and exceptions to `report`."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class Clients:
         self._report = report
 
     def deliver(self, process: NodeProcess, submission: Submission) -> None:
-        """To a node that runs."""
+        """Starts a client that sends `submission` to a running node."""
         task = self._loop.create_task(
             self._wait(process, submission),
             name=f"client of {submission.node}",
@@ -73,7 +73,7 @@ class Clients:
             submission.state, submission.error = "rejected", error.code
             return
         except (OSError, StoreProblem) as problem:
-            # What the API answers with status 500: the node's disk, and no fault of the client.
+            # The API would return status 500 for this disk error, so it is not a violation.
             submission.state, submission.error = "rejected", str(problem)
             return
         try:
@@ -90,7 +90,7 @@ class Clients:
 
     @staticmethod
     def _upload_large(process: NodeProcess, attachments: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """What is too large to travel with the transaction is uploaded before; the rest is left."""
+        """Uploads the attachments if they are too large to send inline; returns the inline ones."""
         node = process.node
         if sum(map(len, attachments)) <= node.parameters.inline_attachment_bytes_max:
             return attachments
@@ -110,5 +110,5 @@ class Clients:
             submission.state = "unknown"
         if failure is not None and process.alive:
             height = process.node.engine.replica.height
-            description = f"a client met {type(failure).__name__}: {failure}"
+            description = f"a client raised {type(failure).__name__}: {failure}"
             self._report(Violation("stopped", submission.node, height, description))

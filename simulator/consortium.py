@@ -1,4 +1,4 @@
-"""The members of a simulated consortium: names, keys, genesis, and transactions they sign."""
+"""The members of a simulated consortium: their names, keys, genesis and signed transactions."""
 
 from collections.abc import Callable
 from functools import lru_cache
@@ -22,38 +22,37 @@ PARAMETERS: Final = Parameters(
 )
 _ENCRYPTION: Final = EncryptionKey(1, b"e" * 32)
 ADDRESSES: Final = ("127.0.0.1:1",)
-"""Of every simulated node: nobody looks."""
+"""A placeholder address for every node; the simulated network ignores it."""
 VALID_MS: Final = 1_800_000
-"""How long a simulated transaction may wait for its block."""
+"""The default validity period of a simulated transaction."""
 
 
 def member_names(n: int, standbys: int = 0) -> tuple[str, ...]:
-    """The names of `n` members and then of `standbys` more that have no seat in the beginning; an
-    assertion where there cannot be so many."""
+    """Returns the names of `n` validators followed by those of `standbys` standby members."""
     assert 1 <= n <= n + standbys <= MEMBERS_MAX, f"between 1 and {MEMBERS_MAX} members"
     return NAMES[: n + standbys]
 
 
 class Keyring:
-    """A member's consensus keys, on whatever machine: the one in use and, once made, the next."""
+    """A member's consensus keys: the active one and, during a rotation, the next one."""
 
     def __init__(self, name: str) -> None:
-        # With the scheme of signatures that is in force now.
+        # Not cached, because a simulation may have replaced the signature scheme.
         self.held: tuple[SigningKey, ...] = (SigningKey(name.encode().ljust(32, b".")),)
         self._name = name
         self._made = 1
 
     @property
     def newest(self) -> SigningKey:
-        """The one that is to be used from the next announcement on."""
+        """The key that the member's next announcement will name."""
         return self.held[-1]
 
     def of(self, public_key: bytes | None) -> SigningKey:
-        """The secret of `public_key`, where it is held; else the oldest one that is."""
+        """Returns the signing key for `public_key`, or the oldest key if there is no match."""
         return next((key for key in self.held if key.public == public_key), self.held[0])
 
     def make_next(self, in_use: bytes | None) -> SigningKey:
-        """A new key beside the one whose public half is `in_use`; any other is forgotten."""
+        """Generates the next key and discards all others except `in_use`."""
         self._made += 1
         fresh = SigningKey(f"{self._name}{self._made}".encode().ljust(32, b"."))
         self.held = (self.of(in_use), fresh)
@@ -61,16 +60,14 @@ class Keyring:
 
 
 class Consortium:
-    """Members "a", "b", … and what they know. Immutable but for keys and the count of nonces."""
+    """The members "a", "b", … with their keys and genesis."""
 
     def __init__(
         self, n: int, parameters: Parameters = PARAMETERS, first: str = "a", *, standbys: int = 0
     ) -> None:
-        """`first` is the primary of the first height. `standbys` further members have no node yet
-        that the others know of: they announce it, and may then be admitted as validators."""
+        """`first` is the first primary. Standby members start without an announced node."""
         self.names = member_names(n, standbys)
         self.standbys = self.names[n:]
-        # With the scheme of signatures that is in force now.
         self.keys = {name: Keyring(name) for name in self.names}
         self._administrators = {
             name: SigningKey(name.encode().ljust(32, b"a")) for name in self.names
@@ -85,26 +82,25 @@ class Consortium:
         )
         self.genesis = _genesis(publics, parameters, first)
         self.signed: set[bytes] = set()
-        """All transactions that anybody signed, here or in front of `Simulation.submit`."""
+        """Every transaction signed here or passed to `Simulation.submit`."""
         self._nonce = 0
 
     def transaction(
         self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
     ) -> bytes:
-        """A signed transaction; by default one that enrols somebody."""
+        """Returns a signed transaction with `actions`, by default one that enrolls a principal."""
         nonce = self._next_nonce()
         return self._signed(sender, nonce, now_ms, actions or (enroll_action(nonce),), (), valid_ms)
 
     def bundle(
         self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
     ) -> bytes:
-        """A signed transaction with `count` actions: enrolments, or what `make` makes of 16 bytes
-        that nobody has used."""
+        """Returns a signed transaction with `count` actions, each built by `make` from a nonce."""
         actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 
     def with_attachment(self, sender: str, now_ms: int, size: int) -> tuple[bytes, bytes]:
-        """A signed transaction that names an attachment of `size` bytes, and the attachment."""
+        """Returns a signed transaction and the attachment of `size` bytes that it references."""
         nonce = self._next_nonce()
         content = (sha256(nonce).digest() * (size // 32 + 1))[:size]
         digest = sha256(content).digest()
@@ -140,7 +136,7 @@ class Consortium:
 
 
 def node_entry(member: str, consensus_key: bytes) -> NodeEntry:
-    """What the ledger says of a member's node, which votes with `consensus_key`."""
+    """Returns the ledger entry for a node of `member` that votes with `consensus_key`."""
     transport_key = SigningKey(member.encode().ljust(32, b"t"))
     return NodeEntry(consensus_key, transport_certificate(transport_key), ADDRESSES)
 

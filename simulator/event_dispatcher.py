@@ -1,4 +1,4 @@
-"""Passes the events of machines on to the trace and to all observers."""
+"""Forwards machine events to the trace and the observers."""
 
 from collections.abc import Callable, Sequence
 
@@ -11,7 +11,7 @@ from simulator.runtime.machine import Committed, Machine, MachineListener
 
 
 class EventDispatcher(MachineListener):
-    """One per simulation. `cut` is called when an armed crash occurs."""
+    """The machine listener of a simulation. `cut` is called when an armed crash fires."""
 
     def __init__(
         self,
@@ -26,10 +26,9 @@ class EventDispatcher(MachineListener):
         self._observers = observers
         self._cut = cut
         self.views_seen: set[int] = set()
-        """The views of all certificates."""
+        """The views that appeared in a certificate or an honest ViewChange."""
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
-        """See `MachineListener`."""
         self._trace.add(
             Event(self._loop.now_us, "persist", machine.name, "", "", record.height, record.view)
         )
@@ -37,7 +36,6 @@ class EventDispatcher(MachineListener):
             observer.persisted(machine, record, durable=durable)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """See `MachineListener`."""
         block_hash = getattr(message, "block_hash", b"")
         self._trace.add(
             Event(
@@ -54,7 +52,6 @@ class EventDispatcher(MachineListener):
             observer.signed(machine, message)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """See `MachineListener`."""
         header, certificate = committed.block.header, committed.certificate
         self.views_seen.add(certificate.view)
         self._trace.add(
@@ -74,10 +71,8 @@ class EventDispatcher(MachineListener):
             observer.committed(machine, committed)
 
     def contradicted(self, machine: Machine) -> None:
-        """See `MachineListener`."""
         for observer in self._observers:
             observer.contradicted(machine)
 
     def cut(self, machine: Machine) -> None:
-        """See `MachineListener`."""
         self._cut(machine)

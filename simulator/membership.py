@@ -1,5 +1,4 @@
-"""Changes of the validators: administrators announce nodes and vote on seats, repeatedly, until the
-change is on the chain."""
+"""Validator set and key changes, which administrators retry until they are on the chain."""
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
@@ -16,18 +15,18 @@ from simulator.consortium import node_entry
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""Changes under way at once, for each may or may not come to be: eight sets at most."""
+"""The limit on concurrent changes. Each may or may not commit, giving up to eight validator
+sets."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",
 )  # fmt: skip
-"""Kinds of change, as often as each is drawn: who is removed may come again."""
+"""Change kinds, repeated by weight. Admissions are frequent so that removed members return."""
 
 
 @dataclass(slots=True, eq=False)
 class Change:
-    """One thing that administrators want. `key` is the consensus key that is announced, `proposal`
-    the id of what is voted on."""
+    """A requested change, with the consensus key to announce and the ID of its proposal."""
 
     kind: ChangeKind
     member: str
@@ -38,7 +37,7 @@ class Change:
 
 
 class Membership:
-    """Of one cluster. `restart` restarts the machines of a member that run."""
+    """The pending changes of one cluster. `restart` restarts a member's running machines."""
 
     def __init__(
         self, cluster: Cluster, administrators: Administrators, restart: Callable[[str], None]
@@ -50,31 +49,26 @@ class Membership:
         self._is_stopped = False
         self._pending: list[Change] = []
 
-    # What is wanted.
-
     def announce(self, member: str) -> None:
-        """Its administrators name its node to the consortium, under the newest key that lies on its
-        machine."""
+        """Announces the node of `member` with its newest consensus key."""
         self._request("announce", member)
 
     def rotate(self, member: str) -> None:
-        """Its machine gets a new consensus key beside the one in use, and is started again where it
-        runs, so that it holds both; then the node is announced with the new one."""
+        """Generates a new consensus key, restarts the node to load it, and announces the key."""
         self._cluster.consortium.keys[member].make_next(self._administrators.announced_key(member))
         self._restart(member)
         self._request("rotate", member)
 
     def admit(self, member: str) -> None:
-        """The others vote, until it is decided, that it gets a seat in consensus."""
+        """Makes the other members vote to add `member` to the validator set."""
         self._request("admit", member)
 
     def remove(self, member: str, *, forced: bool = False) -> None:
-        """The others vote, until it is decided, that it loses its seat; `forced`: without readiness
-        of those who remain."""
+        """Makes the other members vote to remove `member`; `forced` skips readiness statements."""
         self._request("remove", member, forced=forced)
 
     def _request(self, kind: ChangeKind, member: str, *, forced: bool = False) -> None:
-        assert not self._is_stopped, "nothing changes while the network heals"
+        assert not self._is_stopped, "changes are not allowed while the network heals"
         proposal = self._administrators.new_proposal()
         key = self._cluster.consortium.keys[member].newest.public
         self._pending.append(Change(kind, member, forced, key, proposal))
@@ -84,17 +78,17 @@ class Membership:
             self._administrators.schedule(self._tick)
 
     def stop(self) -> None:
-        """Administrators rest. What they handed in may still come to be."""
+        """Stops retrying. Transactions already submitted may still commit."""
         self._is_stopped = True
 
     @property
     def pending(self) -> list[Change]:
-        """What is wanted and is not so yet, as far as any honest machine knows."""
+        """The changes that no honest machine has committed yet."""
         self._pending = [each for each in self._pending if not self._is_settled(each)]
         return self._pending
 
     def reachable(self, *more: tuple[ChangeKind, str]) -> list[frozenset[str]]:
-        """Every set of validators that may come of what is under way, and of `more`."""
+        """Returns every validator set that the pending changes and `more` could produce."""
         sets = [frozenset(self._cluster.validators.current.members)]
         for kind, member in (*((each.kind, each.member) for each in self.pending), *more):
             if kind == "admit":
@@ -104,12 +98,12 @@ class Membership:
         return sets
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
-        """True where at most f of those who vote then are `faulty`, whatever comes to be."""
+        """Returns whether every reachable validator set would have at most f `faulty` members."""
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 
     def draw_change(self, rng: Random) -> tuple[ChangeKind, str] | None:
-        """Something that could change now, or None: one thing at a time for each member."""
+        """Returns a random change for a member with none pending, or None if none is possible."""
         validators = self._cluster.validators.current.members
         busy = [each.member for each in self.pending]
         if len(busy) >= PENDING_MAX:
@@ -127,8 +121,6 @@ class Membership:
             return None
         kind = rng.choice(kinds)
         return kind, rng.choice(choices[kind])
-
-    # What is done for it.
 
     def _tick(self) -> None:
         pending = self.pending
@@ -152,8 +144,8 @@ class Membership:
                 return change.member not in self._cluster.validators.current.members
 
     def _announce(self, change: Change) -> None:
-        """A node that votes is to be ready under the new key; of others possession is enough, for
-        they connect, and can catch up, only once they are announced."""
+        """Submits the announcement. A validator must be ready with the new key; any other node only
+        proves possession, because it cannot catch up until it is announced."""
         member = change.member
         if member in self._cluster.validators.current.members:
             ready = self._administrators.readiness({member: change.key})
@@ -173,14 +165,14 @@ class Membership:
         self._administrators.decide(change.proposal, subject, get_readiness, change.attempts)
 
     def _readiness(self, change: Change) -> tuple[SignedReadiness, ...]:
-        """The readiness that a vote for it has to carry, as far as nodes give it."""
+        """Returns the available readiness statements that a vote for `change` needs."""
         administrators, member = self._administrators, change.member
         if change.kind == "admit":
             return administrators.readiness({member: administrators.announced_key(member)})
         return () if change.forced else administrators.readiness_of_validators(excluding=member)
 
     def _proof_of_possession(self, change: Change) -> tuple[SignedReadiness, ...]:
-        """What the operator of a machine signs with the key that lies on it."""
+        """Returns the statement that an operator signs to prove possession of the new key."""
         cluster, machine = self._cluster, self._cluster.machines[change.member]
         key = cluster.consortium.keys[change.member].of(change.key)
         at_ms = max(machine.clock.wall_ms(), cluster.signing_ms(*cluster.running))

@@ -1,7 +1,6 @@
-"""The simulated network of the pytest fixture `medlock_network`: a `Simulation` with async methods.
+"""The async wrapper around `Simulation` that the `medlock_network` pytest fixture provides.
 
-The test is a task on the simulation's own loop, so whatever it awaits lets virtual time pass, and the
-nodes work meanwhile.
+The test runs as a task on the virtual event loop, so every `await` lets virtual time pass.
 """
 
 import asyncio
@@ -19,31 +18,31 @@ from simulator.runtime.disk import Loss
 from simulator.simulation import WAIT_S, NotReached, Simulation
 
 POLL_S: Final = 0.01
-"""How often `until` looks, in virtual seconds."""
+"""The polling interval of `until`, in virtual seconds."""
 CONNECTED_S: Final = 5.0
 LAST_EVENTS: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """Where a node is. Of one that is down only the name and the height are known."""
+    """A node's consensus status. Only the name and height are set for a stopped node."""
 
     name: str
     running: bool
     height: int
-    """Of its last block."""
+    """The height of the last committed block."""
     view: int = 0
-    """Of the height that it is deciding."""
+    """The view of the height being decided."""
     phase: Stage | None = None
     primary: str | None = None
     peers: tuple[str, ...] = ()
 
 
 class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
-    """`n` nodes "a", "b", …; the same seed and the same test give the same run."""
+    """A network of `n` nodes "a", "b", …. The same seed and test always give the same run."""
 
     def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
-        """`within_s` bounds the test in virtual seconds; `reproduce` is the line that repeats it."""
+        """`within_s` limits the test in virtual seconds. `reproduce` is printed on failure."""
         self.simulation = Simulation(n, seed)
         self.seed = seed
         self._within_s = within_s
@@ -59,25 +58,22 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         others = self.simulation.validators.current.n - 1
         return all(len(self.status(name).peers) == others for name in self.names)
 
-    # What there is.
-
     @property
     def names(self) -> tuple[str, ...]:
-        """All nodes."""
+        """The names of all nodes."""
         return self.simulation.names
 
     @property
     def quorum(self) -> int:
-        """How many of them decide."""
+        """The number of validators needed to decide a block."""
         return self.simulation.validators.current.quorum
 
     @property
     def now_s(self) -> float:
-        """Virtual seconds since the beginning."""
+        """Virtual seconds since the network started."""
         return self.simulation.now_s
 
     def status(self, name: str) -> NodeStatus:
-        """Where node `name` is."""
         process, height = self.simulation.machines[name].process, self.simulation.height(name)
         if process is None:
             return NodeStatus(name, running=False, height=height)
@@ -93,32 +89,31 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         )
 
     def has(self, name: str, submission: Submission) -> bool:
-        """True where node `name` is up and holds the transaction in a block."""
+        """Returns whether node `name` is running and has committed the transaction."""
         return submission.id != b"" and self.simulation.has_transaction(name, submission.id)
 
-    # What can be done to it.
-
     async def partition(self, *groups: Collection[str], abrupt: bool = False) -> None:
-        """Only members of one group hear each other; who is in none hears nobody. Connections fall
-        silent, or break at once where `abrupt`. Replaces earlier partitions."""
+        """Replaces any partition with one in which each node reaches only its own group.
+
+        A node in no group is isolated. Connections time out, or break immediately if `abrupt`.
+        """
         self.simulation.partition(*groups, abrupt=abrupt)
 
     async def heal(self) -> None:
-        """Every partition ends."""
+        """Removes all partitions."""
         self.simulation.heal()
 
     async def crash(self, name: str, loss: Loss = "lost") -> None:
-        """The machine loses power, and unsynced writes as `loss` says: "kept", "lost", "torn"."""
+        """Cuts a node's power. Its unsynced writes are "kept", "lost" or "torn"."""
         self.simulation.crash(name, loss)
 
     async def restart(self, *names: str) -> None:
-        """Starts these, or all that are down."""
+        """Starts the given nodes, by default all stopped ones."""
         self.simulation.start(*names)
 
-    # Clients.
-
     def transaction(self, member: str, *actions: Action) -> bytes:
-        """Signed by the administrator of `member`; without actions it enrols somebody."""
+        """Returns a transaction signed by the administrator of `member`; by default an
+        enrollment."""
         at_ms = self.simulation.signing_ms(*self.simulation.running)
         return self.simulation.consortium.transaction(member, at_ms, *actions)
 
@@ -129,13 +124,14 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         raw: bytes | None = None,
         attachments: tuple[bytes, ...] = (),
     ) -> Submission:
-        """A client hands a transaction (by default a new one) to `node` (by default any that runs).
-        Does not wait: see `acknowledged`, or look at its `state` now and then."""
+        """Submits `raw`, by default a new transaction, to `node`, by default a random one.
+
+        Returns immediately. Use `acknowledged` to wait for the receipt.
+        """
         return self.simulation.submit(node, raw=raw, attachments=attachments)
 
     async def acknowledged(self, submission: Submission, within_s: float = WAIT_S) -> Submission:
-        """Waits until the client has its receipt. Raises `NotReached` where that does not come, or
-        the transaction was refused."""
+        """Waits for the receipt. Raises `NotReached` on a timeout or a rejection."""
 
         def is_over() -> bool:
             return submission.state != "pending"
@@ -145,25 +141,22 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
             raise NotReached(f"the transaction is {submission.state}: {submission.error}")
         return submission
 
-    # Time.
-
     async def advance(self, seconds: float) -> None:
-        """Lets virtual time pass; so does `asyncio.sleep`."""
+        """Lets virtual time pass, like `asyncio.sleep`."""
         await asyncio.sleep(seconds)
 
     async def until(self, condition: Callable[[], bool], within_s: float = WAIT_S) -> None:
-        """Lets virtual time pass until `condition` holds. Raises `NotReached`."""
+        """Lets virtual time pass until `condition` is true. Raises `NotReached` on a timeout."""
         end_s = self.now_s + within_s
         while not condition():
             if self.now_s >= end_s:
-                raise NotReached(f"not within {within_s:g} virtual seconds, at {self.now_s:.3f} s")
+                raise NotReached(
+                    f"condition not met within {within_s:g} virtual seconds, at {self.now_s:.3f} s"
+                )
             await asyncio.sleep(POLL_S)
 
-    # The test.
-
     def drive(self, test: Coroutine[Any, Any, object]) -> None:
-        """Runs `test` to its end on the virtual loop, checking every invariant. What goes wrong is
-        raised with a note that says how to see it again."""
+        """Runs `test` on the virtual loop, adding the command that reproduces it to any failure."""
         task = self.simulation.loop.create_task(test, name="test")
         try:
             try:

@@ -1,14 +1,7 @@
-"""`medlock_network`: a simulated network for tests of projects that build on Medlock.
+"""The pytest plugin that provides `medlock_network`. See docs/testing-on-medlock.md.
 
-    async def test_a_minority_commits_nothing(medlock_network):
-        await medlock_network.partition({"a"}, {"b", "c", "d"})
-        ...
-
-The test runs on the network's virtual loop: `asyncio.sleep(5)` takes no real time. The
-invariants of the protocol are checked at every step; a violation fails the test, with the line that
-reproduces it.
-pytest loads this module in every project that has Medlock installed: it must not import anything
-heavy, nor change a test that does not ask for the fixture. See docs/testing-on-medlock.md.
+pytest loads this module in every project that has Medlock installed, so it must not import anything
+heavy or affect tests that do not use the fixture.
 """
 
 from __future__ import annotations
@@ -26,30 +19,28 @@ if TYPE_CHECKING:
 FIXTURE: Final = "medlock_network"
 N_DEFAULT: Final = 4
 MARKER: Final = (
-    "medlock(n=4, seed=0, seeds=0, within_s=3600): the network of `medlock_network`: its size, its "
-    "seed (or how many seeds, each a test), and how long the test may last in virtual seconds"
+    "medlock(n=4, seed=0, seeds=0, within_s=3600): configures `medlock_network` with its size, "
+    "its seed or number of seeds, and the test's time limit in virtual seconds"
 )
 _OPTIONS: Final = frozenset({"n", "seed", "seeds", "within_s"})
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """`--medlock-seed`, `--medlock-seeds`."""
     group = parser.getgroup("medlock", "simulated Medlock networks")
     group.addoption(
-        "--medlock-seed", type=int, metavar="SEED", help="the seed of every medlock_network"
+        "--medlock-seed", type=int, metavar="SEED", help="use this seed for medlock_network"
     )
     group.addoption(
-        "--medlock-seeds", type=int, metavar="N", help="run each test on it with the seeds 1 to N"
+        "--medlock-seeds", type=int, metavar="N", help="run medlock_network tests with seeds 1 to N"
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Makes the marker known."""
     config.addinivalue_line("markers", MARKER)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """One test for each seed, where several are wanted."""
+    """Parametrizes a test by seed if several seeds were requested."""
     if FIXTURE not in metafunc.fixturenames:
         return
     options = _marker_options(metafunc.definition)
@@ -61,8 +52,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
-    """Turns the async tests on the fixture into plain ones that drive the virtual loop, before any
-    plugin for asyncio takes them for its own."""
+    """Wraps async tests that use the fixture as sync tests, before an asyncio plugin sees them."""
     items = yield
     for item in items if isinstance(items, list) else [items]:
         is_ours = isinstance(item, pytest.Function) and FIXTURE in item.fixturenames
@@ -82,12 +72,12 @@ def _driven(test: Callable[..., Any]) -> Callable[..., None]:
 
 @pytest.fixture
 def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
-    """A simulated network, all nodes running and connected."""
+    """Provides a simulated network whose nodes are all running and connected."""
     from simulator.pytest_network import MedlockNetwork  # noqa: PLC0415 - only where it is used
 
     if not inspect.iscoroutinefunction(inspect.unwrap(request.function)):
         raise pytest.UsageError(
-            f"{FIXTURE} is for async tests: async def {request.function.__name__}"
+            f"{FIXTURE} needs an async test: use async def {request.function.__name__}"
         )
     options = _marker_options(request.node)
     option = request.config.getoption("--medlock-seed")
@@ -107,11 +97,11 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
 
 
 def _marker_options(node: pytest.Item | pytest.Function) -> dict[str, Any]:
-    """What the nearest `medlock` marker says."""
+    """Returns the arguments of the closest `medlock` marker."""
     marker = node.get_closest_marker("medlock")
     if marker is None:
         return {}
     unknown = sorted(set(marker.kwargs) - _OPTIONS)
     if unknown or marker.args:
-        raise pytest.UsageError(f"the marker is {MARKER.partition(':')[0]}, not {marker}")
+        raise pytest.UsageError(f"expected the marker {MARKER.partition(':')[0]}, got {marker}")
     return dict(marker.kwargs)

@@ -1,7 +1,7 @@
-"""One run of one seed: a chaotic time under load, then healing, then what is owed.
+"""Runs one seed: injects faults under load, heals the network, and checks that it recovers.
 
-Owed is: everything acknowledged is on all of a healed quorum; that quorum commits again within f+2
-view changes; laggards converge; exported states are equal byte for byte; no task is left over.
+A healed quorum (the "core") must have every acknowledged transaction and commit again within f+2
+view changes. Then all honest nodes must converge on identical state, and no task may be leaked.
 """
 
 from collections import Counter
@@ -29,25 +29,25 @@ from simulator.runtime.network import NetworkConditions
 from simulator.simulation import NotReached, Simulation
 
 RECOVERY_S: Final = 300.0
-"""How long a healed core may take for anything; view changes are what is counted exactly."""
+"""A generous timeout for each recovery step. The precise bound is on view changes."""
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
-"""After that long every node has told its tip."""
+"""Long enough for every node to broadcast its tip in a Status."""
 CLEANUP_S: Final = 0.1
-"""How long a cancelled task may take to clear up, such as closing a file in a worker."""
+"""The time that a canceled task may take to clean up, for example to close a file."""
 IDEAL_CONDITIONS: Final = NetworkConditions()
 
 
 @dataclass(slots=True)
 class Outcome:
-    """The result of one run. `violation` is empty if every invariant held."""
+    """The result of one run. `violation` is empty if no invariant was violated."""
 
     seed: int
     n: int = 0
     invariant: str = ""
     violation: str = ""
     harness_error: str = ""
-    """An error of the simulator itself."""
+    """An error in the simulator itself or in the scenario."""
     trace_hash: str = ""
     virtual_s: float = 0.0
     heights: int = 0
@@ -56,31 +56,28 @@ class Outcome:
     views: list[int] = field(default_factory=list)
     goals: list[str] = field(default_factory=list)
     last: list[str] = field(default_factory=list)
-    """The last transitions, where something is wrong."""
+    """The last transitions of a failed run."""
     scenario: str = ""
-    """The file, where it is no seed of the swarm."""
+    """The path of the scenario file, or "" for a random run."""
     other_hash: str = ""
-    """The trace hash of a second run, where it differs."""
+    """The trace hash of a repeated run, if it differed."""
     wall_s: float = 0.0
 
     @property
     def passed(self) -> bool:
-        """True if every invariant held."""
         return not (self.violation or self.harness_error or self.other_hash)
 
 
 class DecisionViews(Observer):
-    """In which views heights were decided since `reset`."""
+    """Records the highest view in which each height was decided since the last `reset`."""
 
     def __init__(self) -> None:
         self.highest: dict[int, int] = {}
 
     def reset(self) -> None:
-        """Forgets what was."""
         self.highest.clear()
 
     def committed(self, machine: object, committed: Committed) -> None:
-        """Keeps the view of the certificate."""
         del machine
         certificate = committed.certificate
         view = self.highest.get(certificate.height, 0)
@@ -97,8 +94,11 @@ def run_seed(
     finished: Callable[[Simulation], None] = lambda _: None,
     procedure: Callable[[Simulation, FaultProfile, DecisionViews], None] | None = None,
 ) -> Outcome:
-    """Runs `seed`, with its own knobs unless others are given. `finished` sees the simulation before it
-    is closed. `procedure` takes the place of the usual chaos, healing and demands."""
+    """Runs `seed` with `profile`, by default the one drawn from the seed.
+
+    `procedure` replaces the default sequence of faults, healing and checks. `finished` is called
+    with the simulation before it is closed.
+    """
     profile = profile or draw(seed)
     goals, views = CoverageTracker(), DecisionViews()
     outcome = Outcome(seed, profile.n)
@@ -126,7 +126,7 @@ def run_seed(
 
 
 def conclude(simulation: Simulation, outcome: Outcome) -> None:
-    """Puts into `outcome` what the simulation counted."""
+    """Copies the simulation's statistics into `outcome`."""
     outcome.heights = max(simulation.heights().values())
     outcome.acknowledged = len(simulation.acknowledged)
     outcome.virtual_s = simulation.now_s
@@ -149,9 +149,10 @@ def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) ->
 def heal_core(
     simulation: Simulation, prepare: Callable[[list[str]], None] = lambda _: None
 ) -> list[str]:
-    """Ends all trouble for a random quorum of honest machines with their votes, and stops the
-    rest for good, some liars aside. Returns the quorum (see `_core`), of which `prepare` hears
-    first."""
+    """Picks a core (see `_core`), passes it to `prepare`, ends its faults and returns it.
+
+    All other machines are stopped, except adversaries that run during healing.
+    """
     simulation.membership.stop()
     simulation.amendments.stop()
     core = _core(simulation)
@@ -186,10 +187,11 @@ def heal_core(
 
 
 def _core(simulation: Simulation) -> list[str]:
-    """A random quorum of those who vote next. Where that is not enough, with some more: a change of
-    validators that no machine of the core has decided yet takes a quorum of those who voted before
-    it; and one that is under way may come to be while the core recovers, which then has to be a
-    quorum of those who vote after it."""
+    """Returns a random quorum of honest validators that still have their vote records.
+
+    More machines are added until the core is also a quorum of every earlier validator set that it
+    has yet to pass through, and of every set that a pending change could produce.
+    """
     rng, machines, history = (
         simulation.streams["healing"],
         simulation.machines,
@@ -219,8 +221,7 @@ def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[st
 
 
 def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
-    """The core commits a new transaction, within f+2 view changes of where it stood once its last
-    member had caught up."""
+    """Requires the core to converge, then commit a new transaction within f+2 view changes."""
     require(
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
@@ -228,7 +229,7 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
         "the healed core does not converge",
     )
     start_positions = {name: (simulation.height(name) + 1, simulation.view(name)) for name in core}
-    # A liar that goes on may learn of heights only now that were decided before.
+    # A running adversary may still be catching up on heights that were decided earlier.
     decided = max(map(simulation.height, simulation.running))
     views.reset()
     _require_pending_commits(simulation, core)
@@ -237,22 +238,24 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
         submission = _submit_and_wait(simulation, core)
     if submission.state != "acknowledged":
         cause = submission.error or submission.state
-        description = f"the healed core does not take a transaction: {cause}"
+        description = f"the healed core does not accept a transaction: {cause}"
         raise Violation("live", core[0], simulation.height(core[0]), description)
     for height, view in views.highest.items():
         begun = max(
             (at for reached, at in start_positions.values() if reached == height), default=0
         )
         if height > decided and view > begun + simulation.validators.at(height).f + 2:
-            description = f"decided in view {view}, the healed core stood in view {begun}"
+            description = f"decided in view {view}, but the healed core started in view {begun}"
             raise Violation("live", core[0], height, description)
     require_acknowledged_on_chain(simulation, core)
 
 
 def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
-    """What clients handed to the core before is decided, though nobody submits anything new. That
-    excludes what no block may carry yet, because it was signed by a clock that was far ahead, and
-    what names an attachment that only others hold."""
+    """Requires the core to commit its pending transactions without any new submission.
+
+    Exempt are transactions signed too far in the future and those with an attachment that the core
+    lacks.
+    """
     latest_ms = (
         max(map(simulation.signing_ms, core)) + simulation.parameters.current.validity_ms_max
     )
@@ -279,14 +282,15 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
         simulation,
         lambda: not any(map(waits, waiting)),
         core[0],
-        "what a node of the healed core holds is not committed",
+        "a pending transaction of the healed core is not committed",
     )
 
 
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
-    """What a client hands to the first of `core`, once it is on all of them, or refused. It may
-    expire meanwhile, and is refused or stays pending: where a block that was prepared while clocks
-    were an hour ahead comes before it."""
+    """Submits a transaction and waits until the whole core has it or it is rejected or expired.
+
+    It can expire if a block that was prepared while the clocks were an hour ahead commits first.
+    """
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS
     require(
@@ -306,44 +310,45 @@ def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
 
 
 def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> None:
-    """Everything that any client holds a receipt for is on all of the core, at its place. What some
-    of it decided this very moment the others may still be about to."""
+    """Requires every node of the core to have each acknowledged transaction at its position."""
     receipts = simulation.acknowledged
     _await_receipt_heights(simulation, receipts, core)
     for acknowledged in receipts:
         place = acknowledged.place
-        assert place is not None, "it was acknowledged"
+        assert place is not None, "an acknowledged submission has a position"
         for name in core:
             if not simulation.has_transaction(name, acknowledged.id):
                 description = f"a transaction acknowledged by {acknowledged.node} is lost"
                 raise Violation("live", name, place.height, description)
             found = simulation.position(name, acknowledged.id)
             if found != (place.height, place.index):
-                description = f"acknowledged by {acknowledged.node} at another place than {found}"
+                description = (
+                    f"a transaction at {found} was acknowledged elsewhere by {acknowledged.node}"
+                )
                 raise Violation("live", name, place.height, description)
 
 
 def _await_receipt_heights(
     simulation: Simulation, receipts: list[Submission], names: list[str]
 ) -> None:
-    """Until all of `names` are at the height of the last of `receipts`."""
+    """Waits until `names` reach the latest receipt, which may have just been issued."""
     highest = max((each.place.height for each in receipts if each.place), default=0)
     require(
         simulation,
         lambda: all(simulation.height(name) >= highest for name in names),
         names[0],
-        f"not all come to height {highest}, of which somebody holds a receipt",
+        f"some nodes do not reach the acknowledged height {highest}",
     )
 
 
 def require_convergence(simulation: Simulation) -> None:
-    """Everyone honest comes back, learns everything, and holds the same state."""
+    """Restarts all honest machines and requires them to catch up and reach identical state."""
     for name, machine in simulation.machines.items():
         if machine.honest and machine.process is None:
             repair(simulation, name)
     for name in simulation.running:
         if simulation.machines[name].ledger.corrupted:
-            # Its operator has read the log.
+            # An operator would see the corruption in the log and resynchronize the node.
             simulation.crash(name)
             simulation.wipe(name, "data")
             simulation.start(name)
@@ -352,19 +357,19 @@ def require_convergence(simulation: Simulation) -> None:
         simulation,
         lambda: _all_run_at_one_tip(simulation, honest),
         honest[0],
-        "laggards do not converge",
+        "lagging nodes do not converge",
     )
     _end_abstention(simulation, honest)
     simulation.advance(1.0)
     digests = {simulation.state_digest(name) for name in honest if name in simulation.running}
     if len({simulation.machines[name].tip for name in honest}) == 1 and len(digests) > 1:
         height = simulation.height(honest[0])
-        raise Violation("live", honest[0], height, "exported states differ at one tip")
+        raise Violation("live", honest[0], height, "states differ at the same tip")
     require_receipts(simulation, honest)
 
 
 def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
-    """Asked after every callback: what tells soonest comes first."""
+    """Runs after every callback, so the cheapest check comes first."""
     machines = [simulation.machines[name] for name in names]
     height = machines[0].height
     return (
@@ -375,8 +380,7 @@ def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
 
 
 def require_receipts(simulation: Simulation, honest: list[str]) -> None:
-    """The last thing that was acknowledged proves itself, from everyone, to whoever has the genesis
-    file and knows nothing of who has voted since. One of them may have decided it this moment."""
+    """Requires each node to produce the latest receipt, verifiable from the genesis alone."""
     receipts = simulation.acknowledged
     if not receipts:
         return
@@ -384,7 +388,7 @@ def require_receipts(simulation: Simulation, honest: list[str]) -> None:
     last = max(receipts, key=lambda each: each.place.height if each.place else 0)
     for name in honest:
         process = simulation.machines[name].process
-        assert process is not None, "all have converged"
+        assert process is not None, "all nodes have converged"
         try:
             raw = ReceiptWriter(process.store).write(last.id)
             verify_receipt(RECEIPT.decode(raw or b""), simulation.genesis)
@@ -394,8 +398,7 @@ def require_receipts(simulation: Simulation, honest: list[str]) -> None:
 
 
 def honest_known_nodes(simulation: Simulation) -> list[str]:
-    """Machines that run, do not lie, and are connected with: of a node that was never announced
-    nobody knows."""
+    """Returns the running honest machines whose node is known to the consortium."""
     machines, is_known = simulation.machines, simulation.administrators.is_known
     return [
         name
@@ -405,7 +408,7 @@ def honest_known_nodes(simulation: Simulation) -> list[str]:
 
 
 def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
-    """With the chain two heights further, a node without its vote record votes again."""
+    """Commits blocks until abstaining nodes vote again, which takes two more heights."""
     for _ in range(ABSTENTION_HEIGHTS):
         if not any(simulation.is_abstaining(name) for name in honest):
             return
@@ -420,7 +423,9 @@ def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
         )
     for name in honest:
         if simulation.is_abstaining(name):
-            raise Violation("live", name, simulation.height(name), "abstains for ever")
+            raise Violation(
+                "live", name, simulation.height(name), "the node never stops abstaining"
+            )
 
 
 def _all_above(simulation: Simulation, names: list[str], height: int) -> bool:
@@ -428,20 +433,20 @@ def _all_above(simulation: Simulation, names: list[str], height: int) -> bool:
 
 
 def require_clean_shutdown(simulation: Simulation) -> None:
-    """Every node stops when asked, and leaves no task behind."""
+    """Stops every node and requires that no task is left running."""
     for name in simulation.running:
         simulation.crash(name, "kept")
     simulation.advance(0.001)
     if simulation.leaked_tasks():
         simulation.advance(CLEANUP_S)
     if left := simulation.leaked_tasks():
-        raise Violation("leak", left[0], -1, f"{len(left)} tasks go on after their node has ended")
+        raise Violation("leak", left[0], -1, f"{len(left)} tasks outlived their node")
 
 
 def require(
     simulation: Simulation, condition: Callable[[], bool], node: str, description: str
 ) -> None:
-    """Waits for `condition`; if it does not come, `description` says what `node` failed to do."""
+    """Waits for `condition`, and raises a liveness violation with `description` on a timeout."""
     try:
         simulation.until(condition, RECOVERY_S)
     except NotReached as late:

@@ -1,4 +1,4 @@
-"""A simulation: a consortium's machines, the network between them, virtual time, and the invariants.
+"""The simulator's entry point: a cluster with fault injection, clients and invariant checks.
 
     with Simulation(4, seed=7) as simulation:
         simulation.start()
@@ -8,8 +8,8 @@
         simulation.heal()
         simulation.until(lambda: simulation.height("c") >= 1)
 
-Everything is synchronous: calls act at the present virtual moment, `advance` and `until` let time
-pass. They raise the first violated invariant as a `Violation`.
+All methods are synchronous and act at the current virtual time. Only `advance` and `until` let time
+pass, and they raise the first `Violation`.
 """
 
 import asyncio
@@ -49,17 +49,17 @@ from simulator.runtime.signatures import keyed_hashes
 from storage.errors import StoreProblem
 
 SAMPLE_S: Final = 1.0
-"""How often what grows is looked at."""
+"""The interval between calls to `Observer.sampled`."""
 WAIT_S: Final = 120.0
-"""How long `until` waits unless told otherwise."""
+"""The default timeout of `until`."""
 
 
 class NotReached(Exception):  # noqa: N818 - what did not happen
-    """A condition that `until` waited for did not come."""
+    """The condition passed to `until` did not become true in time."""
 
 
 class Simulation(Cluster):
-    """See the module. Close it, or use it as a context manager."""
+    """A simulated network of `n` validators. Close it, or use it as a context manager."""
 
     def __init__(  # noqa: PLR0913 - all that a simulation begins with, each by name
         self,
@@ -76,10 +76,9 @@ class Simulation(Cluster):
         first: str = "a",
         standbys: int = 0,
     ) -> None:
-        """`byzantine` names the members that lie, and how. `keep_trace` keeps every event. `first`
-        is the primary of the first height. `standbys` more members have a machine and no seat; what
-        becomes of them is `membership`'s affair."""
-        # Before there is anything to close.
+        """`byzantine` maps members to adversaries, and `first` is the first primary. `standbys`
+        adds members that can become validators through `membership`."""
+        # Validate first, while there is nothing to clean up.
         names = member_names(n, standbys)
         unknown = {first}.difference(names[:n]) | {*(byzantine or ())}.difference(names)
         assert not unknown, f"no such member: {sorted(unknown)}"
@@ -111,28 +110,25 @@ class Simulation(Cluster):
         for observer in self.observers:
             observer.attach(self)
 
-    # Who there is.
-
     @property
     def views_seen(self) -> set[int]:
-        """The views of all certificates."""
+        """The views that appeared in a certificate or an honest ViewChange."""
         return self._listener.views_seen
 
     def corrupt(self, name: str, adversary: Adversary) -> None:
-        """`name` lies from its next start on."""
+        """Makes `name` Byzantine from its next start."""
         machine = self.machines[name]
         machine.honest, machine.ignores_own_votes = False, True
         self._adversaries[name] = adversary
         adversary.attach(self, machine, self.streams[f"byzantine/{name}"])
 
     def runs_during_healing(self, name: str) -> bool:
-        """Whether `name` goes on while the rest of the network heals."""
+        """Returns whether `name` is an adversary that keeps running while the network heals."""
         adversary = self._adversaries.get(name)
         return adversary is not None and adversary.runs_during_healing
 
     def twin(self, name: str) -> str:
-        """A second machine with the same key, as honest as the first; returns its name. Others see
-        one of the two each: see `show`."""
+        """Adds a second machine with the key of `name` and returns its name. See `show`."""
         twin = f"{name}2"
         for machine in (self.machines[name], self._add_machine(twin, name)):
             machine.honest, machine.ignores_own_votes = False, True
@@ -140,7 +136,7 @@ class Simulation(Cluster):
         return twin
 
     def show(self, name: str, to: Collection[str]) -> None:
-        """Of the twins `name` and `name`2 the first is seen by `to`, the second by the others."""
+        """Connects the machines in `to` with `name`, and all others with its twin."""
         hidden = {frozenset((name, f"{name}2"))}
         for other in self.names:
             if other not in {name, f"{name}2"}:
@@ -159,10 +155,10 @@ class Simulation(Cluster):
         )
         return machine
 
-    # Processes.
+    # Processes
 
     def start(self, *names: str) -> None:
-        """Starts these, or all that are down. One that refuses leaves a "stop" in the trace."""
+        """Starts `names`, by default all stopped machines. A failed start is traced as "stop"."""
         for name in names or [each for each in self.names if each not in self.running]:
             self._start(self.machines[name])
 
@@ -177,7 +173,7 @@ class Simulation(Cluster):
             machine.failed_to_start = True
             self._end_process(machine, "stop", f"refuses to start: {problem}")
             if isinstance(problem, StoreProblem) and machine.is_sound:
-                description = f"refuses to start, though nothing synced was lost: {problem}"
+                description = f"refuses to start although its data is intact: {problem}"
                 self.report(Violation("stopped", machine.name, machine.height, description))
             return
         except OperatorError as error:
@@ -204,17 +200,16 @@ class Simulation(Cluster):
             adversary.begin()
 
     def _outdated(self, machine: Machine, error: OperatorError) -> None:
-        """The only thing that a simulated node may ask of its operator is a release with the rules
-        of its next block."""
+        """Reports a violation unless the node stopped because it lacks the next block's rules."""
         machine.outdated = True
         needed = self.parameters.version_at(machine.height + 1)
         is_due = needed > machine.release.rules_version or not machine.honest
         if not isinstance(error, UpgradeRequired) or not is_due:
-            description = f"ended, though it has the rules of its next block: {error}"
+            description = f"stopped although it supports the next block's rules: {error}"
             self.report(Violation("stopped", machine.name, machine.height, description))
 
     def install(self, name: str, release: SoftwareVersion) -> None:
-        """`name` has `release` from now on. A node that runs is restarted for it."""
+        """Installs a software version on `name`, restarting the node if it is running."""
         machine = self.machines[name]
         was_running = machine.process is not None
         if was_running:
@@ -225,16 +220,16 @@ class Simulation(Cluster):
             self.start(name)
 
     def _restart_running(self, member: str) -> None:
-        """So that the machines of `member` load the keys that are there now."""
+        """Restarts the running machines of `member` so that they reload their keys."""
         for name, machine in self.machines.items():
             if machine.member == member and machine.process is not None:
                 self.crash(name, "kept")
                 self.start(name)
 
     def crash(self, name: str, loss: Loss = "lost") -> None:
-        """The machine of `name` loses power now. `loss`: what becomes of its unsynced writes."""
+        """Cuts the power of `name`. `loss` determines the fate of its unsynced writes."""
         machine = self.machines[name]
-        assert machine.process is not None, f"{name} is down already"
+        assert machine.process is not None, f"{name} is already down"
         machine.process.power.on = False
         self._loss[name] = loss
         self._cut(machine)
@@ -242,28 +237,27 @@ class Simulation(Cluster):
     def crash_after(
         self, name: str, effects: int, kind: str | None = None, loss: Loss = "torn"
     ) -> None:
-        """It will lose power right before its effect number `effects` from now (0: the next),
-        counting all, or only those of `kind`: "send", "write", "sync", "work"."""
+        """Cuts the power of `name` after `effects` more side effects. See `Power.crash_after`."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"
         self._loss[name] = loss
         process.power.crash_after(effects, kind)
 
     def pause(self, name: str) -> None:
-        """SIGSTOP."""
+        """Pauses a node, like SIGSTOP."""
         process = self._process(name)
         self.loop.pause(process.owner)
         self.note("pause", name)
         self.network.fall_silent(process.endpoint, lambda: process.alive and process.owner.paused)
 
     def resume(self, name: str) -> None:
-        """SIGCONT."""
+        """Resumes a paused node, like SIGCONT."""
         self.loop.resume(self._process(name).owner)
         self.note("resume", name)
         self.network.dial_all()
 
     def slow(self, name: str, factor: float) -> None:
-        """Everything that `name` does takes `factor` times as long; 1 ends it."""
+        """Slows a machine down by `factor`; 1 restores its normal speed."""
         machine = self.machines[name]
         machine.slowness = factor
         if machine.process is not None:
@@ -271,7 +265,7 @@ class Simulation(Cluster):
         self.fault("slow", name, f"{factor:g} times")
 
     def _cut(self, machine: Machine) -> None:
-        """The power is gone: what runs is cleared away, the disk forgets."""
+        """Applies a power loss to the machine's disk and ends its process."""
         torn = machine.lose_power(self._loss.pop(machine.name, "torn"))
         if torn:
             self.trace.faults["torn write"] += torn
@@ -286,7 +280,7 @@ class Simulation(Cluster):
             self.loop.resume(process.owner)
             self.network.leave(process.endpoint)
             for task in process.tasks:
-                # Later, for this may be one of them.
+                # Deferred, because the current task may be one of them.
                 self.loop.call_soon(task.cancel)
         for observer in self.observers:
             observer.ended(machine, reason)
@@ -294,24 +288,27 @@ class Simulation(Cluster):
     def _task_done(self, machine: Machine, process: NodeProcess, task: asyncio.Task[None]) -> None:
         failure = None if task.cancelled() else task.exception()
         if machine.process is not process:
-            return  # it is over, and its tasks are being cleared away
+            return  # the process has already ended
         causes = _causes(failure) if failure is not None else []
-        reason = "; ".join(f"{type(each).__name__}: {each}" for each in causes) or "it returned"
+        reason = (
+            "; ".join(f"{type(each).__name__}: {each}" for each in causes)
+            or "its main task returned"
+        )
         if len(causes) == 1 and isinstance(causes[0], OperatorError):
             self._outdated(machine, causes[0])
         elif not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
             height = process.node.engine.replica.height
-            self.report(Violation("stopped", machine.name, height, f"ended by itself: {reason}"))
+            self.report(Violation("stopped", machine.name, height, f"stopped itself: {reason}"))
         self._stopped(machine, reason)
 
     def _stopped(self, machine: Machine, reason: str) -> None:
         machine.lose_power("kept")
         self._end_process(machine, "stop", reason)
 
-    # Disks and clocks.
+    # Disks and clocks
 
     def wipe(self, name: str, what: Literal["data", "votes", "all"] = "all") -> None:
-        """Deletes directories of a machine that is down."""
+        """Deletes the data, the vote record or both from a stopped machine."""
         machine = self._stopped_machine(name)
         if what in {"data", "all"}:
             machine.wipe_data()
@@ -321,61 +318,63 @@ class Simulation(Cluster):
 
     def _stopped_machine(self, name: str) -> Machine:
         machine = self.machines[name]
-        assert machine.process is None, f"{name} is up: its directories are in use"
+        assert machine.process is None, f"{name} is running and using its directories"
         return machine
 
     def back_up(self, name: str) -> None:
-        """A copy of everything on the disk of `name`, as of now, for `restore_backup`."""
+        """Saves a copy of a machine's disk for `restore_backup`."""
         self.machines[name].back_up()
 
     def restore_backup(self, name: str, votes: OldVotes = "kept") -> None:
-        """The disk of a machine that is down becomes what `back_up` copied; see `OldVotes`."""
+        """Restores the backup of a stopped machine. See `OldVotes`."""
         self._stopped_machine(name).restore_backup(votes)
         self.fault("backup restored", name, f"votes {votes}")
 
     def rot(self, name: str) -> None:
-        """A bit flips in some file or database of `name`."""
+        """Corrupts the vote record or the ledger database of `name`."""
         what = self.machines[name].rot()
         self.fault("bit rot", name, what)
 
     def fill_disk(self, name: str, *, full: bool = True) -> None:
-        """ENOSPC from now on, or no longer."""
+        """Makes writes fail with ENOSPC, or succeed again if `full` is false."""
         self.machines[name].device.faults.full = full
-        self.fault("disk full" if full else "disk has room", name)
+        self.fault("disk full" if full else "disk space freed", name)
 
     def fail_syncs(self, name: str, *, fail: bool = True) -> None:
-        """EIO on every sync from now on, or no longer."""
+        """Makes syncs fail with EIO, or succeed again if `fail` is false."""
         self.machines[name].device.faults.sync_fails = fail
         self.fault("EIO" if fail else "disk replaced", name)
 
     def shift_clock(self, name: str, offset_ms: int) -> None:
-        """The wall clock of `name` is that far from the simulation's."""
+        """Sets the offset of a machine's wall clock from the true time."""
         self.machines[name].clock.shift(offset_ms)
         self.fault("clock jump", name, f"{offset_ms} ms")
 
-    # The network.
+    # Network
 
     def partition(self, *groups: Collection[str], abrupt: bool = False) -> None:
-        """Only members of one group hear each other; who is in none hears nobody. Replaces earlier
-        partitions. `abrupt` breaks connections at once, else they fall silent first."""
+        """Replaces any partition with one in which each machine reaches only its own group.
+
+        A machine in no group is isolated. Connections time out, or break immediately if `abrupt`.
+        """
         shape = " | ".join("".join(sorted(group)) for group in groups)
         self._cut_links(topologies.apart(self.names, groups), shape, abrupt=abrupt)
 
     def isolate(self, *names: str, abrupt: bool = False) -> None:
-        """Each of these hears nobody and is heard by nobody."""
+        """Cuts each of `names` off from all other machines."""
         rest = {each for each in self.names if each not in names}
         self.partition(rest, *({name} for name in names), abrupt=abrupt)
 
     def cut_one_way(self, source: str, target: str) -> None:
-        """`target` no longer hears `source`; in addition to what is cut already."""
+        """Drops frames from `source` to `target`, in addition to any existing partition."""
         self._cut_links([(source, target)], f"{source} ↛ {target}", replace=False)
 
     def ring(self) -> None:
-        """Each hears its two neighbours only."""
+        """Leaves each machine connected only to its two neighbors."""
         self._cut_links(topologies.ring(self.names), "ring")
 
     def bridge(self, name: str) -> None:
-        """Two halves that hear each other only by `name`."""
+        """Splits the other machines into two halves that are connected only through `name`."""
         self._cut_links(topologies.bridge(self.names, name), f"bridge {name}")
 
     def _cut_links(
@@ -393,17 +392,17 @@ class Simulation(Cluster):
         self.network.block(pairs, abrupt=abrupt)
 
     def heal(self) -> None:
-        """Every partition, block and filter ends."""
+        """Removes all partitions and filters."""
         self.network.filters.clear()
         self.network.unblock()
         self.note("heal", "")
 
     def drop(self, is_lost: Callable[[Frame, Packet | None], bool]) -> None:
-        """Frames for which `is_lost` is true never arrive, until `heal`."""
+        """Drops the frames for which `is_lost` is true, until `heal` is called."""
         self.network.filters.append(lambda frame, _: is_lost(frame, self.network.packet(frame)))
         self.fault("filter", "", str(is_lost) if isinstance(is_lost, Filter) else "")
 
-    # Clients.
+    # Clients
 
     def submit(
         self,
@@ -414,9 +413,11 @@ class Simulation(Cluster):
         attachment_bytes: int = 0,
         by_node_clock: bool = False,
     ) -> Submission:
-        """A client hands a transaction to `node` (by default a running one) and waits for the
-        receipt while time passes. `raw` and `attachments` repeat one that was signed before.
-        `by_node_clock`: the client has the time from where the node has it, however wrong."""
+        """Submits a transaction to `node`, by default a random running one, and returns at once.
+
+        Pass `raw` and `attachments` to submit an existing transaction. With `by_node_clock`, the
+        client signs with the node's wall time, even if that is wrong.
+        """
         if node is None:
             node = self.streams["clients"].choice(self.running)
         machine = self.machines[node]
@@ -434,7 +435,7 @@ class Simulation(Cluster):
         return submission
 
     def deliver(self, submission: Submission) -> None:
-        """A client gives what was signed to its node."""
+        """Sends a submission to its node."""
         self.note("submit", submission.node, note=submission.name)
         process = self.machines[submission.node].process
         if process is None:
@@ -447,27 +448,30 @@ class Simulation(Cluster):
 
     @property
     def acknowledged(self) -> list[Submission]:
-        """What clients and administrators hold a receipt for."""
+        """The submissions of clients and administrators that have a receipt."""
         submissions = [*self.submissions, *self.administrators.submissions]
         return [each for each in submissions if each.state == "acknowledged"]
 
-    # Time.
+    # Time
 
     def advance(self, seconds: float) -> None:
-        """Lets time pass. Raises `Violation`."""
+        """Lets virtual time pass. Raises `Violation`."""
         self._run(self.loop.now_us + round(seconds * 1e6), None)
 
     def skip(self, hours: float) -> None:
-        """So much time passes, and nothing happens: all clocks go on, and whatever waits for a
-        moment meanwhile finds, once time passes again, that it is over. An outage of days costs no
-        more than one of seconds."""
+        """Moves all clocks forward without running anything, which makes long outages cheap.
+
+        Deadlines in the skipped period expire the next time that a node reads its clock.
+        """
         self.loop.skipped_us += round(hours * 3_600_000_000)
         self.fault("hours", "", f"{hours:g}")
 
     def until(self, condition: Callable[[], bool], within_s: float = WAIT_S) -> None:
-        """Lets time pass until `condition` holds. Raises `NotReached`, `Violation`."""
+        """Lets virtual time pass until `condition` is true. Raises `NotReached` or `Violation`."""
         if not self._run(self.loop.now_us + round(within_s * 1e6), condition):
-            raise NotReached(f"not within {within_s:g} virtual seconds, at {self.now_s:.3f} s")
+            raise NotReached(
+                f"condition not met within {within_s:g} virtual seconds, at {self.now_s:.3f} s"
+            )
 
     def _run(self, until_us: int, condition: Callable[[], bool] | None) -> bool:
         self._check()
@@ -527,21 +531,20 @@ class Simulation(Cluster):
         for observer in self.observers:
             observer.penalized(self.machines[by], member, reason)
 
-    # The end.
-
     def close(self) -> None:
-        """Ends every process and gives back what was laid over the libraries."""
+        """Stops all nodes and undoes the library patches."""
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.power.on = False
-                self._end_process(machine, "stop", "the simulation ends")
-        with suppress(Stuck):  # it was reported when it came
+                self._end_process(machine, "stop", "the simulation ended")
+        with suppress(Stuck):  # already reported as a violation
             self.loop.settle()
         self._closing.close()
         self.loop.close()
 
     def leaked_tasks(self) -> list[str]:
-        """Tasks that still run when every life has ended, whoever began them: leaks."""
+        """Returns the names of all unfinished tasks, which are leaks once every node has
+        stopped."""
         return sorted(task.get_name() for task in asyncio.all_tasks(self.loop))
 
     def __enter__(self) -> "Simulation":
@@ -557,7 +560,7 @@ class Simulation(Cluster):
 
 
 def _causes(failure: BaseException) -> list[BaseException]:
-    """The leaves of an exception group."""
+    """Returns the leaves of an exception group."""
     if isinstance(failure, BaseExceptionGroup):
         return [cause for each in failure.exceptions for cause in _causes(each)]
     return [failure]

@@ -1,1 +1,1 @@
-"""A network of real node processes on this machine, for developers and for tests."""
+"""A local network of real node processes, for development and tests."""

@@ -1,4 +1,4 @@
-"""Links that open the pages as a person of a test network."""
+"""Links that open the web app as a user of a test network."""
 
 from msgspec.structs import replace
 
@@ -7,10 +7,10 @@ from client.wire import to_base64url
 
 
 def link(api: str, wallet: Wallet, page: str = "") -> str:
-    """Opens `page` ("patient/home") at the node with the URL `api`, signed in with `wallet`.
+    """Returns a link to `page` (such as "patient/home") at node `api`, signed in with `wallet`.
 
-    The private keys are in the fragment, which browsers do not send. The pages accept it from
-    nodes in development mode only.
+    The private keys are in the URL fragment, which browsers do not send. The web app accepts them
+    only from nodes in development mode.
     """
     key = to_base64url(WALLET.encode(replace(wallet, category_keys=())))
     return f"{api}/app/#/{page}?key={key}"

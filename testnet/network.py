@@ -1,4 +1,4 @@
-"""A test network at work: brought up, asked how it is, cut and healed, taken down."""
+"""Starts, inspects, partitions, heals and stops a test network."""
 
 import asyncio
 import dataclasses
@@ -40,12 +40,12 @@ RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
 _TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing"}
-"""Reasons for which a node is not ready that end by themselves soon after a start."""
+"""Reasons for not being ready that clear by themselves soon after startup."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """A node as it is now. Height and hash are None where it does not answer."""
+    """A node's current status. The height and hash are None if it does not respond."""
 
     node: TestnetNode
     pid: int | None
@@ -54,7 +54,7 @@ class NodeStatus:
     block_hash: str | None
 
     def document(self) -> dict[str, Any]:
-        """As `testnet ps --json` prints it."""
+        """Returns the JSON that `medlock testnet ps --json` prints."""
         return {
             "name": self.node.name,
             "org": self.node.org,
@@ -69,7 +69,7 @@ class NodeStatus:
 
 
 def start(testnet: Testnet, names: Sequence[str]) -> dict[str, "subprocess.Popen[bytes]"]:
-    """Starts those of `names` that do not run; their processes."""
+    """Starts those of `names` that are not running, and returns their processes."""
     started = {
         name: spawn(testnet.directory(name), testnet.launcher_of(name))
         for name in names
@@ -84,7 +84,7 @@ def start(testnet: Testnet, names: Sequence[str]) -> dict[str, "subprocess.Popen
 
 
 def stop_all(testnet: Testnet) -> list[str]:
-    """Asks all to stop, waits for all, kills who does not; the names of those that ran."""
+    """Stops all nodes, killing any that do not exit in time. Returns those that were running."""
     directories = {node.name: testnet.directory(node.name) for node in testnet.nodes}
     ran = [name for name, each in directories.items() if each.running() is not None]
     for name in ran:
@@ -97,7 +97,7 @@ def stop_all(testnet: Testnet) -> list[str]:
 
 
 def restart(testnet: Testnet, name: str) -> "subprocess.Popen[bytes]":
-    """Stops the node where it runs, and starts it again."""
+    """Stops the node if it is running, and starts it again."""
     directory = testnet.directory(name)
     state, _ = process_state(directory)
     if state != "stopped":
@@ -111,8 +111,7 @@ async def await_ready(
     progress: Callable[[int], None],
     timeout_s: float = READY_S,
 ) -> None:
-    """Waits until every node takes part in a quorum; E041 with the console output of a failed
-    one."""
+    """Waits until every node is ready. Raises E041 on a timeout or if a node exits."""
     deadline_s = time.monotonic() + timeout_s
     async with aiohttp.ClientSession() as session:
         while True:
@@ -127,12 +126,12 @@ async def await_ready(
                 late = [
                     n.name for n, is_ready in zip(testnet.nodes, ready, strict=True) if not is_ready
                 ]
-                raise NetworkNotReady(f"not ready after {timeout_s:g} s: {', '.join(late)}")
+                raise NetworkNotReady(f"nodes not ready after {timeout_s:g} s: {', '.join(late)}")
             await asyncio.sleep(POLL_S)
 
 
 async def node_statuses(testnet: Testnet, names: Sequence[str] | None = None) -> list[NodeStatus]:
-    """All nodes, or those of `names`, asked at the same time."""
+    """Queries the nodes in `names`, by default all, concurrently."""
     nodes = testnet.nodes if names is None else [testnet.node(name) for name in names]
     return list(await asyncio.gather(*(_node_status(testnet, node) for node in nodes)))
 
@@ -140,7 +139,7 @@ async def node_statuses(testnet: Testnet, names: Sequence[str] | None = None) ->
 async def await_agreement(
     testnet: Testnet, height: int, progress: Callable[[int], None], timeout_s: float = READY_S
 ) -> list[NodeStatus]:
-    """Until all nodes are at one height, `height` or above, with one block hash."""
+    """Waits until all nodes have the same tip, at `height` or above."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         statuses = await node_statuses(testnet)
@@ -150,24 +149,24 @@ async def await_agreement(
         if reached and len({(each.height, each.block_hash) for each in statuses}) == 1:
             return statuses
         if time.monotonic() >= deadline_s:
-            raise NetworkNotReady(f"the nodes are not at one height after {timeout_s:g} s")
+            raise NetworkNotReady(f"the nodes did not reach the same block within {timeout_s:g} s")
         await asyncio.sleep(POLL_S)
 
 
 async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[list[str]]:
-    """Cuts every link between groups; nodes that no group names form one of their own.
+    """Cuts all links between `groups`, and returns the groups plus one for any unlisted nodes.
 
-    Only nodes that run can be told; the groups as they are in effect.
+    Only running nodes apply the partition.
     """
     named = [name for group in groups for name in group]
     if len(set(named)) != len(named):
-        raise InvalidArgument("a node stands in two groups")
+        raise InvalidArgument("a node is listed in more than one group")
     for name in named:
         testnet.node(name)
     rest = [node.name for node in testnet.nodes if node.name not in named]
     whole = [list(group) for group in (*groups, rest) if group]
     if len(whole) < 2:
-        raise InvalidArgument("a partition has two groups at least", fix="A,B/C,D")
+        raise InvalidArgument("a partition needs at least two groups", fix="A,B/C,D")
     cuts = {
         name: [other for each in whole if name not in each for other in each]
         for group in whole
@@ -178,12 +177,12 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
 
 
 async def heal(testnet: Testnet) -> None:
-    """Ends every cut on every node that runs."""
+    """Removes the partition on every running node."""
     await asyncio.gather(*(_heal(testnet, node.name) for node in testnet.nodes))
 
 
 def purge(testnet: Testnet) -> None:
-    """Deletes the network's directory, for ever."""
+    """Permanently deletes the network's directory."""
     shutil.rmtree(testnet.path)
 
 
@@ -191,7 +190,7 @@ def purge(testnet: Testnet) -> None:
 async def operating(
     testnet: Testnet, name: str, deadline_s: float = RESPONSE_TIMEOUT_S
 ) -> AsyncIterator[Transport]:
-    """The API of a node, spoken to as its own organization's service."""
+    """Opens a connection to a node's API, authenticated as its organization's service."""
     wallet = testnet.directory(name).load_wallet(NodeConfig())
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         yield Transport(
@@ -203,7 +202,8 @@ async def operating(
 
 
 async def _is_ready(session: aiohttp.ClientSession, node: TestnetNode) -> bool:
-    """True once nothing is left to wait for: a clock that is wrong on purpose stays so."""
+    """Returns whether a node has finished starting. Lasting problems, like clock skew, are
+    ignored."""
     try:
         async with session.get(
             f"{node.api}/readyz", timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S)
@@ -245,7 +245,7 @@ async def _heal(testnet: Testnet, name: str) -> None:
 
 
 async def _call_development_api(testnet: Testnet, name: str, call: Request) -> None:
-    """A command that exists on development nodes only: elsewhere its path is unknown."""
+    """Calls an endpoint that only nodes in development mode have."""
     try:
         async with operating(testnet, name) as transport:
             await transport.call(call)
@@ -253,15 +253,15 @@ async def _call_development_api(testnet: Testnet, name: str, call: Request) -> N
         if error.code != "http.no_such_path":
             raise
         raise NotADevelopmentNode(
-            f"{name} takes no development commands: development is false",
+            f"{name} is not in development mode",
             fix=f"set development = true in {testnet.directory(name).config_path} and restart it",
         ) from None
 
 
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:
     output = console_tail(testnet.directory(name))
-    details = f"; it said:\n{output}" if output else ""
+    details = f"; its output was:\n{output}" if output else ""
     return NetworkNotReady(
-        f"{name} ended with exit code {returncode}{details}",
+        f"{name} exited with code {returncode}{details}",
         fix=f"medlock testnet logs {name} --dir {testnet.path}",
     )

@@ -1,4 +1,4 @@
-"""Who takes part in a test network, and where: pure decisions, made before anything is created."""
+"""Chooses the members, ports and key material of a test network."""
 
 import hashlib
 import secrets
@@ -15,14 +15,13 @@ VALIDATORS_MAX: Final = 13
 HOST: Final = "127.0.0.1"
 PORT_MIN: Final = 10_240
 PORT_MAX: Final = 32_767
-"""Below the ports that systems give to outgoing connections, so that none of those ever sits on the
-port of a node that is down."""
+"""Below the ephemeral port range, so that no outgoing connection takes a stopped node's port."""
 PORT_TRIES_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedMember:
-    """An organization. Only those with a node vote."""
+    """A member organization, which is a validator if it has a node."""
 
     id: str
     name: str
@@ -43,12 +42,10 @@ _WITHOUT_NODE: Final[tuple[tuple[str, str, Role], ...]] = (
 
 
 def plan_members(validators: int) -> tuple[PlannedMember, ...]:
-    """The members of a network with that many validators, in the order of their ids.
-
-    Raises `OperatorError` (E070) outside of 1 to 13.
-    """
+    """Returns the members of a network, sorted by ID. Raises E070 unless `validators` is 1 to
+    13."""
     if not 1 <= validators <= VALIDATORS_MAX:
-        raise InvalidArgument(f"a test network has 1 to {VALIDATORS_MAX} validators")
+        raise InvalidArgument(f"a test network needs 1 to {VALIDATORS_MAX} validators")
     extra: list[tuple[str, str, Role]] = [
         (f"hospital-{letter}", f"Hospital {letter.upper()}", "hospital")
         for letter in "cdefghijk"[: max(0, validators - len(_CORE))]
@@ -62,7 +59,7 @@ def plan_members(validators: int) -> tuple[PlannedMember, ...]:
 
 
 def free_ports(count: int, below: Callable[[int], int] = secrets.randbelow) -> list[int]:
-    """Ports on loopback that nothing listens on now, distinct, in no particular order."""
+    """Returns `count` distinct random loopback ports that are currently free."""
     held: list[socket.socket] = []
     try:
         for _ in range(PORT_TRIES_MAX):
@@ -76,7 +73,7 @@ def free_ports(count: int, below: Callable[[int], int] = secrets.randbelow) -> l
             else:
                 held.append(holder)
         if len(held) < count:
-            raise CannotListen(f"no {count} free ports between {PORT_MIN} and {PORT_MAX}")
+            raise CannotListen(f"cannot find {count} free ports between {PORT_MIN} and {PORT_MAX}")
         return [holder.getsockname()[1] for holder in held]
     finally:
         for holder in held:
@@ -84,7 +81,7 @@ def free_ports(count: int, below: Callable[[int], int] = secrets.randbelow) -> l
 
 
 def seeded(seed: int) -> Random:
-    """A stream that gives the same bytes for the same seed: throw-away keys for development."""
+    """Returns a deterministic byte source for disposable development keys."""
     counter = 0
 
     def read(size: int) -> bytes:

@@ -1,4 +1,4 @@
-"""The state of a test network between commands: `testnet.json` in its directory."""
+"""Reads and writes `testnet.json`, which stores a test network's state between commands."""
 
 import json
 import shlex
@@ -18,7 +18,7 @@ DEFAULT_DIRECTORY: Final = Path(".medlock/testnet")
 
 @dataclass(frozen=True, slots=True)
 class TestnetNode:
-    """One process. `pid` is the one started last; whether it runs, its directory's lock tells."""
+    """A node of a test network. `pid` is the last process started, which may have exited."""
 
     __test__ = False
 
@@ -32,10 +32,9 @@ class TestnetNode:
 
 @dataclass(frozen=True, slots=True)
 class Testnet:
-    """A network in `path`. `organizations` are all members, those without a node included.
+    """A test network stored in `path`. `organizations` includes members that have no node.
 
-    `launcher` is a command that starts each node's own, as a shell would write it; `{node}` in it
-    stands for the node's name.
+    `launcher` is a shell-style command prefix for starting nodes; `{node}` is replaced by the name.
     """
 
     __test__ = False
@@ -56,38 +55,36 @@ class Testnet:
 
     @property
     def genesis(self) -> Path:
-        """The network's genesis file."""
+        """The path of the genesis file."""
         return self.path / "genesis.json"
 
     def directory(self, name: str) -> Directory:
-        """The node's directory."""
         return Directory(self.path / self.node(name).name)
 
     def node(self, name: str) -> TestnetNode:
-        """The node of that name; E061 names those that there are."""
+        """Returns the node called `name`. Raises E061 if there is none."""
         for node in self.nodes:
             if node.name == name:
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise UnknownNode(f"no node is named {name!r}; there are {names}")
+        raise UnknownNode(f"unknown node {name!r}; the nodes are {names}")
 
     def launcher_of(self, name: str) -> list[str]:
-        """The words that stand before the command of the node `name`."""
+        """Returns the command prefix for starting node `name`."""
         return [word.replace("{node}", name) for word in shlex.split(self.launcher)]
 
     def wallet(self, name: str) -> Path | None:
-        """The demo wallet of that name, if there is one."""
+        """Returns the path of the demo wallet `name`, or None if it does not exist."""
         path = self.wallets / f"{name}.wallet"
         return path if path.is_file() else None
 
 
 def is_testnet(path: Path) -> bool:
-    """True where a test network was made in `path`."""
     return (path / STATE_FILE).is_file()
 
 
 def load_testnet(path: Path) -> Testnet:
-    """The network in `path`; E060 where there is none."""
+    """Loads the network in `path`. Raises E060 if it is missing or damaged."""
     if not is_testnet(path):
         raise NoTestnet(f"no test network in {path}")
     try:
@@ -100,7 +97,7 @@ def load_testnet(path: Path) -> Testnet:
 
 
 def save_testnet(testnet: Testnet) -> None:
-    """Writes the state, whole or not at all."""
+    """Writes `testnet.json` atomically."""
     document = asdict(testnet)
     del document["path"]
     text = json.dumps(document, indent=2)

@@ -1,4 +1,5 @@
-"""What has to happen somewhere in a campaign: trouble that never comes tests nothing."""
+"""Coverage goals: situations that a campaign must reach, because a fault must occur to be
+tested."""
 
 from typing import Final
 
@@ -10,32 +11,32 @@ from simulator.runtime.machine import Committed, Machine
 COVERAGE_GOALS: Final[dict[str, str]] = {
     "committed": "a block was committed",
     "view 1": "a height was decided in view 1",
-    "view 3": "somebody asked for view 3 or above",
+    "view 3": "a node requested view 3 or higher",
     "carried over": "a prepared block was proposed again in a later view",
     "empty block": "a new view had nothing to propose",
-    "torn write": "a crash tore a write, and the node started again",
-    "evidence": "an equivocation was noticed",
-    "catch-up": "a node learnt several heights from others",
-    "abstention": "a node without its vote record abstained",
-    "votes again": "an abstaining node came to vote again",
+    "torn write": "a node restarted after a crash tore a write",
+    "evidence": "an equivocation was detected",
+    "catch-up": "a node fetched missed blocks from its peers",
+    "abstention": "a node that had lost its vote record abstained",
+    "votes again": "an abstaining node resumed voting",
     "refused start": "a node refused to start on damaged data",
-    "ban": "a liar was punished",
+    "ban": "a Byzantine node was penalized",
     "attachment": "an attachment was committed",
-    "newcomer": "a member that was admitted later sealed a block",
-    "removed": "a member that had lost its seat committed a block",
-    "rotated": "a block was sealed with a key that came later",
-    "late change": "validators changed in a view above 0",
-    "parted change": "validators changed while the network was cut",
-    "chain ahead": "a block was made on one that was ahead of every clock",
-    "hours later": "a block was decided hours after it had been proposed",
+    "newcomer": "a validator admitted after genesis signed a block",
+    "removed": "a removed validator committed a block as an observer",
+    "rotated": "a block was signed with a rotated key",
+    "late change": "the validator set changed in a view above 0",
+    "parted change": "the validator set changed during a partition",
+    "chain ahead": "a block extended a chain whose time was ahead of every clock",
+    "hours later": "a block was decided hours after it was proposed",
 }
 HOUR_MS: Final = 3_600_000
 SEEDS_FOR_GOALS: Final = 300
-"""With fewer seeds an unreached goal says nothing."""
+"""The minimum number of seeds for which an unreached goal counts as a failure."""
 
 
 class CoverageTracker(Observer):
-    """Which goals one run reached."""
+    """Records the coverage goals that one run reaches."""
 
     def __init__(self) -> None:
         self.reached: set[str] = set()
@@ -44,7 +45,6 @@ class CoverageTracker(Observer):
         self._times_ms: dict[bytes, int] = {}
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """Abstention shows at the start."""
         del height, block_hash
         if machine.name in self._torn:
             self.reached.add("torn write")
@@ -56,14 +56,12 @@ class CoverageTracker(Observer):
             self._abstained.add(machine.name)
 
     def ended(self, machine: Machine, reason: str) -> None:
-        """How it ended."""
         if reason == "torn":
             self._torn.add(machine.name)
         if reason.startswith("refuses"):
             self.reached.add("refused start")
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """What was said tells most."""
         del machine
         message = signed.message
         if isinstance(message, ViewChange) and message.view >= 3:
@@ -74,7 +72,6 @@ class CoverageTracker(Observer):
                 self.reached.add("carried over")
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """What was decided, and how."""
         self.reached.add("committed")
         if committed.certificate.view >= 1:
             self.reached.add("view 1")
@@ -89,7 +86,6 @@ class CoverageTracker(Observer):
         self._track_time(committed)
 
     def _track_validators(self, machine: Machine, committed: Committed) -> None:
-        """Who sealed, who did not, and whether that changes."""
         history, certificate = self.simulation.validators, committed.certificate
         first, current = history.at(1), history.at(certificate.height)
         for seal in certificate.seals:
@@ -104,7 +100,6 @@ class CoverageTracker(Observer):
                 self.reached.add("parted change")
 
     def _track_time(self, committed: Committed) -> None:
-        """Whether the chain goes on where its time is ahead of everybody's."""
         header = committed.block.header
         if (
             header.hash not in self._times_ms
@@ -122,12 +117,10 @@ class CoverageTracker(Observer):
             self.reached.add("chain ahead")
 
     def penalized(self, machine: Machine, member: str, reason: str) -> None:
-        """A liar was found out."""
         del machine, member, reason
         self.reached.add("ban")
 
     def sampled(self) -> None:
-        """Evidence is looked up where it is kept."""
         for machine in self.simulation.machines.values():
             if machine.process is None:
                 continue

@@ -1,7 +1,7 @@
-"""What must never happen, each rule a small class that watches every event: S1 to S9.
+"""The safety invariants, including S1 to S9. Each is an observer that sees every event.
 
-They know the protocol's promises and nothing of how the code keeps them: what a quorum is they
-count for themselves. A checker reports; the simulation stops at the first report.
+The checkers are independent of the code under test: for example, they compute quorums themselves. A
+simulation stops at the first violation.
 """
 
 from collections.abc import Callable
@@ -33,18 +33,18 @@ _NON_VOTING_PHASES: Final = {"abstaining", "observing"}
 
 
 def quorum_of(n: int) -> int:
-    """The smallest number of which any two sets among `n` share more than f members."""
+    """Returns the smallest size at which any two subsets of `n` share more than f members."""
     byzantine_max = (n - 1) // 3
     return next(size for size in range(1, n + 1) if 2 * size - n > byzantine_max)
 
 
 class Invariant(Observer):
-    """One invariant. `name` identifies it in reports."""
+    """Base class of invariant checkers. `name` identifies the invariant in reports."""
 
     name: str
 
     def fail(self, node: str, height: int, description: str) -> None:
-        """Reports a violation; the simulation raises it as soon as the present callback is over."""
+        """Reports a violation, which the simulation raises after the current callback."""
         self.simulation.report(Violation(self.name, node, height, description))
 
 
@@ -57,7 +57,6 @@ class OneBlockPerHeight(Invariant):
         self._blocks: dict[int, tuple[str, bytes]] = {}
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Compares with the first that was committed at the height."""
         if not machine.honest:
             return
         header = committed.block.header
@@ -71,8 +70,8 @@ class OneBlockPerHeight(Invariant):
 
 
 class PrefixChains(Invariant):
-    """S2: every chain grows block by block on its own tip, its time with it and no faster than the
-    clocks, and no restart takes any of it back."""
+    """S2: each block extends its node's tip, with a later timestamp that the clocks allow, and no
+    restart loses a durable block."""
 
     name = "S2"
 
@@ -81,7 +80,6 @@ class PrefixChains(Invariant):
         self._times_ms: dict[bytes, int] = {}
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """What was durable must be there again, unless the disk was taken away."""
         before = self._tips.get(machine.name)
         if before is not None and machine.honest and not machine.data_lost and height < before[0]:
             self.fail(
@@ -90,7 +88,6 @@ class PrefixChains(Invariant):
         self._tips[machine.name] = (height, block_hash)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """The next block names the one before, and is younger, by no more than clocks say."""
         if not machine.honest:
             return
         header = committed.block.header
@@ -103,17 +100,23 @@ class PrefixChains(Invariant):
             self.fail(
                 machine.name,
                 header.height,
-                f"its parent is {_short(header.parent_hash)}, the tip was {_short(block_hash)}",
+                (
+                    f"the block's parent is {_short(header.parent_hash)}, but the tip is "
+                    f"{_short(block_hash)}"
+                ),
             )
         elif parent_ms is not None and header.timestamp_ms <= parent_ms:
-            self.fail(machine.name, header.height, "it is no younger than its parent")
+            self.fail(machine.name, header.height, "the block is not newer than its parent")
         elif header.timestamp_ms > max(self._latest_ms(header.height), (parent_ms or 0) + 1):
-            self.fail(machine.name, header.height, "its time is ahead of the clocks")
+            self.fail(machine.name, header.height, "the block is ahead of the clocks")
         self._tips[machine.name] = (header.height, header.hash)
 
     def _latest_ms(self, height: int) -> int:
-        """The latest that a block may say: a quorum has taken it, of whom f+1 are honest, so it was
-        within the limit of the slowest clock of f+1."""
+        """Returns the latest timestamp that a block at `height` can have.
+
+        The quorum that accepted the block includes f+1 honest validators, so the timestamp is
+        within the drift limit of the (f+1)th fastest honest clock.
+        """
         simulation = self.simulation
         honest = [each.clock.latest_ms() for each in simulation.machines.values() if each.honest]
         fastest = sorted(honest, reverse=True)
@@ -122,7 +125,7 @@ class PrefixChains(Invariant):
 
 
 class EqualEffects(Invariant):
-    """S3: the same block does the same everywhere: results, indexes, state, state tree."""
+    """S3: a block writes the same results, indexes, state and state tree on every node."""
 
     name = "S3"
 
@@ -130,18 +133,17 @@ class EqualEffects(Invariant):
         self._effects: dict[bytes, tuple[str, bytes]] = {}
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Compares digests of all that was written."""
         if not machine.honest:
             return
         header = committed.block.header
         first, effects = self._effects.setdefault(header.hash, (machine.name, committed.effects))
         if effects != committed.effects:
-            self.fail(machine.name, header.height, f"executing it wrote other than at {first}")
+            self.fail(machine.name, header.height, f"the block's writes differ from {first}'s")
 
 
 class NoEquivocation(Invariant):
-    """S4: no honest signer ever sends two different messages for one (height, view, kind), nor one
-    of a view that it left by asking for a later one."""
+    """S4: an honest node never sends two different messages of one type for a height and view, nor
+    a message for a view that it has left. This holds across restarts."""
 
     name = "S4"
 
@@ -150,7 +152,6 @@ class NoEquivocation(Invariant):
         self._requested_views: dict[tuple[str, int], int] = {}
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """Compares with the first one and the last view, whatever restarts lie between."""
         message = signed.message
         if not machine.honest or isinstance(message, Status):
             return
@@ -159,7 +160,7 @@ class NoEquivocation(Invariant):
         if first != message:
             kind = type(message).__name__
             self.fail(
-                machine.name, message.height, f"a second, different {kind} in view {message.view}"
+                machine.name, message.height, f"sent two different {kind}s in view {message.view}"
             )
         at = (machine.name, message.height)
         requested = self._requested_views.get(at, 0)
@@ -170,13 +171,13 @@ class NoEquivocation(Invariant):
             self.fail(
                 machine.name,
                 message.height,
-                f"a {kind} in view {message.view} after it had asked for view {requested}",
+                f"sent a {kind} in view {message.view} after requesting view {requested}",
             )
 
 
 class Certified(Invariant):
-    """S5: a committed block carries a quorum of distinct valid seals of its height's validators. It
-    names these, and those of the next height."""
+    """S5: a committed block has valid seals from a quorum of distinct validators of its height, and
+    its header names the validator sets of this height and the next."""
 
     name = "S5"
 
@@ -184,17 +185,16 @@ class Certified(Invariant):
         self._verified: set[bytes] = set()
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Checks every seal, once for each certificate."""
         certificate, header = committed.certificate, committed.block.header
         if not machine.honest:
             return
         if (certificate.height, certificate.block_hash) != (header.height, header.hash):
-            self.fail(machine.name, header.height, "its certificate is another block's")
+            self.fail(machine.name, header.height, "the certificate is for another block")
             return
         validators, height = self.simulation.validators, header.height
         named = (header.validators_hash, header.next_validators_hash)
         if named != (validators.at(height).hash, validators.at(height + 1).hash):
-            self.fail(machine.name, height, "it names other validators than its height has")
+            self.fail(machine.name, height, "the header names the wrong validator set")
             return
         fingerprint = b"".join(seal.signature for seal in certificate.seals)
         if fingerprint in self._verified:
@@ -213,15 +213,15 @@ class Certified(Invariant):
             self.fail(
                 machine.name,
                 header.height,
-                f"{len(valid)} members sealed it, {needed} of {len(keys)} are needed",
+                f"the block has {len(valid)} valid seals; {needed} of {len(keys)} are needed",
             )
 
 
 class LockedValue(Invariant):
-    """S6: what could have been decided is what every later proposal at that height carries.
+    """S6: once a block could have been decided, no honest node prepares another at its height.
 
-    A block could have been decided in a view once so many honest members committed to it that the
-    Byzantine ones complete a quorum. No honest member may then prepare another in a later view.
+    A block could have been decided in a view if the honest Commits for it, together with the
+    Byzantine validators, make a quorum.
     """
 
     name = "S6"
@@ -232,7 +232,6 @@ class LockedValue(Invariant):
         self._prepared: dict[int, list[tuple[int, bytes, str]]] = {}
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """Keeps who committed to what, and who prepared what."""
         if not machine.honest:
             return
         match signed.message:
@@ -272,7 +271,7 @@ class LockedValue(Invariant):
 
 
 class PersistBeforeSend(Invariant):
-    """S7: whatever a node says, its disk already holds, and below it every decided block."""
+    """S7: a node sends a message only after the vote and all earlier blocks are durable."""
 
     name = "S7"
 
@@ -281,7 +280,6 @@ class PersistBeforeSend(Invariant):
         self._heights: dict[str, int] = {}
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """The tip is durable; so is the vote record that the node begins with."""
         del block_hash
         self._heights[machine.name] = height
         if machine.stored_record is None:
@@ -290,16 +288,13 @@ class PersistBeforeSend(Invariant):
             self._records[machine.name] = machine.stored_record
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
-        """A record counts where the disk says that it cannot be lost."""
         if durable:
             self._records[machine.name] = record
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """The tip is durable."""
         self._heights[machine.name] = committed.block.header.height
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """Compares with what a restart would find."""
         message = signed.message
         if not machine.honest:
             return
@@ -308,7 +303,7 @@ class PersistBeforeSend(Invariant):
             self.fail(
                 machine.name,
                 message.height,
-                f"says {_name(message)} while its durable tip is {durable}",
+                f"sent {_name(message)} while its durable tip was {durable}",
             )
         elif not isinstance(message, Status) and not _covers(
             self._records.get(machine.name), signed
@@ -321,12 +316,11 @@ class PersistBeforeSend(Invariant):
 
 
 class ValidatorsOnly(Invariant):
-    """Who has no seat at a height says nothing of it; who has one signs with that seat's key."""
+    """Only the validators of a height send messages for it, each with its key for that height."""
 
     name = "validator"
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """Looks the author up among the validators of the height that the message is of."""
         message = signed.message
         if not machine.honest:
             return
@@ -337,47 +331,41 @@ class ValidatorsOnly(Invariant):
         canonical = MESSAGE.encode(message)
         signed_bytes = payload(self.simulation.genesis.hash, DOMAINS[type(message)], canonical)
         if key is None:
-            self.fail(machine.name, message.height, f"says {_name(message)} without a seat")
+            self.fail(machine.name, message.height, f"sent {_name(message)} as an observer")
         elif not is_signed(key, signed.signature, signed_bytes):
-            description = f"signed {_name(message)} with another key than its seat's"
+            description = f"signed {_name(message)} with the wrong key for that height"
             self.fail(machine.name, message.height, description)
 
 
 class OwnVotes(Invariant):
-    """No honest node takes its own votes for another's; one whose vote record is an old copy knows
-    better as soon as a certificate shows it a vote that it does not have."""
+    """An honest node never mistakes its own votes for a twin's. A node with a stale vote record
+    detects this from the first certificate that contains a vote missing from the record."""
 
     name = "own"
 
     def __init__(self) -> None:
         self._commit_heights: dict[str, set[int]] = {}
-        """Heights at which the present life has signed a Commit."""
+        """The heights at which each machine's current process has signed a Commit."""
         self._unnoticed: dict[str, int] = {}
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """A new life remembers what its record says."""
         del height, block_hash
         self._commit_heights[machine.name] = set()
         self._unnoticed.pop(machine.name, None)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Notes the Commits."""
         if isinstance(message, Commit):
             self._commit_heights.setdefault(machine.name, set()).add(message.height)
 
     def contradicted(self, machine: Machine) -> None:
-        """It has noticed."""
         self._unnoticed.pop(machine.name, None)
         if machine.honest:
-            self.fail(machine.name, machine.height, "took one of its own votes for another's")
+            self.fail(machine.name, machine.height, "mistook its own vote for a twin's")
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Looks for a seal that this life has not made, nor its record."""
         name, certificate = machine.name, committed.certificate
         if name in self._unnoticed:
-            self.fail(
-                name, self._unnoticed[name], "did not notice a vote that its old vote record lacks"
-            )
+            self.fail(name, self._unnoticed[name], "did not detect that its vote record is stale")
         record, process = machine.stored_record, machine.process
         if not machine.has_stale_votes or process is None:
             return
@@ -389,7 +377,7 @@ class OwnVotes(Invariant):
 
 
 class ExecutedOnce(Invariant):
-    """S8: a transaction is in one block at most, once."""
+    """S8: a transaction is executed at most once."""
 
     name = "S8"
 
@@ -398,7 +386,6 @@ class ExecutedOnce(Invariant):
         self._seen: set[bytes] = set()
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Looks at each block once."""
         header = committed.block.header
         if not machine.honest or header.hash in self._seen:
             return
@@ -409,25 +396,24 @@ class ExecutedOnce(Invariant):
                 self.fail(
                     machine.name,
                     header.height,
-                    f"transaction {_short(identifier)} was executed at height {height} already",
+                    f"transaction {_short(identifier)} was already executed at height {height}",
                 )
         if len(set(committed.transaction_ids)) != len(committed.transaction_ids):
-            self.fail(machine.name, header.height, "a transaction is in it twice")
+            self.fail(machine.name, header.height, "the block has a duplicate transaction")
 
 
 class OnlySigned(Invariant):
-    """What is executed was signed, byte for byte, by somebody who may."""
+    """Every executed transaction was signed, byte for byte, by a simulated client."""
 
     name = "valid"
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """The members' wallets know what they signed."""
         if not machine.honest:
             return
         for raw in committed.block.transactions:
             if raw not in self.simulation.consortium.signed:
                 height = committed.block.header.height
-                self.fail(machine.name, height, "executed a transaction that nobody signed")
+                self.fail(machine.name, height, "executed a forged transaction")
 
 
 class WithinLimits(Invariant):
@@ -436,7 +422,6 @@ class WithinLimits(Invariant):
     name = "S9"
 
     def sampled(self) -> None:
-        """Asks every node what it holds."""
         for machine in self.simulation.machines.values():
             if machine.process is None or not machine.honest:
                 continue
@@ -446,24 +431,23 @@ class WithinLimits(Invariant):
                     self.fail(
                         machine.name,
                         node.engine.replica.height,
-                        f"{table.name} holds {table.used}, at most {table.limit} are allowed",
+                        f"{table.name} uses {table.used}, above its limit of {table.limit}",
                     )
 
 
 class NoHonestPenalties(Invariant):
-    """No honest node punishes an honest one: that would cut the network by itself."""
+    """An honest node never penalizes another honest node, which could partition the network."""
 
     name = "blame"
 
     def penalized(self, machine: Machine, member: str, reason: str) -> None:
-        """Honest members give no cause."""
         if machine.honest and member not in self.simulation.byzantine:
             height = machine.process.node.engine.replica.height if machine.process else -1
-            self.fail(machine.name, height, f"punished the honest {member}: {reason}")
+            self.fail(machine.name, height, f"penalized the honest {member}: {reason}")
 
 
 class AttachmentsStored(Invariant):
-    """Whoever votes for a block holds what it names; what a block named does not expire."""
+    """A node stores a block's attachments before voting, and committed attachments never expire."""
 
     name = "held"
 
@@ -471,8 +455,7 @@ class AttachmentsStored(Invariant):
         self._checked: set[tuple[str, int, Accepted]] = set()
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
-        """Every attachment of the block is on the disk of a voter when the vote is given. It is
-        given once: who lost that disk since, and not the vote, says it again without them."""
+        """Checks each vote once: a node that lost its data may repeat a vote it had persisted."""
         del durable
         if not machine.honest or machine.process is None or record.accepted is None:
             return
@@ -488,8 +471,7 @@ class AttachmentsStored(Invariant):
                     self.fail(machine.name, record.height, description)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """None of the block before is among those that go when nobody commits them: a block is
-        durable first, and a crash may come before its attachments are marked."""
+        """Checks the previous block, since attachments are marked only after a block is durable."""
         if not machine.honest or machine.process is None:
             return
         height = committed.block.header.height - 1
@@ -501,7 +483,7 @@ class AttachmentsStored(Invariant):
         for raw, result in zip(before.transactions, results, strict=True):
             named = {ref.hash for ref in _transaction(raw).attachments} if result.ok else set()
             for attachment in sorted(named & waiting):
-                description = f"its attachment {_short(attachment)} still counts as uncommitted"
+                description = f"attachment {_short(attachment)} is still marked as uncommitted"
                 self.fail(machine.name, height, description)
 
 
@@ -524,7 +506,7 @@ INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
 
 
 def _covers(record: VoteRecord | None, signed: Signed) -> bool:
-    """True where a restart from `record` repeats `signed`, or says nothing at its view any more."""
+    """Returns whether a restart from `record` would repeat `signed` or stay out of its view."""
     message = signed.message
     if record is None or record.height != message.height:
         return False
@@ -541,7 +523,7 @@ def _covers(record: VoteRecord | None, signed: Signed) -> bool:
 def _matches(
     vote: Accepted | PreparedCertificate | None, message: Prepare | Commit, *, above: bool = False
 ) -> bool:
-    """True where `vote` is of the message's view and block, or with `above` of a later view."""
+    """Returns whether `vote` has the view and block of `message`, or with `above` a later view."""
     if vote is None:
         return False
     is_same = (vote.view, vote.block_hash) == (message.view, message.block_hash)

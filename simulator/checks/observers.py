@@ -1,4 +1,4 @@
-"""The interface for everything that watches a simulation: invariants, goals, scenarios."""
+"""The interface through which invariants, coverage goals and scenarios watch a simulation."""
 
 from consensus.messages import Message, Signed
 from consensus.votes import VoteRecord
@@ -7,40 +7,41 @@ from simulator.runtime.machine import Committed, Machine
 
 
 class Observer:
-    """Override the methods that you need. They are called synchronously, in the order of events."""
+    """Base class with a hook for each event. Hooks are called synchronously, in event order."""
 
     simulation: Cluster
 
     def attach(self, simulation: Cluster) -> None:
-        """Called once, before anything happens."""
+        """Called once, before the simulation starts."""
         self.simulation = simulation
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """A process is up, on a store with this tip."""
+        """Called when a node has started, with the tip of its store."""
 
     def ended(self, machine: Machine, reason: str) -> None:
-        """A process crashed, or stopped by itself."""
+        """Called when a node has crashed or stopped."""
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
-        """A vote record was saved; `durable` is what the disk says of it."""
+        """Called when a vote record is saved. `durable` is true if a power loss cannot undo
+        that."""
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """The machine's node signed `message` (Status aside), which it may never come to send."""
+        """Called when a node signs a message other than Status. It might never be sent."""
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """The machine sends a consensus message of its own, for the first time in this process."""
+        """Called the first time that a node process sends one of its own consensus messages."""
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """A block is durable."""
+        """Called when a block has become durable."""
 
     def penalized(self, machine: Machine, member: str, reason: str) -> None:
-        """The machine's node gave `member` points for misbehaviour."""
+        """Called when a node gives `member` penalty points."""
 
     def contradicted(self, machine: Machine) -> None:
-        """The machine's node has met a vote under its key that its vote record rules out."""
+        """Called when a node sees a vote under its own key that conflicts with its vote record."""
 
     def healing_started(self) -> None:
-        """The faults are over: from now on the network heals."""
+        """Called when fault injection ends and the network starts to heal."""
 
     def sampled(self) -> None:
-        """Called once per virtual second, to check whatever can grow."""
+        """Called once per virtual second."""

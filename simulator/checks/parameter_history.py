@@ -15,29 +15,31 @@ from simulator.runtime.machine import Committed, Machine
 
 
 class Activation(NamedTuple):
-    """`subject` was enacted in the block of height `decided`."""
+    """A rule activation and the height of the block that decided it."""
 
     subject: RulesActivate
     decided: int
 
     @property
     def height(self) -> int:
-        """Of the first block of the new rules."""
+        """The first height at which the new rules apply."""
         return self.decided + self.subject.after_blocks
 
 
 class ParameterHistory:
-    """The parameters of every height up to the one after the highest decided."""
+    """The parameters and rules version of each height, as the first honest machine commits them.
+
+    The activation height is computed from the proposal, to stay independent of the ledger's logic.
+    """
 
     def __init__(self, genesis: Genesis) -> None:
         self.activation: Activation | None = None
-        """The latest one that was decided."""
+        """The most recently decided activation."""
         self._decided = 0
         self._since = [1]
         self._values = [genesis.parameters]
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Records what a new block changes."""
         height = committed.block.header.height
         if not machine.honest or height <= self._decided:
             return
@@ -50,7 +52,7 @@ class ParameterHistory:
                 self.activation = Activation(entry.subject, height)
 
     def at(self, height: int) -> Parameters:
-        """The parameters at `height`; for a future height, the latest known ones."""
+        """Returns the parameters at `height`, or the latest known ones for a future height."""
         return self._values[max(0, bisect_right(self._since, height) - 1)]
 
     @property
@@ -59,7 +61,7 @@ class ParameterHistory:
         return self._values[-1]
 
     def version_at(self, height: int) -> int:
-        """The version of the rules that the members have voted for at `height`."""
+        """Returns the rules version that applies at `height`."""
         activation = self.activation
         if activation is None:
             return self._values[0].rules_version

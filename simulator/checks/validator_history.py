@@ -12,16 +12,18 @@ from simulator.runtime.machine import Committed, Machine
 
 
 class ValidatorHistory:
-    """The validators of every height up to the one after the highest decided."""
+    """The validator set of each height, as the first honest machine commits it.
+
+    Invariant S3 checks that all other machines commit the same.
+    """
 
     def __init__(self, genesis: Genesis) -> None:
         self.decided = 0
-        """The highest height that an honest machine committed."""
+        """The highest height that an honest machine has committed."""
         self._since = [1]
         self._sets = [genesis.validators]
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Records a change of validators by a new block."""
         height = committed.block.header.height
         if not machine.honest or height <= self.decided:
             return
@@ -31,7 +33,7 @@ class ValidatorHistory:
             self._sets.append(ValidatorSet.decode(committed.validators))
 
     def at(self, height: int) -> ValidatorSet:
-        """The validators at `height`; for a future height, the latest known ones."""
+        """Returns the validators at `height`, or the latest known ones for a future height."""
         return self._sets[max(0, bisect_right(self._since, height) - 1)]
 
     @property
@@ -41,5 +43,5 @@ class ValidatorHistory:
 
     @property
     def past(self) -> tuple[ValidatorSet, ...]:
-        """All sets so far, including the present one."""
+        """All validator sets so far, including the current one."""
         return tuple(self._sets)

@@ -2,7 +2,7 @@
 
 
 class Violation(Exception):  # noqa: N818 - what a simulation finds
-    """A violated invariant: its name, the node, the height and a description."""
+    """An invariant was violated at a node and height."""
 
     def __init__(self, invariant: str, node: str, height: int, description: str) -> None:
         super().__init__(f"{invariant} at {node}, height {height}: {description}")

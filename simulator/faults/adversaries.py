@@ -1,4 +1,4 @@
-"""The known ways to lie, one class each; `ADVERSARIES` lists them by name."""
+"""Byzantine behaviors, one class each. `ADVERSARIES` lists them by name."""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -43,15 +43,13 @@ REMEMBERED_MAX: Final = 64
 
 
 class Equivocator(Adversary):
-    """As primary it proposes one block to half of the others and another to the rest, and votes for
-    each where it was sent."""
+    """Proposes one block to half of its peers and another to the rest, and votes for both."""
 
     def __init__(self) -> None:
         super().__init__()
         self._other: dict[bytes, Block] = {}
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """The second half sees the other block."""
         signed = packet.signed
         message = signed.message
         if signed.sender != self.me or frame.target in self.half():
@@ -79,10 +77,9 @@ class Equivocator(Adversary):
 
 
 class DoubleVoter(Adversary):
-    """Votes for what it was shown to one half, and for a hash of its own invention to the other."""
+    """Sends its real vote to half of its peers and a vote for a random hash to the rest."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Both votes to some."""
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, Prepare | Commit):
             return (frame,)
@@ -95,10 +92,11 @@ class DoubleVoter(Adversary):
 
 
 class Withholder(Adversary):
-    """Withholds votes: from all, or from half, chosen anew for each message."""
+    """Withholds most votes from a fixed half of its peers, and randomly from the others."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Proposals and Status go out, for a mute member is merely dead."""
+        """Still sends proposals and Status, since a fully silent node would act as a crashed
+        one."""
         signed = packet.signed
         is_vote = isinstance(signed.message, Prepare | Commit | ViewChange)
         if signed.sender != self.me or not is_vote or self.rng.random() < 0.3:
@@ -107,10 +105,9 @@ class Withholder(Adversary):
 
 
 class CommitWithholder(Adversary):
-    """As primary it shows its block to too few and withholds its Commit, at every height."""
+    """Sends its proposals to a bare quorum and never sends a Commit."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """A quorum gets the proposal, and nobody the Commit."""
         signed = packet.signed
         if signed.sender != self.me:
             return (frame,)
@@ -125,10 +122,9 @@ class CommitWithholder(Adversary):
 
 
 class WrongRoots(Adversary):
-    """Proposes blocks whose header does not follow from its transactions."""
+    """Proposes blocks with a wrong root hash in the header."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """One root is wrong, the hash is right."""
         signed, block = packet.signed, packet.block
         message = signed.message
         if signed.sender != self.me or block is None or not isinstance(message, PrePrepare):
@@ -141,10 +137,9 @@ class WrongRoots(Adversary):
 
 
 class InvalidBlocks(Adversary):
-    """Proposes blocks that break the rules: a repeated transaction, a wrong time, garbage."""
+    """Proposes blocks with duplicate transactions, a wrong timestamp or undecodable content."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Each height another fault."""
         signed, block = packet.signed, packet.block
         message = signed.message
         if signed.sender != self.me or block is None or not isinstance(message, PrePrepare):
@@ -162,11 +157,10 @@ class InvalidBlocks(Adversary):
 
 
 class Forger(Adversary):
-    """Its view changes carry prepared certificates that nobody signed; its new views are partial;
-    it also proposes above view 0 without one."""
+    """Sends ViewChanges with forged certificates, NewViews with too few ViewChanges, and bare
+    proposals above view 0."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """What would be honest is replaced."""
         signed = packet.signed
         if signed.sender != self.me:
             return (frame,)
@@ -194,10 +188,9 @@ class Forger(Adversary):
 
 
 class CertificateHider(Adversary):
-    """Hides what it prepared: its view changes say that there is nothing to carry over."""
+    """Omits its prepared certificate from its ViewChanges."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """The certificate is left out."""
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, ViewChange):
             return (frame,)
@@ -205,14 +198,13 @@ class CertificateHider(Adversary):
 
 
 class Replayer(Adversary):
-    """Sends its own and others' old messages again, and some signed for another chain."""
+    """Replays old messages, and occasionally sends a message with an invalid signature."""
 
     def __init__(self) -> None:
         super().__init__()
         self._old: deque[Frame] = deque(maxlen=REMEMBERED_MAX)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """An old frame goes along with a new one."""
         frames = [frame]
         if self._old and self.rng.random() < 0.3:
             old = self._old[self.rng.randrange(len(self._old))]
@@ -225,10 +217,9 @@ class Replayer(Adversary):
 
 
 class ViewRacer(Adversary):
-    """Asks for ever higher views, up to absurd ones, and claims to be in them."""
+    """Sends a ViewChange or Prepare for a higher, often absurd, view along with every Status."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """A message of a high view goes along with every Status."""
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, Status):
             return (frame,)
@@ -241,12 +232,11 @@ class ViewRacer(Adversary):
 
 
 class Censor(Adversary):
-    """As primary it never proposes what one member submitted: its pool forgets it."""
+    """Drops one member's transactions from its mempool, so that it never proposes them."""
 
     PERIOD_S: Final = 0.05
 
     def begin(self) -> None:
-        """Looks again and again while this life lasts."""
         process = self.machine.process
         victim = self.others()[0].encode().ljust(16, b".")
 
@@ -261,14 +251,13 @@ class Censor(Adversary):
 
 
 class BadBlockSource(Adversary):
-    """Answers those who catch up with certificates of too few, of nobody, or other blocks."""
+    """Responds to catch-up requests with corrupted blocks or corrupted or missing certificates."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        """Ranges of blocks are falsified."""
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
         response = decode(frame.kind, frame.payload)
-        assert isinstance(response, BlockRange), "so says its kind"
+        assert isinstance(response, BlockRange), "the frame kind determines the type"
         kind, payload = encode(
             replace(response, blocks=tuple(map(self._falsified, response.blocks)))
         )
@@ -291,12 +280,11 @@ class BadBlockSource(Adversary):
 
 
 class Flooder(Adversary):
-    """Pours transactions into every mempool: good ones, repeated ones, badly signed ones."""
+    """Sends a batch of transactions, sometimes with a bad signature, along with every Status."""
 
     BATCH: Final = 20
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """A batch goes along with every own Status."""
         if packet.signed.sender != self.me or not isinstance(packet.signed.message, Status):
             return (frame,)
         now_ms = self.machine.clock.wall_ms()
@@ -309,10 +297,9 @@ class Flooder(Adversary):
 
 
 class Garbler(Adversary):
-    """Sends bytes that no release of ours sends."""
+    """Truncates or flips a bit in one of every fifty of its consensus frames."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """One frame in fifty is cut, or has a bit flipped."""
         if packet.signed.sender != self.me or self.rng.random() > 0.02:
             return (frame,)
         raw = bytearray(frame.payload)
@@ -324,19 +311,17 @@ class Garbler(Adversary):
 
 
 class FormerValidator(Adversary):
-    """Says every vote that it hears of after its author, under every key that it holds: also before
-    it has a seat, when it has lost it, and with the key that was replaced."""
+    """Echoes every vote under each of its keys, even if it is not a validator or the key is old."""
 
     simulation: Simulation
 
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
-        """Hears all that is said."""
         super().attach(simulation, machine, rng)
         self._repeated: set[Message] = set()
         self.simulation.observers.append(_MessageListener(self))
 
     def on_message(self, message: Message) -> None:
-        """Soon, for its author is speaking."""
+        """Schedules the echo, because the author is still in the middle of sending."""
         if isinstance(message, ViewChange):
             message = replace(message, prepared=None)
         if isinstance(message, Prepare | Commit | ViewChange) and message not in self._repeated:
@@ -353,25 +338,21 @@ class _MessageListener(Observer):
         self._owner = owner
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """Others' words."""
         if machine.member != self._owner.me:
             self._owner.on_message(signed.message)
 
 
 class HeightInflater(Adversary):
-    """Says that it is far ahead, by a certificate that nobody signed, and gives no blocks to those
-    who ask for them."""
+    """Claims to be far ahead with an unsigned certificate, and never serves blocks."""
 
     FAR = 10**6
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        """Whoever asks waits in vain."""
         if frame.channel is Channel.BULK and frame.kind == Kind.BLOCK_RANGE:
             return ()
         return super().outgoing(frame)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Its own Status is another."""
         signed = packet.signed
         if signed.sender != self.me or not isinstance(signed.message, Status):
             return (frame,)
@@ -381,9 +362,12 @@ class HeightInflater(Adversary):
 
 
 class SelectiveSender(Adversary):
-    """Chooses who gets what. At each height it sets one member apart: each kind of message, blocks,
-    transactions and its own Status included, goes to that one alone or to all others, seldom to
-    everybody or nobody. Half of these liars give nobody a block that was decided."""
+    """Delivers messages selectively.
+
+    At each height it singles out one peer. Each message type, including blocks, transactions and
+    relayed messages, goes either to that peer alone or to all the others, and occasionally to all
+    or none. Half of these adversaries never serve decided blocks.
+    """
 
     runs_during_healing = True
 
@@ -391,15 +375,13 @@ class SelectiveSender(Adversary):
         super().__init__()
         self._singled_out: dict[int, str] = {}
         self._recipients: dict[tuple[FrameSummary, int], tuple[bool, bool]] = {}
-        """Whether the one that is set apart gets it, and whether the others do."""
+        """Whether the singled-out peer, and whether the others, get a message type at a height."""
 
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
-        """Draws what it does at every height."""
         super().attach(simulation, machine, rng)
         self._serves_blocks = rng.random() < 0.5
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        """What it passes on for others is chosen as well."""
         summary = self.simulation.network.describe(frame)
         if summary.what == "block-range" and not self._serves_blocks:
             return ()
@@ -416,9 +398,9 @@ class SelectiveSender(Adversary):
 
 
 MEMBERSHIP_ADVERSARIES: Final = ("former-validator", "height-inflater")
-"""What only those seeds draw in which members change."""
+"""Adversaries that are drawn only for seeds with validator changes."""
 ADDED_ADVERSARIES: Final = ("selective-sender", "counterfeiter")
-"""What takes the place of others in some seeds, so that the rest mean what they meant before."""
+"""Adversaries drawn from a separate stream, so that adding one leaves most seeds unchanged."""
 ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "equivocator": Equivocator,
     "double-voter": DoubleVoter,

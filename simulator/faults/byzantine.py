@@ -1,9 +1,4 @@
-"""Members that lie. Each is the shipped node, whose outgoing frames an adversary rewrites.
-
-To write one: subclass `Adversary`, override `outgoing` (what becomes of each frame that the node
-sends) and, where it acts by itself, `begin`. It has the member's key (`sign`), sees the simulation, and
-draws from its own random stream.
-"""
+"""The base class of Byzantine nodes: production nodes whose outgoing frames are rewritten."""
 
 from collections.abc import Iterable, Sequence
 from random import Random
@@ -19,10 +14,14 @@ from simulator.runtime.network import Frame
 
 
 class Adversary:
-    """By default an honest hand: everything goes out as it is."""
+    """Controls a Byzantine node. The base class sends every frame unchanged.
+
+    Override `outgoing` or `consensus` to rewrite frames, and `begin` to act independently. An
+    adversary has its member's keys, the whole simulation and its own random stream.
+    """
 
     runs_during_healing = False
-    """It goes on while the network heals; others stop with all that is not needed."""
+    """Whether the node keeps running while the network heals, instead of being stopped."""
 
     def __init__(self) -> None:
         self.simulation: Cluster
@@ -34,36 +33,34 @@ class Adversary:
         self.simulation, self.machine, self.rng = simulation, machine, rng
 
     def begin(self) -> None:
-        """A life of the node has begun."""
+        """Called each time the node starts."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        """What is sent in place of `frame`; nothing to withhold it."""
+        """Returns the frames to send instead of `frame`; an empty result drops it."""
         packet = self.simulation.network.packet(frame)
         return (frame,) if packet is None else self.consensus(frame, packet)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """The same for a consensus message of any author (it may be relaying)."""
+        """Returns the frames to send instead of a consensus frame, which may be a relayed one."""
         del packet
         return (frame,)
 
-    # Tools.
-
     @property
     def me(self) -> str:
-        """The member that lies."""
+        """The name of the Byzantine member."""
         return self.machine.member
 
     def others(self) -> list[str]:
-        """Names of all other machines, in order."""
+        """Returns the names of all other machines."""
         return [each for each in self.simulation.names if each != self.machine.name]
 
     def half(self) -> set[str]:
-        """The same half of the others at each call."""
+        """Returns a fixed half of the other machines."""
         others = self.others()
         return set(others[: (len(others) + 1) // 2])
 
     def sign(self, message: Message, key: SigningKey | None = None) -> Signed:
-        """`message`, signed by the member's key of that height, or by `key`."""
+        """Signs `message` with `key`, by default the member's key for the message's height."""
         public_key = self.simulation.validators.at(message.height).key(self.me)
         signature = (key or self.machine.keyring.of(public_key)).sign(
             self.simulation.genesis.hash, DOMAINS[type(message)], MESSAGE.encode(message)
@@ -71,7 +68,7 @@ class Adversary:
         return Signed(self.me, message, signature)
 
     def frame(self, target: str, signed: Signed, block: Block | None = None) -> Frame:
-        """A consensus frame to `target`."""
+        """Returns a consensus frame addressed to `target`."""
         raw = PACKET.encode(Packet(signed, block))
         return Frame(self.machine.name, target, Channel.CONSENSUS, Kind.PACKET, raw)
 
@@ -82,7 +79,7 @@ class Adversary:
         to: Sequence[str] = (),
         key: SigningKey | None = None,
     ) -> None:
-        """Sends `message` to everyone, or to `to`, past the node; signed as by `sign`."""
+        """Signs `message` and sends it to `to`, by default all peers, bypassing the node."""
         process = self.machine.process
         if process is None or not process.alive:
             return

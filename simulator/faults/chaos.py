@@ -1,7 +1,7 @@
-"""Random faults, drawn from the knobs of a seed: what happens to which machine, and when.
+"""Injects random faults at the rates of a fault profile.
 
-It never exceeds the fault model: the machines that lie or lose their disk are chosen beforehand, at
-most f of them. Every other fault can happen to every machine, at any time, all at once.
+At most f machines, chosen in advance, are Byzantine or lose their disk. Every other fault can hit
+any number of machines at any time.
 """
 
 from collections.abc import Callable
@@ -17,13 +17,13 @@ from simulator.simulation import Simulation
 _STEP_S_MIN: Final = 0.001
 _STEP_S_MAX: Final = 1.0
 BURST_ADMISSIONS: Final = 240
-"""Transactions of a burst, times the members that have to look at them."""
+"""The size of a burst, multiplied by the number of members that must validate it."""
 OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
-"""Transactions expire after half an hour, abandoned uploads after two hours."""
+"""Chosen around the expiry of transactions (30 minutes) and abandoned uploads (two hours)."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)
-"""Larger ones are uploaded before the transaction that names them."""
+"""The largest size must be uploaded before its transaction."""
 PERIODIC_TASKS_S: Final = 1.5
-"""Until every periodic task has looked at the clock."""
+"""Long enough for every periodic task to read the clock."""
 FILTERED: Final = (
     "pre-prepare",
     "prepare",
@@ -38,7 +38,7 @@ Fault = Callable[[], None]
 
 
 class Chaos:
-    """Injects faults into one simulation."""
+    """Injects faults and client load into one simulation."""
 
     def __init__(self, simulation: Simulation, profile: FaultProfile) -> None:
         self._simulation = simulation
@@ -66,7 +66,7 @@ class Chaos:
         ]
 
     def prepare(self) -> None:
-        """Before the start: who lies, whose quartz drifts."""
+        """Sets up the Byzantine nodes and clock drift. Call this before starting the nodes."""
         simulation, profile = self._simulation, self._profile
         for name, kind in profile.byzantine.items():
             if kind == TWINS:
@@ -81,7 +81,7 @@ class Chaos:
                 )
 
     def run(self) -> None:
-        """Until the chaotic time is over."""
+        """Injects faults for the profile's `chaos_s` seconds."""
         end_s = self._simulation.now_s + self._profile.chaos_s
         faults = [(rate / 60, fault) for rate, fault in self._faults if rate]
         clients_rate = self._profile.transactions / self._profile.chaos_s
@@ -102,10 +102,8 @@ class Chaos:
             draw -= rate
         self._submit()
 
-    # Who.
-
     def _random_running(self) -> str | None:
-        """A machine whose process runs and is not stopped."""
+        """Returns a random machine that is running and not paused."""
         simulation = self._simulation
         up = [name for name in simulation.running if not self._is_paused(name)]
         return self._rng.choice(up) if up else None
@@ -117,8 +115,6 @@ class Chaos:
     def _is_known(self, name: str) -> bool:
         simulation = self._simulation
         return simulation.administrators.is_known(simulation.machines[name].member)
-
-    # What.
 
     def _submit(self) -> None:
         simulation, clients = self._simulation, self._clients
@@ -165,7 +161,7 @@ class Chaos:
                 self._swizzle()
 
     def _filter(self) -> None:
-        """Whoever draws this loses one kind of message from some, or to some."""
+        """Drops one message type between random sets of sources and targets."""
         simulation, rng = self._simulation, self._rng
         kind = rng.choice(FILTERED)
         targets = [name for name in simulation.names if rng.random() < 0.5]
@@ -173,7 +169,7 @@ class Chaos:
         simulation.drop(Filter({"message": kind, "source": sources, "target": targets}))
 
     def _swizzle(self) -> None:
-        """One after the other is cut off, and comes back in another order."""
+        """Isolates random machines one by one, then reconnects them in a different order."""
         simulation, rng = self._simulation, self._rng
         out = rng.sample(simulation.names, rng.randint(1, len(simulation.names)))
         for count in range(1, len(out) + 1):
@@ -186,15 +182,14 @@ class Chaos:
         simulation.heal()
 
     def _burst(self) -> None:
-        """More than the node can hand on at once."""
+        """Submits more transactions to one node than it can forward immediately."""
         node = self._random_running()
         if node is not None and self._is_known(node):
             for _ in range(BURST_ADMISSIONS // self._profile.n):
                 self._simulation.submit(node)
 
     def _outage(self) -> None:
-        """A block with an attachment is prepared, by some or by all, when the quorum is lost: once,
-        or again and again, for minutes to days."""
+        """Loses the quorum for minutes to days while a block with an attachment is in progress."""
         simulation, rng = self._simulation, self._rng
         node = self._random_running()
         if node is None:
@@ -211,7 +206,6 @@ class Chaos:
         simulation.heal()
 
     def _split_below_quorum(self) -> None:
-        """No two thirds hear each other."""
         names = list(self._simulation.names)
         self._rng.shuffle(names)
         third = len(names) // 3 + 1
@@ -219,7 +213,7 @@ class Chaos:
         self._simulation.partition(*groups, abrupt=self._rng.random() < 0.5)
 
     def _cut_power(self) -> None:
-        """Of all at once; some come back at once, the others when somebody looks after them."""
+        """Cuts the power to all machines, and restarts most of them immediately."""
         for name in self._simulation.running:
             self._simulation.crash(name, "torn")
         for name in self._simulation.names:
@@ -227,7 +221,7 @@ class Chaos:
                 repair(self._simulation, name)
 
     def _restart_all(self) -> None:
-        """One after the other, as for an upgrade that goes wrong."""
+        """Restarts the machines one after another."""
         for name in self._simulation.names:
             if name in self._simulation.running:
                 self._simulation.crash(name, "kept")
@@ -259,7 +253,7 @@ class Chaos:
             self._simulation.slow(name, self._rng.choice((10.0, 30.0, 100.0)))
 
     def _shift_clocks(self) -> None:
-        """One clock is wrong, or the source of time that all of them follow."""
+        """Shifts one clock, or all clocks as if their shared time source were wrong."""
         offset_ms = self._rng.choice((-3_600_000, -20_000, -3_000, 3_000, 20_000, 3_600_000))
         one = self._rng.choice(self._simulation.names)
         follows_wrong_source = self._rng.random() < 0.25
@@ -275,7 +269,7 @@ class Chaos:
                 self._simulation.fail_syncs(name)
 
     def _fail_disk(self) -> None:
-        """Of those whose disk is to fail them: crash, then the loss; or rot while they run."""
+        """Backs up, restores, wipes or corrupts one of the disks that are marked to fail."""
         name = self._rng.choice(list(self._profile.disk_failures))
         simulation, rng = self._simulation, self._rng
         machine, kind = simulation.machines[name], self._profile.disk_failures[name]
@@ -300,8 +294,8 @@ class Chaos:
                 simulation.show(name, [each for each in others if self._rng.random() < 0.5])
 
     def _change_members(self) -> None:
-        """Requests a change of the validators or of a key, if it leaves at most f validators who
-        lie or lose their disk, whatever becomes of the pending changes."""
+        """Requests a validator or key change, unless it could leave more than f faulty
+        validators."""
         membership, rng = self._simulation.membership, self._changes
         faulty = {*self._profile.byzantine, *self._profile.disk_failures}
         wanted = membership.draw_change(rng)
@@ -321,7 +315,7 @@ class Chaos:
                 membership.remove(member, forced=rng.random() < 0.3)
 
     def _repair(self) -> None:
-        """Operators restart what is down, and repair what they find."""
+        """Repairs a stopped machine or resumes a paused one."""
         down = [name for name in self._simulation.names if name not in self._simulation.running]
         paused = [name for name in self._simulation.running if self._is_paused(name)]
         if down and self._rng.random() < 0.7:
@@ -331,8 +325,8 @@ class Chaos:
 
 
 def repair(simulation: Simulation, name: str) -> None:
-    """What an operator does with a node that is down: repairs the disk, starts it, and where it
-    refuses to start for its data, deletes these, so that it synchronises again."""
+    """Acts as the operator of a stopped node: clears disk faults and starts it. If it refuses to
+    start, deletes its data so that it resynchronizes."""
     machine = simulation.machines[name]
     if machine.device.faults.full:
         simulation.fill_disk(name, full=False)

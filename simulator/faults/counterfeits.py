@@ -1,4 +1,4 @@
-"""A member that vouches for blocks of its own making, and sends them along."""
+"""An adversary that forges certificates for blocks of its own."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -25,11 +25,11 @@ from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 
 FORGERY_SHARE: Final = 0.4
-"""Of the messages that it could forge at a height: who lies always is banned at once."""
+"""The fraction of message types forged per height; forging all would get it banned immediately."""
 
 
 def altered_block(block: Block, proposer: str) -> Block:
-    """A block that differs from `block` in its hash and in nothing that its roots say."""
+    """Returns a copy of `block` that has a different hash but the same roots."""
     header = block.header
     return replace(
         block, header=replace(header, proposer=proposer, timestamp_ms=header.timestamp_ms + 1)
@@ -37,9 +37,12 @@ def altered_block(block: Block, proposer: str) -> Block:
 
 
 class Counterfeiter(Adversary):
-    """Makes another block at each height, as good as the one that is proposed, and certificates
-    that say that it was prepared, has to be proposed again, or was decided. Of all the signatures
-    in them only its own are true. Whoever believes one can follow it: the block is there."""
+    """Creates a valid rival block at each height and forges certificates for it.
+
+    The certificates claim that the block was prepared, must be proposed again, or was decided. Only
+    the adversary's own signatures are genuine. It also serves the block, so a node that trusts a
+    forged certificate commits it.
+    """
 
     runs_during_healing = True
 
@@ -49,22 +52,21 @@ class Counterfeiter(Adversary):
         self._forges: dict[tuple[int, type[Message]], bool] = {}
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
-        """Whoever asks it for blocks may get its own."""
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
         response = decode(frame.kind, frame.payload)
-        assert isinstance(response, BlockRange), "so says its kind"
+        assert isinstance(response, BlockRange), "the frame kind determines the type"
         if response.blocks:
             blocks = tuple(map(self._falsified, response.blocks[:1]))
         else:
-            # Asked for a block that its node does not know: one of those that it invented.
+            # The node does not know the requested block, so it must be one of the rival blocks.
             known = list(self._blocks.values())[-1:]
             blocks = tuple(CertifiedBlock(BLOCK.encode(each), None) for each in known)
         kind, payload = encode(replace(response, blocks=blocks))
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        """Valid seals, of something else."""
+        """Sometimes replaces the block with a rival, keeping the seals of the original."""
         if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
         block = altered_block(BLOCK.decode(each.block), self.me)
@@ -73,7 +75,6 @@ class Counterfeiter(Adversary):
         return CertifiedBlock(BLOCK.encode(block), CERTIFICATE.encode(forged))
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """The same lie for everybody."""
         signed, message = packet.signed, packet.signed.message
         if signed.sender != self.me:
             return (frame,)
@@ -104,13 +105,13 @@ class Counterfeiter(Adversary):
         return self._forges.setdefault((height, kind), self.rng.random() < FORGERY_SHARE)
 
     def _quorum(self) -> tuple[str, ...]:
-        """Itself and enough others."""
+        """Returns a quorum of validators that includes this member."""
         validators = self.simulation.validators.current
         others = [each for each in validators.members if each != self.me]
         return tuple(sorted((self.me, *others[: validators.quorum - 1])))
 
     def _view_change(self, view_change: ViewChange, block: Block) -> ViewChange:
-        """As if the block had been prepared in the view before."""
+        """Forges a ViewChange that claims `block` was prepared in the previous view."""
         view, block_hash = view_change.view - 1, block.header.hash
         own = self.sign(Prepare(view_change.height, view, block_hash)).signature
         prepares = tuple(
@@ -120,7 +121,7 @@ class Counterfeiter(Adversary):
         return replace(view_change, prepared=PreparedCertificate(view, block_hash, prepares))
 
     def _new_view(self, new_view: NewView, block: Block) -> NewView:
-        """As if nobody had prepared anything."""
+        """Forges a NewView that proposes `block` and hides all prepared certificates."""
         changes = tuple(
             self._without_certificate(each) if each.view_change.prepared is not None else each
             for each in new_view.view_changes
@@ -133,7 +134,7 @@ class Counterfeiter(Adversary):
         return replace(change, view_change=replace(change.view_change, prepared=None))
 
     def _decided(self, block: Block) -> Certificate:
-        """As if the height had been decided with the block."""
+        """Forges a commit certificate for `block`."""
         vote = Commit(block.header.height, 0, block.header.hash)
         own = self.sign(vote).signature
         seals = tuple(

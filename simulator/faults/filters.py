@@ -1,4 +1,4 @@
-"""Which frames are lost on purpose, as data: chaos draws it, scenario files say it."""
+"""Declarative frame filters, shared by random faults and scenario files."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -8,14 +8,16 @@ from simulator.runtime.network import Frame, summarize
 
 
 class Filter:
-    """For `Simulation.drop`. All of `arguments` have to fit: "message" (its kind), "source" and "target"
-    (a node or several), "height" and "view"."""
+    """A predicate for `Simulation.drop` that matches a frame if all of `arguments` match.
+
+    The keys are "message" (the type), "source" and "target" (a node or a list), "height" and
+    "view".
+    """
 
     def __init__(self, arguments: Mapping[str, Any]) -> None:
         self.arguments = arguments
 
     def __call__(self, frame: Frame, packet: Packet | None) -> bool:
-        """True where the frame is lost."""
         arguments = self.arguments
         for name, end in (("source", frame.source), ("target", frame.target)):
             if name in arguments and not _is_in(end, arguments[name]):

@@ -1,7 +1,7 @@
-"""What a seed means: how large the network is, what goes wrong in it, and how often.
+"""Derives the network size and fault profile from a seed (swarm testing).
 
-Each property is drawn from a stream of its own, so a new one leaves the others as they were. Most
-seeds have a few families of faults switched on, some have none, some have all.
+Each group of settings has its own random stream, so adding a group leaves the others unchanged.
+Most seeds enable a few kinds of fault; some enable none or all.
 """
 
 from dataclasses import dataclass, field
@@ -15,68 +15,68 @@ from simulator.runtime.network import NetworkConditions
 from simulator.runtime.streams import Streams
 
 SIZES: Final = (4, 4, 4, 4, 4, 4, 1, 2, 3, 5, 6, 7, 4, 5, 7, 4, 6, 4, 10, 13)
-"""How seeds are spread over n: seed modulo 20, so that a hundred seeds meet every size."""
+"""Network sizes, indexed by seed modulo 20, so that any 20 consecutive seeds cover every size."""
 TWINS: Final = "twins"
 DISK_FAILURES: Final = ("wipe", "rot", "backup")
 MEMBERSHIP_SHARE: Final = 1 / 3
-"""Of the seeds: in the others nobody is admitted, removed, or given a new key."""
+"""The fraction of seeds with validator or key changes."""
 FAULTY_STANDBY_SHARE: Final = 0.3
 MEMBERSHIP_ADVERSARY_SHARE: Final = 0.4
-"""Of the liars where members change: those who lie about that."""
+"""The fraction of adversaries in those seeds that attack the changes."""
 
 
 ADDED_ADVERSARY_SHARE: Final = 0.4
 OUTAGES_SHARE: Final = 0.25
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
-"""Of the seeds with ten members and more."""
+"""Replaces `LOAD_SHARE` for networks of ten or more validators."""
 
 
 @dataclass(slots=True)
 class FaultProfile:
-    """One run's share of trouble. Rates are a minute of virtual time."""
+    """The load and faults of one run. Rates are events per minute of virtual time."""
 
     n: int = 4
     chaos_s: float = 20.0
     transactions: int = 30
     attachments: float = 0.0
-    """Share of transactions with an attachment."""
+    """The fraction of transactions that have an attachment."""
     conditions: NetworkConditions = field(default_factory=NetworkConditions)
     partitions: float = 0.0
     filters: float = 0.0
-    """One kind of message is lost in some directions, until the next healing."""
+    """The rate of filters, each of which drops one message type until the next heal."""
     crashes: float = 0.0
     armed_crashes: float = 0.0
-    """Crashes that fall between two effects."""
+    """The rate of crashes that fire between two side effects, such as a write and its sync."""
     torn: float = 0.5
-    """Share of crashes that keep any part of unsynced writes; the others lose or keep all."""
+    """The fraction of crashes that keep a random part of the unsynced writes."""
     pauses: float = 0.0
     slowness: float = 0.0
     clock_jumps: float = 0.0
     drift_ppm_max: int = 0
     disk_errors: float = 0.0
-    """ENOSPC and EIO: the node stops, its operator mends the disk."""
+    """The rate of ENOSPC and EIO errors, which stop a node until it is repaired."""
     disk_failures: dict[str, str] = field(default_factory=dict)
-    """Members whose disk fails them, and how: "wipe", "rot", "backup". They count towards f."""
+    """The members whose disk fails, each with one of `DISK_FAILURES`. They count toward f."""
     byzantine: dict[str, str] = field(default_factory=dict)
-    """Member to kind of adversary; `TWINS` is two honest copies."""
+    """The Byzantine members, each with an adversary name or `TWINS`."""
     standbys: int = 0
-    """Members beyond `n` that have a machine, and no seat in the beginning."""
+    """The number of members beyond `n` that have a machine but do not start as validators."""
     membership: float = 0.0
-    """Changes of who votes: nodes announced and given new keys, members admitted and removed."""
+    """The rate of node announcements, key rotations, admissions and removals."""
     bursts: float = 0.0
-    """One node is handed many transactions at once."""
+    """The rate of transaction bursts sent to a single node."""
     outages: float = 0.0
-    """Minutes to days without a quorum, in the middle of a height."""
+    """The rate of outages, in which the quorum is lost for minutes to days during a height."""
 
 
 def draw(seed: int) -> FaultProfile:
-    """The knobs of a seed."""
+    """Returns the fault profile of `seed`."""
     streams = Streams(f"swarm/{seed}")
     n = SIZES[seed % len(SIZES)]
     profile = FaultProfile(n)
     size = streams["size"]
-    # Messages grow with the square of n; a run is to cost about the same whatever n is.
+    # Message volume grows with n squared, so scale the run down to keep its cost constant.
     scale = min(1.0, (5 / n) ** 2)
     profile.chaos_s = size.uniform(10, 40) * scale
     profile.transactions = round(size.uniform(8, 40) * scale) + 2
@@ -103,7 +103,7 @@ def draw(seed: int) -> FaultProfile:
 
 
 def _rate(rng: Random, most: float) -> float:
-    """Off for half of the seeds."""
+    """Returns 0 for half of the seeds, and a random rate up to `most` for the rest."""
     return 0.0 if rng.random() < 0.5 else rng.uniform(0.5, most)
 
 
@@ -123,7 +123,7 @@ def _conditions(rng: Random) -> NetworkConditions:
 
 
 def _draw_faulty_members(profile: FaultProfile, rng: Random) -> None:
-    """At most f members lie or lose their disk."""
+    """Makes up to f members Byzantine or marks their disks to fail."""
     names = list(NAMES[: profile.n])
     rng.shuffle(names)
     faulty = rng.randint(0, faults_max(profile.n))
@@ -144,21 +144,19 @@ def _draw_faulty_members(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_added_adversaries(profile: FaultProfile, rng: Random) -> None:
-    """Some of the liars lie in a later way."""
     for member, kind in profile.byzantine.items():
         if kind != TWINS and rng.random() < ADDED_ADVERSARY_SHARE:
             profile.byzantine[member] = rng.choice(ADDED_ADVERSARIES)
 
 
 def _draw_outages(profile: FaultProfile, rng: Random) -> None:
-    """Where there is a quorum to lose."""
     if rng.random() < OUTAGES_SHARE and profile.n > 1:
         profile.outages = rng.uniform(3, 12)
 
 
 def _draw_load(profile: FaultProfile, rng: Random) -> None:
-    """Bytes take time, and mostly somebody has too much to do; in large networks more often, for
-    there transactions are announced and asked for."""
+    """Enables per-byte costs and bursts. Large networks get them more often, because only they
+    announce and request transactions instead of pushing them."""
     is_large = profile.n >= 10
     if rng.random() >= (LARGE_LOAD_SHARE if is_large else LOAD_SHARE):
         return
@@ -168,9 +166,11 @@ def _draw_load(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_membership(profile: FaultProfile, rng: Random) -> None:
-    """Who votes changes in a third of the seeds, in less time and under less load, for the votes
-    that it takes are load as well. They are those of three members at least. A spare may fail like
-    the others, and is then admitted where that leaves at most f who do."""
+    """Enables validator changes, with less time and load because the votes add load.
+
+    Votes need at least three members. A standby may be faulty too; it is then admitted only if at
+    most f validators end up faulty.
+    """
     if rng.random() >= MEMBERSHIP_SHARE:
         return
     standbys = rng.choice((1, 1, 2, 2, 3))

@@ -1,13 +1,10 @@
-"""Twins: every order of leaders and partitions with one key on two honest machines.
+"""Enumerates leader and partition schedules in which two honest machines share one key.
 
-After Bano et al., "Twins: BFT systems made robust" (2020): an adversary that never invents a
-message, enumerated instead of drawn. Four members, one of them on two machines, make five
-processes. In each of seven rounds there is one leader, and the processes are in one or two groups.
-
-A round here is one phase of a view, or a view, or several heights. The network lets no proposal
-pass but the leader's, so views change until the turn comes to it: with a sticky primary there is no
-leader that could be told to lead. A node has one connection with a member; where both twins are in
-its group, every second node sees the second one.
+Based on Bano et al., "Twins: BFT Systems Made Robust" (2020). Four members run five processes. Each
+of seven rounds picks a leader and splits the processes into one or two groups. Primaries are
+sticky, so a round enforces its leader by dropping all other proposals until the views rotate to it.
+A node has one connection per member; if both twins are in a group, its nodes alternate between
+them.
 
     python -m simulator.faults.twins 1..1000
 """
@@ -35,15 +32,13 @@ PARTITIONS: Final = tuple(
     tuple(name for index, name in enumerate(PROCESSES[1:]) if bits >> index & 1)
     for bits in range(1 << len(PROCESSES) - 1)
 )
-"""Who is not in the group of the first process: all ways to make one group or two."""
+"""Every split into one or two groups, given as the processes separated from the first one."""
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
-"""How many there are: 64^7."""
 _STRIDE: Final = 2_654_435_769_443
-"""Odd, so that stepping by it meets every scenario once; neighbours share no rounds."""
+"""Coprime to `SCENARIOS`, so stepping by it visits each scenario once, in a scattered order."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
-"""How long a round may last: less than one phase of a view, up to a turn for each of the primaries.
-The number of the scenario decides."""
+"""Round lengths, from less than one phase of a view up to a full rotation of primaries."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(
@@ -52,7 +47,7 @@ _PARAMETERS: Final = Parameters(
 
 
 class Round(NamedTuple):
-    """Who leads, and who is apart from the first twin."""
+    """A round's leader and the processes that are separated from the first twin."""
 
     leader: str
     apart: Sequence[str]
@@ -63,7 +58,7 @@ class Round(NamedTuple):
 
 
 def scenario(number: int) -> tuple[Round, ...]:
-    """The rounds of a scenario, 1 ≤ number ≤ `SCENARIOS`."""
+    """Returns the rounds of scenario `number`, from 1 to `SCENARIOS`."""
     assert 1 <= number <= SCENARIOS, f"there are {SCENARIOS} scenarios"
     rest = number * _STRIDE % SCENARIOS
     rounds = []
@@ -76,16 +71,16 @@ def scenario(number: int) -> tuple[Round, ...]:
 
 @dataclass(slots=True)
 class TwinsReport:
-    """What came of a range of scenarios."""
+    """The results of a range of scenarios."""
 
     first: int
     last: int
     rounds: int = 0
     rounds_decided: int = 0
-    """In which an honest process committed something."""
+    """The number of rounds in which a block was committed."""
     heights: int = 0
     views: set[int] = field(default_factory=set)
-    """In which blocks were decided."""
+    """The views in which blocks were decided."""
     failures: list[tuple[int, str]] = field(default_factory=list)
 
     def __str__(self) -> str:
@@ -94,7 +89,7 @@ class TwinsReport:
         views = sorted(self.views)
         lines = [
             f"twins: scenarios {self.first} to {self.last} of {SCENARIOS} ({space})",
-            f"{self.rounds} rounds, {share:.0f} % of them decided something",
+            f"{self.rounds} rounds, of which {share:.0f}% committed a block",
             f"{self.heights} heights, decided in views {views}",
             f"{len(self.failures)} failures",
         ]
@@ -115,8 +110,7 @@ class _Decisions(Observer):
 
 
 def run_twins(first: int, last: int) -> TwinsReport:
-    """Runs the scenarios `first` to `last`, each with the safety checkers on; at the end of each
-    the network heals, and the honest members have to commit."""
+    """Runs the scenarios from `first` to `last` and requires each to commit after healing."""
     report = TwinsReport(first, last)
     for number in range(first, last + 1):
         try:
@@ -155,7 +149,7 @@ def _machines(member: str) -> tuple[str, ...]:
 
 
 def _arrange(simulation: Simulation, each: Round) -> None:
-    """The network of one round."""
+    """Sets up the partitions and the leader of one round."""
     simulation.heal()
     away = set(each.apart)
     hidden = {frozenset((TWIN, f"{TWIN}2"))}
@@ -193,7 +187,7 @@ def _require_progress(simulation: Simulation) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """`FIRST..LAST`; exit code 1 where something failed."""
+    """Runs the range `FIRST..LAST` and returns 1 if any scenario failed."""
     first, _, last = arguments[0].partition("..")
     report = run_twins(int(first), int(last or first))
     print(report)  # noqa: T201 - what a command says

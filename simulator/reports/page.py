@@ -1,10 +1,8 @@
-"""One run as a page that needs nothing else: a lane a node, messages as arrows, time rightwards.
+"""Renders a run as a self-contained HTML timeline, with one lane per node and messages as arrows.
 
-The page is `trace_page.html` with the run's data in it, as JSON that no text in it can break out
-of. It is bounded: of longer runs it shows the end, and says so. Must not know how runs are made.
-
-A trace does not say which arrival belongs to which sending. An arrow joins a sending with the next
-arrival of the same words between the same two nodes; one more arrival is a copy.
+The data is embedded in `trace_page.html` as escaped JSON. Long runs are truncated to their end. A
+trace does not link deliveries to sends, so each send is matched with the next delivery of the same
+message between the same nodes, and any further delivery is a copy.
 """
 
 import json
@@ -19,16 +17,16 @@ from typing import Any, Final, TextIO
 from simulator.reports.trace import Event
 
 EVENTS_MAX: Final = 20_000
-"""Of longer runs messages are shown among the newest so many events."""
+"""Messages are shown only for this many of the latest events."""
 MARKS_MAX: Final = 10_000
-"""Events that do not travel: the newest so many."""
+"""The limit on events other than messages."""
 SPANS_MAX: Final = 5_000
-"""Bands of heights and views, and spans of partitions: the newest so many of each."""
+"""The limit on each kind of span: heights and views, downtime, and partitions."""
 NOTE_CHARS_MAX: Final = 300
 
 ARRIVED, DROPPED, NEVER, COPY, LATE = range(5)
-"""What became of a message: `NEVER` is one whose connection broke, or that the end found under way;
-`LATE` one that was sent before what is shown."""
+"""The fate of a message. `NEVER` means that it was in flight when its connection or the run ended,
+and `LATE` that it was sent before the displayed events."""
 _TRAVELS: Final = frozenset({"send", "deliver", "drop"})
 _PLACEHOLDER: Final = re.compile(r"@@([a-z]+)@@")
 _MessageKey = tuple[str, int, int, str]
@@ -36,23 +34,22 @@ _MessageKey = tuple[str, int, int, str]
 
 @dataclass(frozen=True, slots=True)
 class PageInfo:
-    """The texts of the page besides the events."""
+    """The text on the page other than the events."""
 
     title: str
     lanes: Mapping[str, bool]
-    """Machines in order, and whether they are honest."""
+    """Whether each machine is honest, in display order."""
     violation: str = ""
-    """The violation, in a sentence; empty where every invariant held."""
+    """The description of the violation, or "" if there was none."""
     reproduce: str = ""
     commit: str = ""
     trace_hash: str = ""
     last: Sequence[str] = ()
-    """The last transitions."""
 
 
 @dataclass(slots=True)
 class _Picture:
-    """What is drawn. Rows of numbers and short strings, for the page's script."""
+    """The shapes to draw, as compact rows for the page's script."""
 
     lanes: dict[str, int]
     arrows: list[list[Any]] = field(default_factory=list)
@@ -68,7 +65,7 @@ class _Picture:
 
 
 def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> None:
-    """Writes the page of these events, all of one run and in order."""
+    """Writes the page for the ordered events of one run."""
     end_us = events[-1].at_us if events else 0
     shown = events[-EVENTS_MAX:]
     picture = _Picture({name: index for index, name in enumerate(page_info.lanes)})
@@ -92,13 +89,13 @@ def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> No
     }
     texts = {
         "title": page_info.title,
-        "found": page_info.violation or "every invariant held",
+        "found": page_info.violation or "No invariant was violated.",
         "verdict": "broken" if page_info.violation else "held",
         "reproduce": page_info.reproduce,
         "commit": page_info.commit,
         "hash": page_info.trace_hash,
         "extent": _extent(len(events), cut, max(0, len(still) - MARKS_MAX), end_us, picture),
-        "last": "\n".join(page_info.last) or "Nothing is wrong.",
+        "last": "\n".join(page_info.last) or "Shown only for failed runs.",
     }
     filled = {name: escape(_short(text, name)) for name, text in texts.items()}
     filled["data"] = _json(document)
@@ -109,12 +106,12 @@ def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> No
 def _extent(total: int, cut: int, marks_cut: int, end_us: int, picture: _Picture) -> str:
     text = f"{total:,} events in {end_us / 1e6:.3f} virtual seconds"
     if cut:
-        text += f"; messages among the first {cut:,} are cut (--trace FILE.jsonl writes all)"
+        text += f"; messages among the first {cut:,} are omitted (--trace FILE.jsonl writes all)"
     if marks_cut:
-        text += f"; the first {marks_cut:,} marks are cut"
+        text += f"; the first {marks_cut:,} marks are omitted"
     for name, spans in (("height and view", picture.bands), ("partition", picture.partitions)):
         if len(spans) > SPANS_MAX:
-            text += f"; the first {len(spans) - SPANS_MAX:,} {name} spans are cut"
+            text += f"; the first {len(spans) - SPANS_MAX:,} {name} spans are omitted"
     return text
 
 
@@ -123,7 +120,7 @@ def _short(text: str, name: str) -> str:
 
 
 def _json(document: object) -> str:
-    """JSON that may stand inside a script element."""
+    """Returns JSON that is safe to embed in a script element."""
     text = json.dumps(document, ensure_ascii=True, separators=(",", ":"))
     for character in "<>&":
         text = text.replace(character, f"\\u{ord(character):04x}")
@@ -131,7 +128,6 @@ def _json(document: object) -> str:
 
 
 def _draw_messages(events: Sequence[Event], picture: _Picture) -> None:
-    """Arrows."""
     in_flight: dict[tuple[str, str], dict[_MessageKey, deque[int]]] = {}
     sent: dict[tuple[str, str, _MessageKey], int] = {}
     for event in events:
@@ -197,7 +193,7 @@ def _mark(event: Event, picture: _Picture) -> list[Any]:
 
 
 def _draw_bands(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """At which height and in which view each node is."""
+    """Adds the spans that show each node's height and view."""
     at: dict[str, tuple[int, int, int]] = {}
 
     def close(node: str, at_us: int) -> None:
@@ -225,7 +221,7 @@ def _draw_bands(events: Sequence[Event], end_us: int, picture: _Picture) -> None
 
 
 def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """When a node's process was down or stopped."""
+    """Adds the spans in which a node was down or paused."""
     since: dict[str, tuple[int, str]] = dict.fromkeys(picture.lanes, (0, "down"))
 
     def close(node: str, at_us: int) -> None:
@@ -245,7 +241,7 @@ def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> N
 
 
 def _draw_partitions(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """A new one takes the place of the last, except that one-way cuts add up."""
+    """Adds the partition spans. A partition replaces the previous one, but one-way cuts add up."""
     begun_us, shape = 0, ""
     for event in events:
         if event.kind not in {"partition", "heal"}:

@@ -1,7 +1,4 @@
-"""What runs found, added up: as text, as a document, as JUnit XML, as a table for documents.
-
-Reports of several ranges of seeds add up to one. Must not know how runs are made.
-"""
+"""Aggregates and merges the outcomes of runs, and formats them as text, JSON, JUnit or Markdown."""
 
 import re
 from collections import Counter
@@ -17,7 +14,7 @@ from simulator.scenarios.scenario import InvalidInput
 
 
 class ExitCode(IntEnum):
-    """How `medlock simulate` ends; the worst one counts."""
+    """The exit code of `medlock simulate`."""
 
     PASS = 0
     VIOLATION = 1
@@ -28,7 +25,7 @@ class ExitCode(IntEnum):
 
 
 class Case(NamedTuple):
-    """One run, as CI counts it."""
+    """One run as a JUnit test case."""
 
     name: str
     wall_s: float
@@ -37,37 +34,36 @@ class Case(NamedTuple):
 
 @dataclass(slots=True)
 class Report:
-    """What runs found."""
+    """The totals and failures of a set of runs."""
 
     first: int
     last: int
     commit: str
     seeds: int = 0
-    """Runs that were counted."""
+    """The number of completed runs."""
     wall_s: float = 0.0
     virtual_s: float = 0.0
     heights: int = 0
     acknowledged: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     views: Counter[int] = field(default_factory=Counter)
-    """Seeds in which a view was seen."""
+    """The number of seeds in which each view occurred."""
     goals: Counter[str] = field(default_factory=Counter)
-    """Seeds that reached a goal."""
+    """The number of seeds that reached each coverage goal."""
     sizes: Counter[int] = field(default_factory=Counter)
     failures: list[Outcome] = field(default_factory=list)
     nondeterministic: list[str] = field(default_factory=list)
     worker_errors: list[str] = field(default_factory=list)
-    """Errors of the simulator that belong to no run."""
+    """Simulator errors that occurred outside any run."""
     scenarios: Counter[str] = field(default_factory=Counter)
-    """Runs by scenario file; empty for a swarm, and only a swarm is held to the goals."""
+    """The number of runs per scenario file. Coverage goals apply only if this is empty."""
     done: list[int] = field(default_factory=list)
     missing: list[int] = field(default_factory=list)
-    """Seeds that were asked for, and not run because somebody interrupted."""
+    """The seeds that did not run because the user interrupted."""
     interrupted: bool = False
     cases: list[Case] = field(default_factory=list)
 
     def add(self, outcome: Outcome) -> None:
-        """Counts one run."""
         self.seeds += 1
         self.virtual_s += outcome.virtual_s
         self.heights += outcome.heights
@@ -89,14 +85,14 @@ class Report:
 
     @property
     def unreached(self) -> list[str]:
-        """Goals that no seed reached, where there were seeds enough."""
+        """The coverage goals that no seed reached, if there were enough seeds to require them."""
         if self.seeds < SEEDS_FOR_GOALS or self.scenarios:
             return []
         return [goal for goal in COVERAGE_GOALS if not self.goals[goal]]
 
     @property
     def exit_code(self) -> ExitCode:
-        """The worst of what was found."""
+        """The exit code for the most serious result."""
         if self.interrupted or self.missing:
             return ExitCode.INTERRUPTED
         if self.worker_errors or any(each.harness_error for each in self.failures):
@@ -107,10 +103,8 @@ class Report:
             return ExitCode.VIOLATION
         return ExitCode.UNREACHED if self.unreached else ExitCode.PASS
 
-    # As a document.
-
     def document(self) -> dict[str, Any]:
-        """For `--json` and `--report`; `merged` reads it."""
+        """Returns the JSON form for `--json` and `--report`, which `merged` can read."""
         return {
             "seeds": {"first": self.first, "last": self.last, "run": self.seeds},
             "ranges": to_ranges(self.done),
@@ -134,11 +128,8 @@ class Report:
             "failures": [_failure(each) for each in self.failures],
         }
 
-    # As JUnit.
-
     def junit(self) -> str:
-        """One test case a run, in the schema that CI servers read; and one a goal, where seeds were
-        enough to judge it."""
+        """Returns JUnit XML with a test case per run and, given enough seeds, per coverage goal."""
         cases = list(self._cases())
         failures = sum("<failure " in each for each in cases)
         errors = sum("<error " in each for each in cases)
@@ -172,16 +163,16 @@ class Report:
         if self.goals and not self.scenarios and self.seeds >= SEEDS_FOR_GOALS:
             for goal, meaning in COVERAGE_GOALS.items():
                 inner = f'<failure type="goal" message={_quoted(f"never reached: {meaning}")}/>'
-                yield _junit_case(f"goal: {goal}", 0, "" if self.goals[goal] else inner)
-
-    # As text.
+                yield _junit_case(f"coverage goal: {goal}", 0, "" if self.goals[goal] else inner)
 
     def lines(self) -> list[str]:
-        """For people."""
+        """Returns the report as lines of text."""
         lines = [line for each in self.failures for line in failure_lines(each, self.commit)]
         lines += self.worker_errors
         lines += [f"nondeterministic: {each}" for each in self.nondeterministic]
-        lines += [f"goal unreached: {goal}: {COVERAGE_GOALS[goal]}" for goal in self.unreached]
+        lines += [
+            f"coverage goal not reached: {goal}: {COVERAGE_GOALS[goal]}" for goal in self.unreached
+        ]
         failed = Counter(each.scenario for each in self.failures)
         for path, count in self.scenarios.items():
             verdict = f"{failed[path]} of {count} failed" if failed[path] else "holds"
@@ -199,13 +190,13 @@ class Report:
             lines.append("goals    " + _counts(self.goals))
         if self.missing:
             missing = format_ranges(to_ranges(self.missing))
-            lines.append(f"interrupted; the rest: medlock simulate --seeds {missing}")
+            lines.append(f"interrupted; to resume: medlock simulate --seeds {missing}")
         elif self.interrupted:
             lines.append("interrupted")
         return [*lines, f"{self.exit_code.name.lower()}, commit {self.commit}"]
 
     def table(self) -> str:
-        """The figures as a Markdown table, for `docs/reliability.md`."""
+        """Returns the totals as a Markdown table."""
         rate = self.seeds / self.wall_s if self.wall_s else 0.0
         reached = sum(1 for goal in COVERAGE_GOALS if self.goals[goal])
         rows = [
@@ -213,20 +204,23 @@ class Report:
             ("seeds", f"{self.seeds:,} ({format_ranges(to_ranges(self.done))})"),
             ("result", self.exit_code.name.lower()),
             ("violations", f"{len(self.failures):,}"),
-            ("wall clock", f"{self.wall_s / 60:,.1f} minutes, {rate:.1f} seeds a second"),
+            ("wall clock", f"{self.wall_s / 60:,.1f} minutes, {rate:.1f} seeds per second"),
             ("virtual time", f"{self.virtual_s / 3_600:,.1f} hours"),
             ("blocks decided", f"{self.heights:,}"),
-            ("receipts held to", f"{self.acknowledged:,}"),
-            ("seeds by members", _counts(self.sizes)),
+            ("receipts checked", f"{self.acknowledged:,}"),
+            ("seeds by network size", _counts(self.sizes)),
             ("faults injected", f"{self.faults.total():,}: {_counts(self.faults)}"),
             ("seeds by view seen", _counts(self.views)),
-            ("goals reached", f"{reached} of {len(COVERAGE_GOALS)}: {_counts(self.goals)}"),
+            (
+                "coverage goals reached",
+                f"{reached} of {len(COVERAGE_GOALS)}: {_counts(self.goals)}",
+            ),
         ]
         return "\n".join(["| figure | |", "|---|---|", *(f"| {a} | {b} |" for a, b in rows)])
 
 
 def failure_lines(failure: Outcome, commit: str) -> list[str]:
-    """What a failed run prints: where, what, the last transitions, the line that reproduces it."""
+    """Returns a failure's description, its last transitions and the command that reproduces it."""
     return [
         f"{_run_name(failure)} ({failure.n} nodes), commit {commit}: {describe_failure(failure)}",
         *(f"  {line}" for line in failure.last),
@@ -236,23 +230,18 @@ def failure_lines(failure: Outcome, commit: str) -> list[str]:
 
 
 def describe_failure(outcome: Outcome) -> str:
-    """What is wrong with it, in a sentence."""
     if outcome.other_hash:
-        return f"another trace hash: {outcome.trace_hash} and {outcome.other_hash}"
+        return f"trace hashes differ: {outcome.trace_hash} and {outcome.other_hash}"
     return outcome.violation or outcome.harness_error
 
 
 def reproduce_command(outcome: Outcome) -> str:
-    """The command that runs it again."""
     scenario = f" {outcome.scenario}" if outcome.scenario else ""
     return f"medlock simulate{scenario} --repro {outcome.seed}"
 
 
-# Ranges of seeds.
-
-
 def to_ranges(seeds: Iterable[int]) -> list[list[int]]:
-    """Ascending [first, last] pairs that hold exactly `seeds`."""
+    """Returns `seeds` as ascending [first, last] pairs."""
     ranges: list[list[int]] = []
     for seed in sorted(seeds):
         if ranges and ranges[-1][1] >= seed - 1:
@@ -263,35 +252,31 @@ def to_ranges(seeds: Iterable[int]) -> list[list[int]]:
 
 
 def format_ranges(ranges: Sequence[Sequence[int]]) -> str:
-    """As `--seeds` takes them."""
+    """Formats ranges in the syntax of `--seeds`."""
     return ",".join(f"{a}..{b}" for a, b in ranges)
 
 
-# Merging.
-
-
 def merged(documents: Sequence[tuple[str, Any]]) -> Report:
-    """The reports of ranges that do not overlap, as one: (name of the file, what is in it). Raises
-    `InvalidInput`."""
+    """Merges reports of disjoint seed ranges, given as (file name, JSON). Raises `InvalidInput`."""
     reports = []
     for name, document in documents:
         try:
             reports.append(_read(document))
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             cause = f"{type(error).__name__}: {error}"
-            raise InvalidInput(f"{name}: no report of medlock simulate ({cause})") from None
+            raise InvalidInput(f"{name}: not a valid simulation report ({cause})") from None
     if not reports:
-        raise InvalidInput("--merge needs the reports (JSON files that --report wrote)")
+        raise InvalidInput("--merge needs the JSON files that --report wrote")
     whole = Report(
         min(each.first for each in reports), max(each.last for each in reports), reports[0].commit
     )
     for (name, _), each in zip(documents, reports, strict=True):
         if each.commit != whole.commit:
-            cause = f"commit {each.commit}, the others ran {whole.commit}"
-            raise InvalidInput(f"{name}: {cause}; figures of two programs are not one campaign")
+            cause = f"this report is for commit {each.commit}, not {whole.commit}"
+            raise InvalidInput(f"{name}: {cause}; merge only reports of one commit")
         if twice := sorted(set(whole.done) & set(each.done)):
             where = format_ranges(to_ranges(twice))
-            raise InvalidInput(f"{name}: seeds {where} are counted already, in an earlier file")
+            raise InvalidInput(f"{name}: seeds {where} are already in an earlier report")
         _add(whole, each)
     whole.missing = sorted(set(whole.missing) - set(whole.done))
     return whole
@@ -316,7 +301,7 @@ def _add(whole: Report, part: Report) -> None:
 
 def _read(document: Any) -> Report:
     if document["scenarios"]:
-        raise ValueError("of scenario files; only seeds of a swarm can be added up")
+        raise ValueError("reports of scenario files cannot be merged")
     report = Report(document["seeds"]["first"], document["seeds"]["last"], document["commit"])
     report.seeds = int(document["seeds"]["run"])
     report.wall_s = float(document["wall_s"])
@@ -334,7 +319,7 @@ def _read(document: Any) -> Report:
     report.done = _seeds_of(document["ranges"])
     report.missing = _seeds_of(document["missing"])
     if len(report.done) != report.seeds:
-        raise ValueError("ranges and the number of seeds differ")
+        raise ValueError("the ranges do not match the number of seeds")
     for failure in document["failures"]:
         fields = {name: value for name, value in failure.items() if name != "reproduce"}
         report.failures.append(Outcome(**{**fields, "faults": Counter(fields["faults"])}))
@@ -343,9 +328,6 @@ def _read(document: Any) -> Report:
 
 def _seeds_of(ranges: list[list[int]]) -> list[int]:
     return [seed for first, last in ranges for seed in range(first, last + 1)]
-
-
-# Words.
 
 
 def _run_name(outcome: Outcome) -> str:
@@ -382,7 +364,7 @@ _UNPRINTABLE: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\
 
 
 def _printable(text: str) -> str:
-    """XML has no way to say a control character."""
+    """Replaces the characters that XML cannot represent."""
     return _UNPRINTABLE.sub("\ufffd", text)
 
 

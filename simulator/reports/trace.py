@@ -1,8 +1,4 @@
-"""What happened in a run: typed events in order, and a hash over all of them.
-
-Two runs of one seed and commit have the same hash. Events are plain values; pages and reports are
-made from them elsewhere.
-"""
+"""The ordered events of a run, with a hash that is the same for the same seed and commit."""
 
 import json
 from collections import Counter, deque
@@ -38,26 +34,25 @@ EventKind = Literal[
     "penalize",
     "note",
 ]
-"""send, deliver, drop: a frame leaves `node`, reaches it, is lost on its way from it; `peer` is the
-other end. connect, disconnect: seen by `node`. sign: `node` signed. persist: its vote record
-is durable. commit: its block is durable. view: it moved to a view. submit, acknowledge: a client at
-`node`. start, crash, stop (ended by itself), pause, resume: the process. partition, heal, fault
-(disk, clock, adversary): what was done to the network or to `node`. punish: `node` gave `peer`
-points. note: the scenario's own words."""
+"""The type of an event at `node`. Frame, connection and penalty events name the other end in
+`peer`.
+
+"persist" and "commit" mean that a vote record or block became durable. "stop" means that the
+process ended by itself, "fault" is an injected fault, and "note" is free text.
+"""
 
 LAST_EVENTS: Final = 40
-"""How many a failure prints."""
+"""The number of events printed for a failure."""
 _HASHED_TOGETHER: Final = 256
-"""So many events at once, which costs less than one by one."""
+"""Hashing events in batches is faster than hashing them one by one."""
 _ENCODE: Final = msgpack.Encoder().encode
 _TRAVEL: Final = frozenset({"deliver", "drop"})
 _CHATTER: Final = frozenset({"status"})
 
 
 class Event(Value, frozen=True, array_like=True):
-    """One thing that happened. `what` is the message's kind ("prepare", "transactions", …) where it
-    is one; `block` the first 8 hex digits of a block's hash; -1 stands for no height and no view.
-    """
+    """One event. `what` is the message type, `block` the first 8 hex digits of a block hash, and a
+    height or view of -1 means none."""
 
     at_us: int
     kind: EventKind
@@ -82,16 +77,15 @@ class Trace:
     """The events of one run."""
 
     def __init__(self, *, keep_all: bool = False) -> None:
-        """Without `keep_all` only the last transitions are; the hash covers all events."""
+        """Keeps only the last transitions unless `keep_all`. The hash always covers all events."""
         self._keep_all = keep_all
         self.events: list[Event] | deque[Event] = [] if keep_all else deque(maxlen=LAST_EVENTS)
         self.faults: Counter[str] = Counter()
-        """Faults that were injected, by kind."""
+        """The number of injected faults by kind."""
         self._running = sha256()
         self._unhashed: list[Event] = []
 
     def add(self, event: Event) -> None:
-        """Appends."""
         if self._keep_all or (event.kind not in _TRAVEL and event.what not in _CHATTER):
             self.events.append(event)
         self._unhashed.append(event)
@@ -104,12 +98,12 @@ class Trace:
 
     @property
     def hash(self) -> str:
-        """Over all events so far, in hex."""
+        """The hex digest of all events so far."""
         self._hash_waiting()
         return self._running.hexdigest()
 
     def last(self, count: int = LAST_EVENTS) -> list[Event]:
-        """The newest transitions, oldest first: without arrivals, and without talk about itself."""
+        """Returns the latest events in order, without deliveries, drops and Status messages."""
         chosen = [
             each for each in self.events if each.kind not in _TRAVEL and each.what not in _CHATTER
         ]
@@ -123,7 +117,7 @@ class Trace:
 
 
 def write_lines(events: Iterable[Event], file: TextIO) -> None:
-    """One JSON object a line, with the fields of `Event`; empty ones are left out."""
+    """Writes each event as a line of JSON, omitting empty fields."""
     for event in events:
         document = {name: value for name, value in asdict(event).items() if value not in {"", -1}}
         file.write(json.dumps(document, ensure_ascii=False) + "\n")

@@ -14,19 +14,18 @@ PAGES: Final = (".html", ".htm")
 
 
 class TraceWriter:
-    """Called with a simulation before it is closed."""
+    """Captures a simulation's events when called, and writes them to a file later."""
 
     def __init__(self) -> None:
         self._events: list[Event] = []
         self._lanes: dict[str, bool] = {}
 
     def __call__(self, simulation: Simulation) -> None:
-        """Keeps its events."""
         self._events = list(simulation.trace)
         self._lanes = {name: machine.honest for name, machine in simulation.machines.items()}
 
     def write(self, path: Path, outcome: Outcome, commit: str) -> None:
-        """A page where the name ends like one, else one JSON object a line."""
+        """Writes an HTML page if `path` has an HTML suffix, and JSON lines otherwise."""
         page_info = PageInfo(
             title=f"{outcome.scenario or 'medlock simulate'}, seed {outcome.seed}",
             lanes=self._lanes,
@@ -43,4 +42,4 @@ class TraceWriter:
                 else:
                     write_lines(self._events, file)
         except OSError as error:
-            raise InvalidInput(f"--trace {path}: {error}") from None
+            raise InvalidInput(f"cannot write the trace to {path}: {error}") from None

@@ -1,4 +1,4 @@
-"""Time and workers of one simulated machine."""
+"""The clock and worker pools of a simulated machine."""
 
 import asyncio
 from collections.abc import Callable
@@ -12,37 +12,35 @@ from simulator.runtime.processor import Processor
 
 T = TypeVar("T")
 EPOCH_MS: Final = 1_700_000_000_000
-"""The wall time at which every simulation begins, UTC."""
+"""The Unix time at which every simulation starts."""
 
 
 class MachineClock:
-    """`node.clock.Clock`: its wall can be off, drift and jump; its monotonic side only drifts.
+    """A simulated `node.clock.Clock`. Both times can drift, and the wall time can also jump.
 
-    Neither drifts while time is skipped.
+    Skipped time does not drift.
     """
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
         self.offset_ms = 0
         self.ahead_ms_max = 0
-        """The largest offset that it has had."""
+        """The largest offset so far."""
         self.drift_ppm = 0
 
     def monotonic_s(self) -> float:
-        """Seconds, as fast as this machine's quartz."""
         loop = self._loop
         return loop.now_us * (1_000_000 + self.drift_ppm) / 1e12 + loop.skipped_us / 1e6
 
     def wall_ms(self) -> int:
-        """UTC milliseconds, as this machine believes."""
         return self._drifted_ms() + self.offset_ms
 
     def latest_ms(self) -> int:
-        """What the wall may have shown so far at most."""
+        """Returns an upper bound on the wall times that this clock has shown."""
         return self._drifted_ms() + self.ahead_ms_max
 
     def shift(self, offset_ms: int) -> None:
-        """The wall jumps; from now on it is that far off."""
+        """Sets the offset of the wall time from the true time."""
         self.offset_ms = offset_ms
         self.ahead_ms_max = max(self.ahead_ms_max, offset_ms)
 
@@ -53,20 +51,19 @@ class MachineClock:
 
 
 class InlineWorkers:
-    """`node.workers.Workers` without threads: work takes virtual time before or after it is done,
-    so that a crash, or anything else, can fall on either side."""
+    """A threadless `node.workers.Workers`. Virtual time passes before or after the work, so that a
+    crash or another event can occur on either side of it."""
 
     def __init__(
         self, power: Power, rng: Random, slowness: Callable[[], float], processor: Processor
     ) -> None:
-        """`slowness` is 1.0 for a machine in order, and a factor for a slow one."""
+        """`slowness` returns the machine's current slowdown factor, normally 1.0."""
         self._power = power
         self._rng = rng
         self._slowness = slowness
         self._processor = processor
 
     async def run(self, work: Callable[[], T]) -> T:
-        """The result of `work()`."""
         if not self._processor.is_free:
             return await self._run_queued(work)
         draw = self._rng.random()
@@ -85,7 +82,7 @@ class InlineWorkers:
         return result
 
     async def _run_queued(self, work: Callable[[], T]) -> T:
-        """When the processor has time, and then for as long as its bytes take."""
+        """Queues `work` on the processor and waits for the time that its bytes cost."""
         done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
         def finish(resolve: Callable[[Any], None], outcome: object) -> None:
@@ -94,7 +91,7 @@ class InlineWorkers:
 
         def job() -> Callable[[], None] | None:
             if done.done():
-                return None  # nobody waits for it any more
+                return None  # the caller was canceled
             try:
                 self._power.spend("work")
                 return partial(finish, done.set_result, work())

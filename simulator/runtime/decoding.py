@@ -17,7 +17,10 @@ _PACKETS_MAX: Final = 8_192
 
 @contextmanager
 def packets_decoded_once() -> Iterator[None]:
-    """Until the end of the block. Where such blocks lie in each other, each has its own memory."""
+    """Caches decoded consensus packets within the block, so that all nodes share the work.
+
+    This is safe because packets are immutable. Errors are not cached.
+    """
     attributes = vars(PACKET)
     before = attributes.get("decode")
     attributes["decode"] = lru_cache(maxsize=_PACKETS_MAX)(PACKET.decode)

@@ -1,7 +1,7 @@
-"""LevelDB as crashes leave it: a synced batch is there, of the unsynced ones some first part is.
+"""Models how LevelDB behaves under crashes and corruption.
 
-LevelDB writes one log from front to back, so what survives is a prefix of the batches, each whole.
-Rot is noticed at the read (checksums are on), never returned. `Tables` outlives the process.
+LevelDB appends to a single log, so a crash keeps all synced batches and a prefix of the unsynced
+ones, each in full. Checksums turn corruption into a read error, never into wrong data.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -19,32 +19,30 @@ Batch = list[tuple[bytes, bytes | None]]
 
 
 class Tables:
-    """One database of a machine."""
+    """The content of one database, which survives restarts."""
 
     def __init__(self, faults: Faults) -> None:
         self.faults = faults
         self.pairs = MemoryKeyValues()
         self.corrupted: set[bytes] = set()
         self._undo: list[Batch] = []
-        """How to take back each unsynced batch."""
+        """The inverse of each unsynced batch."""
 
     @property
     def unsynced(self) -> int:
-        """Batches that a loss of power may take."""
+        """The number of batches that a power loss could undo."""
         return len(self._undo)
 
     def write(self, changes: Batch) -> None:
-        """Unsynced."""
         get = self.pairs.get
         self._undo.append([(key, get(key)) for key, _ in changes])
         self.pairs.write_batch(changes)
 
     def sync(self) -> None:
-        """Everything is durable."""
         self._undo.clear()
 
     def lose_power(self, loss: Loss, rng: Random) -> None:
-        """Becomes what a restart finds."""
+        """Undoes none, all or a random suffix of the unsynced batches, depending on `loss`."""
         if loss == "kept":
             return
         kept = rng.randint(0, len(self._undo)) if loss == "torn" else 0
@@ -53,14 +51,14 @@ class Tables:
         self._undo.clear()
 
     def copy(self) -> "Tables":
-        """A backup, as it would be taken of a stopped node."""
+        """Returns a backup, as if taken from a stopped node."""
         duplicate = Tables(self.faults)
         duplicate.pairs.write_batch(self.pairs.scan(b"", None))
         return duplicate
 
 
 class MachineKeyValues:
-    """`storage.protocols.KeyValues` for one life of a process."""
+    """A simulated `storage.protocols.KeyValues` for one node process."""
 
     def __init__(
         self,
@@ -68,16 +66,16 @@ class MachineKeyValues:
         power: Power,
         written: Callable[[Batch], None] = lambda _: None,
     ) -> None:
-        """Opens the database: LevelDB then rewrites its log into a table and syncs that, so what an
-        earlier process left unsynced and no crash has taken is durable. `written` is told of every
-        batch once it is."""
+        """`written` is called with each batch that is written with a sync.
+
+        Opening syncs any remaining batches, because LevelDB compacts its log into a synced table.
+        """
         tables.sync()
         self._tables = tables
         self._power = power
         self._written = written
 
     def get(self, key: bytes) -> bytes | None:
-        """The value; `StoreDamaged` where it has rotted."""
         if self._tables.corrupted and key in self._tables.corrupted:
             raise _damaged()
         return self._tables.pairs.get(key)
@@ -85,7 +83,6 @@ class MachineKeyValues:
     def scan(
         self, start: bytes, stop: bytes | None, *, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < stop, in order."""
         if any(start <= key and (stop is None or key < stop) for key in self._tables.corrupted):
             raise _damaged()
         return self._tables.pairs.scan(start, stop, backwards=backwards)
@@ -93,7 +90,6 @@ class MachineKeyValues:
     def write_batch(
         self, changes: Iterable[tuple[bytes, bytes | None]], *, sync: bool = True
     ) -> None:
-        """All changes or none."""
         batch = list(changes)
         self._power.spend("write")
         self._tables.faults.check_write()
@@ -109,13 +105,12 @@ class MachineKeyValues:
 
     @contextmanager
     def snapshot(self) -> Iterator[KeyValueReader]:
-        """The pairs as they are now."""
         with self._tables.pairs.snapshot() as frozen:
             yield frozen
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Does nothing, since there are no resources to release."""
 
 
 def _damaged() -> StoreDamaged:
-    return StoreDamaged("store.damaged", "the simulated database has rotted")
+    return StoreDamaged("store.damaged", "the simulated database is corrupted")

@@ -1,7 +1,6 @@
-"""An event loop whose time is virtual: when nothing is ready, it is the next timer's time at once.
+"""A single-threaded event loop with virtual time, which jumps to the next timer when idle.
 
-One thread, no sockets, no sleeping. Callbacks belong to an `Owner` (a simulated process) by their
-context, so that a process can be paused as SIGSTOP does it. Must not know nodes.
+Each callback belongs to an `Owner` through its context, so a process can be paused as by SIGSTOP.
 """
 
 import asyncio
@@ -16,12 +15,12 @@ from math import ceil
 from typing import Any, Final, Never
 
 CALLBACKS_PER_INSTANT_MAX: Final = 200_000
-"""Callbacks without time passing; more are a loop that never waits."""
+"""Running more callbacks than this without time passing counts as a livelock."""
 _US: Final = 1_000_000
 
 
 class Call:
-    """A callback that waits: as much of asyncio's handle as somebody asks for."""
+    """A scheduled callback; a minimal replacement for `asyncio.Handle`."""
 
     __slots__ = ("args", "callback", "context", "is_cancelled")
 
@@ -34,13 +33,12 @@ class Call:
         self.is_cancelled = False
 
     def cancel(self) -> None:
-        """See `asyncio.Handle`."""
         self.is_cancelled = True
         self.callback, self.args = _nothing, ()
 
     @property
     def name(self) -> str:
-        """What is called, in the same words in every process."""
+        """The callback's name, without memory addresses so that traces are reproducible."""
         callback = self.callback
         while isinstance(callback, partial):
             callback = callback.func
@@ -48,17 +46,17 @@ class Call:
 
 
 def _nothing() -> None:
-    """In place of what was cancelled, which nothing has to keep alive."""
+    """Replaces a canceled callback so that it can be garbage collected."""
 
 
 class Owner:
-    """A simulated process, as far as the loop knows it: a name, and whether it is stopped."""
+    """The loop's view of a simulated process."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.paused = False
         self.unpaid_bytes = 0
-        """What it has handled and not yet taken time for: see `simulator.runtime.processor`."""
+        """The bytes handled but not yet charged for by `simulator.runtime.processor`."""
         self.parked: list[Call] = []
 
 
@@ -66,19 +64,20 @@ OWNER: Final[ContextVar[Owner | None]] = ContextVar("owner", default=None)
 
 
 class Stuck(Exception):  # noqa: N818 - a state
-    """Nothing will ever happen again, or too much happens without time passing."""
+    """The loop is in a deadlock or a livelock."""
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """Runs by `run_until`. Time is whole microseconds since 0; every timer takes one at least."""
+    """An event loop driven by `run_until`. Time is in whole microseconds; a timer takes at least
+    1."""
 
     def __init__(self) -> None:
         super().__init__()
         self.now_us = 0
         self.skipped_us = 0
-        """What clocks show beyond `now_us`: see `Simulation.skip`."""
+        """The time that `Simulation.skip` has added to all clocks, on top of `now_us`."""
         self.failures: list[dict[str, Any]] = []
-        """What asyncio could only report: exceptions of callbacks, tasks destroyed unfinished."""
+        """Errors passed to the exception handler, such as exceptions raised by callbacks."""
         self._waiting: deque[Call] = deque()
         self._timers: list[tuple[int, int, Call]] = []
         self._sequence = 0
@@ -87,13 +86,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(lambda _, context: self.failures.append(context))
 
     def time(self) -> float:
-        """Virtual seconds."""
         return self.now_us / _US
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Call:
-        """See asyncio."""
         call = Call(callback, args, context)
         self._waiting.append(call)
         return call
@@ -105,13 +102,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
         *args: Any,
         context: Context | None = None,
     ) -> Call:
-        """See asyncio. Earlier timers first; of one moment, those made earlier."""
+        """Schedules a callback. Timers that are due together run in the order of creation."""
         return self._at(ceil(when * _US - 0.001), Call(callback, args, context))
 
     def call_at_us(
         self, due_us: int, callback: Callable[..., object], *args: Any, context: Context
     ) -> Call:
-        """Like `call_at`, for who counts in whole microseconds."""
+        """Schedules a callback at a time given in microseconds."""
         return self._at(due_us, Call(callback, args, context))
 
     def _at(self, due_us: int, call: Call) -> Call:
@@ -126,43 +123,39 @@ class VirtualLoop(asyncio.BaseEventLoop):
         *args: Any,
         context: Context | None = None,
     ) -> Call:
-        """See asyncio."""
         return self.call_at(self.now_us / _US + delay, callback, *args, context=context)
 
     def call_soon_threadsafe(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Never:
-        """There is one thread."""
         del callback, args, context
         raise RuntimeError("no threads in a simulation")
 
     def run_in_executor(  # type: ignore[override]
         self, executor: Any, func: Any, *args: Any
     ) -> Never:
-        """There is one thread."""
         del executor, func, args
         raise RuntimeError("no threads in a simulation")
 
     def pause(self, owner: Owner) -> None:
-        """Callbacks of `owner` wait from now on."""
+        """Suspends the callbacks of `owner`."""
         owner.paused = True
 
     def resume(self, owner: Owner) -> None:
-        """They run now, in the order in which they were due."""
+        """Reschedules the suspended callbacks of `owner` in their original order."""
         owner.paused = False
         parked, owner.parked = owner.parked, []
         self._waiting.extend(parked)
 
     def halt(self) -> None:
-        """`run_until` returns after the present callback, whatever it waits for."""
+        """Makes `run_until` return after the current callback."""
         self._is_halted = True
 
     def run_until(self, until_us: int, condition: Callable[[], bool] | None = None) -> bool:
-        """Runs until `condition` holds or somebody halts it (True), or all that is due by
-        `until_us` has run (False).
+        """Runs callbacks up to `until_us`. Returns True early on `halt` or once `condition` is
+        true.
 
-        The condition is asked after every callback. Raises `Stuck` where a callback never lets time
-        pass.
+        The condition is checked after every callback. Raises `Stuck` on a livelock.
         """
         self._callbacks_this_instant = 0
         self._is_halted = False
@@ -179,20 +172,20 @@ class VirtualLoop(asyncio.BaseEventLoop):
             return True
 
     def settle(self) -> None:
-        """Runs all that is due now; who halts that only makes it begin again."""
+        """Runs all callbacks that are due now, ignoring `halt`."""
         while self.run_until(self.now_us):
             pass
 
     def run(self, condition: Callable[[], bool]) -> None:
-        """Runs until `condition` holds, however long that takes; `Stuck` where it never can."""
+        """Runs until `condition` is true, with no time limit. Raises `Stuck` on a deadlock."""
         with self._running():
             while not condition():
                 if not self._waiting and not self._timers:
-                    raise Stuck("deadlock: nothing is ready and no timer runs")
+                    raise Stuck("deadlock: no callback is ready and no timer is set")
                 self._run(self._waiting.popleft() if self._waiting else self._next_timer())
 
     def _next_timer(self) -> Call:
-        """The earliest, whose time it is from now on."""
+        """Removes the earliest timer and advances the time to it."""
         due_us, _, call = heappop(self._timers)
         if due_us > self.now_us:
             self.now_us = due_us
@@ -220,9 +213,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     @contextmanager
     def _running(self) -> Iterator[None]:
-        """This is the running loop, also inside a test that runs in a loop of its own."""
+        """Makes this the running loop, even inside a test that has its own loop."""
         outer = events._get_running_loop()  # noqa: SLF001 - as asyncio's own loops do
-        assert outer is not self, "the simulation runs already"
+        assert outer is not self, "the simulation is already running"
         events._set_running_loop(self)  # noqa: SLF001
         try:
             yield

@@ -1,7 +1,7 @@
-"""A simulated machine, and the node processes that run on it: the shipped node on simulated parts.
+"""A simulated machine and the production node that runs on it.
 
-The machine has what survives a restart: release, keys, disk, databases, clock. A `NodeProcess` is
-one run of the node, from its start to its end.
+`Machine` has what survives a restart: software, keys, disk, databases and clock. `NodeProcess` has
+what lasts from one start to the next stop or crash.
 """
 
 import asyncio
@@ -46,18 +46,20 @@ from storage.protocols import Store
 from storage.votes import BLOCK_BYTES_INLINE_MAX, StoredVotes, VoteStore
 
 OldVotes = Literal["kept", "slots", "image"]
-"""With a restored backup: the vote record stays as it is; or its slots are old, which the mark in
-its own file tells; or all of it is old, which a node learns only from others: it then counts as a
-liar."""
+"""The effect of restoring a backup on the vote record.
+
+"kept" leaves it current. "slots" restores only its slots, which the node detects from the mark
+file. "image" restores all of it, which the node cannot detect locally, so it counts as Byzantine.
+"""
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
 DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
-"""Small, so that a run of a minute writes several bucket files."""
+"""Small, so that a one-minute run writes several bucket files."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
 _NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
-"""What a block writes at one node and not at another: its votes, and when its files are made."""
+"""Keys whose values may differ between nodes: certificates and bucket file bookkeeping."""
 _VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
 _VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "mark"))
 _UNREPORTED_DOMAINS: Final = {Domain.STATUS, Domain.READINESS}
@@ -66,9 +68,11 @@ _RESTORE: Final = "put them back, or delete the data as well"
 
 
 class Committed(NamedTuple):
-    """A block became durable at a node. `effects` is a digest of everything written with it, the
-    certificate aside, which may differ between nodes; `validators` is the encoded set that votes
-    from the next height on, where the block wrote one; `batch` is all that it wrote."""
+    """A block that became durable at a node.
+
+    `batch` has all its writes, and `effects` is a digest of those that must match on every node.
+    `validators` is the encoded validator set of the next height, if the block changed it.
+    """
 
     block: Block
     certificate: Certificate
@@ -78,32 +82,28 @@ class Committed(NamedTuple):
     batch: Sequence[tuple[bytes, bytes | None]] = ()
 
     def written(self, prefix: bytes) -> list[bytes]:
-        """The entries of the state that the block wrote under keys that begin with `prefix`."""
+        """Returns the state values that the block wrote under keys starting with `prefix`."""
         prefix = keyspace.STATE + prefix
         return [value for key, value in self.batch if key.startswith(prefix) and value is not None]
 
 
 class MachineListener:
-    """Receives the events of machines; the simulation implements it."""
+    """Receives machine events. The hooks shared with `Observer` are documented there."""
 
-    def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None:
-        """A vote record was saved."""
+    def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None: ...
 
-    def signed(self, machine: "Machine", message: Message) -> None:
-        """The node signed a message, Status aside; it may never be sent."""
+    def signed(self, machine: "Machine", message: Message) -> None: ...
 
-    def committed(self, machine: "Machine", committed: Committed) -> None:
-        """A block is durable."""
+    def committed(self, machine: "Machine", committed: Committed) -> None: ...
 
-    def contradicted(self, machine: "Machine") -> None:
-        """The node has met a vote under its key that its vote record rules out."""
+    def contradicted(self, machine: "Machine") -> None: ...
 
     def cut(self, machine: "Machine") -> None:
-        """An armed crash came."""
+        """Called when an armed crash fires."""
 
 
 class _WatchedVotes(VoteStore):
-    """The shipped vote store, which reports every completed save."""
+    """The production vote store, extended to report each completed save."""
 
     def __init__(self, machine: "Machine", disk: MachineDisk, listener: MachineListener) -> None:
         super().__init__(VOTES, disk)
@@ -111,7 +111,6 @@ class _WatchedVotes(VoteStore):
         self._listener = listener
 
     def load(self) -> StoredVotes:
-        """See `VoteStore.load`."""
         stored = super().load()
         record = stored.record
         self._machine.stored_record = VOTE_RECORD.decode(record) if record is not None else None
@@ -120,7 +119,6 @@ class _WatchedVotes(VoteStore):
     def save(
         self, record: bytes, blocks: Mapping[bytes, bytes], keep: Collection[bytes] = ()
     ) -> None:
-        """See `VoteStore.save`."""
         super().save(record, blocks, keep)
         self._listener.persisted(
             self._machine,
@@ -129,13 +127,12 @@ class _WatchedVotes(VoteStore):
         )
 
     def distrust(self) -> None:
-        """See `VoteStore.distrust`."""
         super().distrust()
         self._listener.contradicted(self._machine)
 
 
 class _WatchedKey(SigningKey):
-    """A key of the member, which reports the consensus messages that it signs."""
+    """A signing key that reports the consensus messages it signs."""
 
     __slots__ = ("_listener", "_machine")
 
@@ -145,7 +142,6 @@ class _WatchedKey(SigningKey):
         self._listener = listener
 
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-        """See `SigningKey.sign`."""
         signature = super().sign(genesis_hash, domain, canonical)
         if domain not in _UNREPORTED_DOMAINS:
             self._listener.signed(self._machine, MESSAGE.decode(canonical))
@@ -153,7 +149,7 @@ class _WatchedKey(SigningKey):
 
 
 class NodeProcess:
-    """One run of the node, from start to end. Has only what a restart loses."""
+    """One run of a node, with the state that a restart loses."""
 
     def __init__(self, machine: "Machine", network: Network, cut: Callable[[], None]) -> None:
         self.power = Power(cut)
@@ -183,18 +179,17 @@ class NodeProcess:
         self.store: Store
         self.tasks: list[asyncio.Task[None]] = []
         self.held: tuple[bytes, ...] = tuple(key.public for key in machine.keyring.held)
-        """The public halves of the consensus keys that it found at its start."""
+        """The public consensus keys that the node loaded at startup."""
         self.sent_signatures: set[bytes] = set()
-        """Signatures of own messages that were sent."""
+        """The signatures of the messages that this process has authored and sent."""
 
     @property
     def alive(self) -> bool:
-        """True while the process has power."""
         return self.power.on
 
 
 class Machine:
-    """A member's machine. `name` differs from `member` for the second of twins."""
+    """A member's machine. `name` differs from `member` only for the second of two twins."""
 
     def __init__(
         self,
@@ -213,7 +208,7 @@ class Machine:
         self.members = genesis.validators.members
         self.keyring = keyring
         self.release = installed_software()
-        """What is installed; it changes only while no process runs."""
+        """The installed software version, which changes only while the node is stopped."""
         self.clock = MachineClock(loop)
         self.device = SimulatedDisk()
         self.ledger = Tables(self.device.faults)
@@ -221,22 +216,21 @@ class Machine:
         self.slowness = 1.0
         self.honest = True
         self.data_lost = False
-        """The disk was damaged or taken away: the chain here may be shorter than it was."""
+        """Whether data was damaged or deleted, so that the chain may be shorter than before."""
         self.votes_lost = False
-        """The vote record was damaged or taken away, or is an old one."""
+        """Whether the vote record was damaged, deleted or rolled back."""
         self.has_stale_votes = False
-        """All of the vote record is a copy from before, which it cannot tell by itself."""
+        """Whether the entire vote record was rolled back, which the node cannot detect locally."""
         self.ignores_own_votes = False
-        """Whatever others show of its own votes, it goes on: a liar does not silence itself."""
+        """Whether the node keeps voting after seeing conflicting votes under its own key."""
         self.damaged = False
-        """Once, something that was synced was damaged, taken away or replaced: see `is_sound`."""
+        """Whether synced data was ever damaged, deleted or replaced."""
         self.failed_to_start = False
-        """The last start ended in a refusal."""
         self.outdated = False
-        """Its node has ended, or did not start, because the chain needs a later release."""
+        """Whether the node stopped or failed to start because the chain needs newer software."""
         self.process: NodeProcess | None = None
         self.stored_record: VoteRecord | None = None
-        """What the last start found of its votes."""
+        """The vote record that the node loaded at its last start."""
         self._backup: tuple[Files, Tables, Tables] | None = None
         self.loop = loop
         self._rng = rng
@@ -244,12 +238,12 @@ class Machine:
         self._initialize()
 
     def _initialize(self) -> None:
-        """`medlock init`: an empty vote record, before the first start."""
+        """Creates an empty vote record, as `medlock init` does."""
         self.device.make_directory(ROOT)
         VoteStore(VOTES, MachineDisk(self.device, Power(_never))).create()
 
     def has_durable_votes(self, blocks: Mapping[bytes, bytes]) -> bool:
-        """True where no loss of power can take what was saved."""
+        """Returns whether the vote record and its `blocks` would survive a power loss."""
         paths = [
             VOTES / "blocks" / name.hex()
             for name, raw in blocks.items()
@@ -258,10 +252,10 @@ class Machine:
         return all(map(self.device.is_durable, (*_VOTE_FILES, *paths)))
 
     def boot(self, network: Network, metrics: Metrics) -> NodeProcess:
-        """Starts a process: opens the stores, as the daemon does, and assembles the node.
+        """Opens the stores and assembles a node, as the daemon does.
 
-        Raises `StoreProblem`, `OSError` or `OperatorError` where the node refuses to start,
-        `PowerCut` where an armed crash falls into the start.
+        Raises `StoreProblem`, `OSError` or `OperatorError` if the node refuses to start, and
+        `PowerCut` if an armed crash fires during startup.
         """
         process = self.process = NodeProcess(self, network, partial(self._listener.cut, self))
         process.context.run(self._assemble, process, metrics)
@@ -313,20 +307,20 @@ class Machine:
         return open_over(pairs, DATA, self.genesis.hash, disk, cycle_changes=CYCLE_CHANGES)
 
     def _has_keys(self) -> bool:
-        """A database that lost its first keys only is damaged, not new."""
+        """Returns whether the database has any key; if so, a missing format key means damage."""
         return next(iter(self.ledger.pairs.scan(b"", None)), None) is not None
 
     def _open_attachments(self, power: Power, disk: MachineDisk) -> AttachmentStore:
         pairs = MachineKeyValues(self.index, power)
         if not disk.names(ATTACHMENTS):
             if self.tip[0] > 0:
-                # As the daemon: attachments of committed blocks would never be asked for.
-                raise StoreMissing("attachments.missing", "attachments are gone, blocks are there")
+                # The daemon refuses too, because it would never refetch committed attachments.
+                raise StoreMissing("attachments.missing", "the attachments are missing")
             AttachmentStore.create(ATTACHMENTS, self.clock.wall_ms, disk=disk, pairs=pairs).close()
         return AttachmentStore.open(ATTACHMENTS, self.clock.wall_ms, disk=disk, pairs=pairs)
 
     def _written(self, batch: Batch) -> None:
-        """A batch that moves the tip is a commit."""
+        """Reports a commit if `batch` moves the tip."""
         key, tip = batch[-1]
         if key != keyspace.TIP or tip is None or not int.from_bytes(tip, "big"):
             return
@@ -347,13 +341,13 @@ class Machine:
         )
 
     def lose_power(self, loss: Loss) -> int:
-        """The disk becomes what a restart finds; returns how many files were torn."""
+        """Applies a power loss to the files and databases; returns the number of torn files."""
         self.ledger.lose_power(loss, self._rng)
         self.index.lose_power(loss, self._rng)
         return self.device.lose_power(loss, self._rng)
 
     def wipe_data(self) -> None:
-        """The chain, its state and all attachments are deleted; the votes stay."""
+        """Deletes the chain, state and attachments, but keeps the vote record."""
         self.data_lost = self.damaged = True
         self.ledger = Tables(self.device.faults)
         self.index = Tables(self.device.faults)
@@ -362,21 +356,19 @@ class Machine:
         self.device.remove(mark_path(DATA))
 
     def wipe_votes(self) -> None:
-        """The vote record is deleted."""
         self.votes_lost = self.damaged = True
         self.device.wipe(VOTES)
 
     def back_up(self) -> None:
-        """Copies what is durable."""
+        """Saves a copy of all durable data for `restore_backup`."""
         self._backup = (self.device.copy(ROOT), self.ledger.copy(), self.index.copy())
 
     @property
     def has_backup(self) -> bool:
-        """True once `back_up` was called."""
         return self._backup is not None
 
     def restore_backup(self, votes: OldVotes) -> None:
-        """Puts the copy in place of what is there; `votes` says what becomes of the vote record."""
+        """Restores the backup, treating the vote record as `votes` specifies."""
         assert self._backup is not None, "nothing was backed up"
         files, ledger, index = self._backup
         self.ledger, self.index = ledger.copy(), index.copy()
@@ -395,7 +387,7 @@ class Machine:
             self.device.restore(Path(path), {path: names | marks})
 
     def rot(self) -> str:
-        """Flips a bit somewhere; returns where."""
+        """Corrupts the vote record or the ledger database, and returns which one."""
         self.data_lost = self.votes_lost = self.damaged = True
         files = self.device.files_below(VOTES)
         draw = self._rng.random()
@@ -409,22 +401,23 @@ class Machine:
 
     @property
     def is_sound(self) -> bool:
-        """True where all that was ever synced is as it was: the node has no cause to refuse it."""
+        """Whether all synced data is undamaged, so that the node has no reason to refuse to
+        start."""
         return not (self.damaged or self.ledger.corrupted)
 
     @property
     def height(self) -> int:
-        """Of the durable tip."""
+        """The height of the durable tip."""
         return int.from_bytes(self.ledger.pairs.get(keyspace.TIP) or b"", "big")
 
     @property
     def tip(self) -> tuple[int, bytes]:
-        """Height and hash of the durable tip; a header is hashed as it is stored."""
+        """The height and hash of the durable tip."""
         height = self.height
         header = self.ledger.pairs.get(at_height(keyspace.HEADER, height))
         return (height, sha256(header).digest()) if header is not None else (0, ZERO_HASH)
 
 
 def _never() -> None:
-    """Called for an armed crash, which this process never has."""
+    """Serves as the crash callback for a `Power` that is never armed."""
     raise PowerCut

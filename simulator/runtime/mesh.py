@@ -1,4 +1,4 @@
-"""The mesh that a simulated node is given: its side of the simulated network."""
+"""A node's interface to the simulated network."""
 
 from collections.abc import Collection, Sequence
 from functools import lru_cache
@@ -12,7 +12,7 @@ _VIEWS_MAX: Final = 1_024
 
 
 class MachineMesh:
-    """`p2p.mesh.Mesh` for one life of a node."""
+    """A simulated `p2p.mesh.Mesh` for one node process."""
 
     latency_s = 0.0
 
@@ -23,7 +23,6 @@ class MachineMesh:
         self._trust(members)
 
     def set_members(self, peers: Sequence[PeerAddress]) -> None:
-        """See `Mesh.set_members`."""
         self._trust([peer.member for peer in peers])
 
     def _trust(self, members: Collection[str]) -> None:
@@ -31,19 +30,15 @@ class MachineMesh:
         self._network.trust(self._endpoint, self._members)
 
     def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
-        """See `Mesh.send`."""
         return self._network.send(self._endpoint, member, channel, kind, payload)
 
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
-        """See `Mesh.broadcast`."""
         return tuple(each for each in self._members if self.send(each, channel, kind, payload))
 
     def peers(self) -> list[PeerView]:
-        """See `Mesh.peers`."""
         return [self._view(member) for member in self._members]
 
     def clock_offsets_ms(self) -> dict[str, int]:
-        """See `Mesh.clock_offsets_ms`."""
         me = self._endpoint
         return {
             member: connection.end_of(me).wall_ms() - me.wall_ms()
@@ -55,21 +50,18 @@ class MachineMesh:
         return _view_of(member, None if connection is None else connection.since_s)
 
     def penalize(self, member: str, points: int, reason: str) -> None:
-        """See `Mesh.penalize`."""
         self._network.penalize(self._endpoint, member, points, reason)
 
     def cut(self, members: Collection[str]) -> None:
-        """See `Mesh.cut`."""
         self._network.block([(self._endpoint.name, each) for each in members], abrupt=True)
 
     def heal(self) -> None:
-        """See `Mesh.heal`."""
         self._network.unblock()
 
 
 @lru_cache(maxsize=_VIEWS_MAX)
 def _view_of(member: str, since_s: float | None) -> PeerView:
-    """Nodes ask for these with everything that they send."""
+    """Returns a cached peer view, since nodes request these for every send."""
     return PeerView(
         member=member,
         channels=() if since_s is None else _BOTH,

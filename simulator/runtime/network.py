@@ -1,14 +1,13 @@
-"""The network between simulated nodes: connections that lose, double, delay, reorder, and break.
+"""The simulated network, whose connections lose, duplicate, delay and reorder frames, and break.
 
-A connection has the shape of the real mesh's: two channels, in order each, `connected` and
-`disconnected` told to both ends, and what was on its way is lost when it ends. On top of that
-single frames may be lost, which TCP never does while it is up: the protocol promises to live with
-it, and relays and full queues cause it. A blocked direction loses frames in silence until
-`SILENCE_S` has passed; then the connection ends, as by the pings of the real mesh. Points and bans
-are the shipped `p2p.scores`; versions of the wire and their translations are `p2p.versions`.
+As in the real mesh, a connection has two ordered channels, notifies both ends when it opens or
+closes, and loses the frames in flight when it breaks. Unlike TCP it can also lose single frames,
+which the protocol must tolerate because relays and full queues cause the same. A blocked direction
+drops frames for `SILENCE_S` and then closes, like a real ping timeout. Bans and wire versions use
+the production `p2p.scores` and `p2p.versions`.
 
-Where the weather says so, links and processors take time for each byte. What waits for them is
-limited as in the real mesh: a full consensus connection ends, a full bulk one takes nothing more.
+If the network conditions set per-byte costs, queues have their real limits: a full consensus
+channel closes the connection, and a full bulk channel rejects frames.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -37,12 +36,12 @@ from simulator.runtime.processor import FRAME_BYTES, Processor, handle_bytes
 _LIMITS: Final = Limits()
 SILENCE_S: Final = _LIMITS.silence_s
 DIAL_S_MAX: Final = 0.3
-"""How long it takes at most until a pair that can connect does."""
+"""The longest delay before two nodes that can reach each other connect."""
 _DECODED_MAX: Final = 8_192
 
 
 class Frame(Value, frozen=True):
-    """What one endpoint sends to another."""
+    """A message from one endpoint to another."""
 
     source: str
     target: str
@@ -63,33 +62,33 @@ class FrameSummary(NamedTuple):
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """How bad the network is. Shares of frames, and milliseconds."""
+    """The quality of the network. The first five fields are probabilities per frame."""
 
     loss: float = 0.0
     duplicates: float = 0.0
     reordering: float = 0.0
     resets: float = 0.0
-    """Frames at which the whole connection breaks."""
+    """The probability that a frame breaks its connection."""
     clogging: float = 0.0
-    """Frames behind which a connection is blocked up for `clog_ms`."""
+    """The probability that a frame stalls its connection for `clog_ms`."""
     delay_ms_min: float = 0.5
     delay_ms_max: float = 5.0
     clog_ms: float = 500.0
     link_ms_per_mb: float = 0.0
-    """How long a megabyte keeps one channel of one connection busy, in one direction."""
+    """The time that one channel takes to transmit a megabyte in one direction."""
     work_ms_per_mb: float = 0.0
-    """How long a megabyte that a node handles keeps its processor busy."""
+    """The CPU time that a node takes to handle a megabyte."""
 
 
 def with_byte_costs(
     link_ms_per_mb: float = 80.0, work_ms_per_mb: float = 20.0
 ) -> NetworkConditions:
-    """Fair weather, on links of 100 Mbit/s and usual processors."""
+    """Returns fault-free conditions with, by default, 100 Mbit/s links and typical CPUs."""
     return NetworkConditions(link_ms_per_mb=link_ms_per_mb, work_ms_per_mb=work_ms_per_mb)
 
 
 class Endpoint:
-    """One life of a node, as the network sees it."""
+    """The network's view of one node process."""
 
     def __init__(  # noqa: PLR0913 - all that the network needs of a process
         self,
@@ -103,7 +102,7 @@ class Endpoint:
         *,
         release: SoftwareVersion,
     ) -> None:
-        """`name` differs from `member` for twins only."""
+        """`name` differs from `member` only for the second of two twins."""
         self.name = name
         self.member = member
         self.events = events
@@ -114,18 +113,18 @@ class Endpoint:
         self.release = release
         self.slowness = 1.0
         self.trusted: frozenset[str] = frozenset()
-        """Members whose nodes it connects with: those that it knows of."""
+        """The members whose nodes this node knows and connects to."""
         self.links: dict[str, _Connection] = {}
-        """By member: the open connections."""
+        """The open connections, by member."""
         self.scores = Scores(_LIMITS.ban_points, _LIMITS.ban_s, _LIMITS.forgiven_points_per_s)
         self.rewrite: Callable[[Frame], Iterable[Frame]] | None = None
-        """An adversary's hand on what leaves."""
+        """An adversary's hook for rewriting outgoing frames."""
         self.stop: Callable[[str], None]
-        """Ends the process, with the reason; set before it joins."""
+        """Stops the process with a reason. Must be set before the endpoint joins."""
 
     @property
     def is_responsive(self) -> bool:
-        """True for a process that runs; a stopped one shakes no hands."""
+        """Whether the process can complete a handshake, which a paused one cannot."""
         owner = self.context.get(OWNER)
         return self.power.on and not (owner is not None and owner.paused)
 
@@ -136,36 +135,36 @@ class _Connection:
     other: Endpoint
     since_s: float
     versions: dict[str, int]
-    """By endpoint: the version of the wire that it has concluded from the greetings."""
+    """The wire version that each endpoint negotiated in the handshake."""
     is_open: bool = True
     clogged_until_us: int = 0
     lanes: dict[tuple[str, Channel], "_Lane"] = field(default_factory=dict)
-    """By target: what is on its way."""
+    """The frames in flight, by target and channel."""
 
     def end_of(self, endpoint: Endpoint) -> Endpoint:
-        """The other end."""
+        """Returns the end that is not `endpoint`."""
         return self.other if endpoint is self.one else self.one
 
 
 @dataclass(slots=True)
 class _Lane:
-    """One channel in one direction, where bytes take time."""
+    """The queue of one channel in one direction, used only with per-byte costs."""
 
     waiting_bytes: int = 0
-    """Sent, and not yet handled by the target."""
+    """The bytes sent but not yet handled by the target."""
     free_at_us: int = 0
-    """When the last byte so far has left."""
+    """The time at which the last queued byte is transmitted."""
 
 
 class Network:
-    """All connections of one simulation."""
+    """The connections between the nodes of one simulation."""
 
     def __init__(self, loop: VirtualLoop, rng: Random, trace: Trace) -> None:
         self.conditions = NetworkConditions()
         self.filters: list[Callable[[Frame, FrameSummary], bool]] = []
-        """A frame for which any of them is true is lost."""
+        """Predicates that drop a frame if any of them is true."""
         self.on_send: Callable[[Frame, Packet], None] = lambda _frame, _packet: None
-        """Told of every consensus frame as it leaves."""
+        """Called for every consensus frame that is sent."""
         self.on_penalty: Callable[[str, str, str], None] = lambda _by, _member, _reason: None
         self._loop = loop
         self._rng = rng
@@ -174,19 +173,17 @@ class Network:
         self._blocked: set[tuple[str, str]] = set()
         self._apart: set[frozenset[str]] = set()
         self._last_us: dict[tuple[str, str, bool], int] = {}
-        """By source, target, and whether it is the bulk channel: when the last frame arrives."""
+        """The arrival time of the last frame, by source, target and whether it is a bulk frame."""
         self._read: dict[bytes, tuple[FrameSummary, Packet | None]] = {}
 
-    # Who is there.
-
     def join(self, endpoint: Endpoint) -> None:
-        """A process is up: its connections are made soon."""
+        """Adds a started process and schedules its connections."""
         self._endpoints[endpoint.name] = endpoint
         for other in self._others(endpoint):
             self._dial(endpoint, other)
 
     def leave(self, endpoint: Endpoint) -> None:
-        """It ended: its peers see their connections break."""
+        """Removes a stopped process and closes its connections."""
         if self._endpoints.get(endpoint.name) is endpoint:
             del self._endpoints[endpoint.name]
         for connection in list(endpoint.links.values()):
@@ -195,16 +192,13 @@ class Network:
     def _others(self, endpoint: Endpoint) -> list[Endpoint]:
         return [each for each in self._endpoints.values() if each is not endpoint]
 
-    # What is in the way.
-
     @property
     def is_cut(self) -> bool:
-        """True while some direction is blocked."""
+        """Whether any direction is blocked."""
         return bool(self._blocked)
 
     def block(self, pairs: Collection[tuple[str, str]], *, abrupt: bool = False) -> None:
-        """Frames in these directions (source, target) are lost from now on. `abrupt` breaks the
-        connections at once instead of after a silence."""
+        """Drops all frames for the (source, target) `pairs`; `abrupt` also disconnects them now."""
         self._blocked.update(pairs)
         for source, target in sorted(pairs):
             if abrupt:
@@ -213,13 +207,13 @@ class Network:
                 self._loop.call_later(SILENCE_S, self._notice_silence, source, target)
 
     def unblock(self, pairs: Collection[tuple[str, str]] | None = None) -> None:
-        """Ends blocks, all of them by default; broken connections are made again."""
+        """Unblocks `pairs`, by default all, and reconnects them."""
         self._blocked.difference_update(list(self._blocked) if pairs is None else pairs)
         self.dial_all()
 
     def end_late_connections(self) -> None:
-        """Ends connections whose frames would come later than today's weather allows, such as a
-        slow machine's that is slow no longer: what is on their way is lost, they are made again."""
+        """Resets connections whose queued frames would arrive later than the current conditions
+        allow, such as those of a machine that was slow until now."""
         latest_us = self._loop.now_us + int(self.conditions.delay_ms_max * 1_000)
         late = [key for key, at_us in self._last_us.items() if at_us > latest_us]
         for source, target, _ in late:
@@ -227,15 +221,14 @@ class Network:
         self.dial_all()
 
     def set_apart(self, pairs: Collection[frozenset[str]]) -> None:
-        """Endpoints that have no connection at all: a twin that others do not see. Replaces what
-        was set before."""
+        """Replaces the pairs of endpoints that never connect, which is how twins are hidden."""
         self._apart = set(pairs)
         for pair in sorted(map(sorted, pairs)):
             self._break(pair[0], pair[1], "hidden")
         self.dial_all()
 
     def trust(self, endpoint: Endpoint, members: Collection[str]) -> None:
-        """`endpoint` connects with the nodes of these members from now on, and with no others."""
+        """Makes `endpoint` connect to exactly the nodes of `members`."""
         if endpoint.trusted == set(members):
             return
         endpoint.trusted = frozenset(members)
@@ -246,7 +239,7 @@ class Network:
         self.dial_all()
 
     def is_linked(self, one: str, other: str) -> bool:
-        """True while there is a connection."""
+        """Returns whether two machines are connected."""
         endpoint = self._endpoints.get(one)
         peer = self._endpoints.get(other)
         if endpoint is None or peer is None:
@@ -255,7 +248,7 @@ class Network:
         return connection is not None and connection.end_of(endpoint) is peer
 
     def dial_all(self) -> None:
-        """Makes the connections that are possible and missing."""
+        """Schedules every missing connection that is possible."""
         endpoints = list(self._endpoints.values())
         for index, one in enumerate(endpoints):
             for other in endpoints[index + 1 :]:
@@ -263,7 +256,7 @@ class Network:
                     self._dial(one, other)
 
     def fall_silent(self, endpoint: Endpoint, is_paused: Callable[[], bool]) -> None:
-        """A process was stopped: its peers give it up unless it goes on before."""
+        """Closes the connections of `endpoint` if it is still paused after `SILENCE_S`."""
 
         def give_up() -> None:
             if is_paused():
@@ -282,8 +275,6 @@ class Network:
             connection = endpoint.links.get(peer.member)
             if connection is not None and connection.end_of(endpoint) is peer:
                 self._close(connection, reason)
-
-    # Connections.
 
     def _dial(self, one: Endpoint, other: Endpoint) -> None:
         if one.member != other.member and _trust_each_other(one, other):
@@ -349,7 +340,8 @@ class Network:
         member: str,
         channel: Channel,
     ) -> None:
-        """In the endpoint's own context, so that a stopped process hears of it when it goes on."""
+        """Schedules `callback` in the endpoint's context, so that a paused process gets it
+        later."""
 
         def notify() -> None:
             if endpoint.power.on:
@@ -357,10 +349,8 @@ class Network:
 
         self._loop.call_soon(notify, context=endpoint.context)
 
-    # Frames.
-
     def send(self, source: Endpoint, member: str, channel: Channel, kind: int, raw: bytes) -> bool:
-        """See `Mesh.send`."""
+        """Sends a frame, through the adversary if any. Returns False if it cannot be queued."""
         source.power.spend("send")
         connection = source.links.get(member)
         if connection is None:
@@ -373,14 +363,15 @@ class Network:
         return True
 
     def inject(self, source: Endpoint, frame: Frame) -> None:
-        """Sends `frame` as it is, where `source` has a connection with its target."""
+        """Sends `frame` unchanged if `source` is connected to its target."""
         target = self._endpoints.get(frame.target)
         connection = source.links.get(target.member) if target is not None else None
         if connection is not None and connection.end_of(source) is target:
             self._carry(frame, connection)
 
     def _carry(self, frame: Frame, connection: _Connection) -> bool:
-        """False where the connection is full."""
+        """Applies faults to `frame` and schedules its delivery. Returns False if the queue is
+        full."""
         if self._is_full(frame, connection):
             self._trace.faults["full"] += 1
             if frame.channel is Channel.CONSENSUS:
@@ -423,7 +414,6 @@ class Network:
         return lane is not None and lane.waiting_bytes + len(frame.payload) > most
 
     def _is_lost(self, frame: Frame, summary: FrameSummary) -> bool:
-        """True where its way is blocked, or somebody filters it out."""
         if self._blocked and (frame.source, frame.target) in self._blocked:
             return True
         return bool(self.filters) and any(is_lost(frame, summary) for is_lost in self.filters)
@@ -459,7 +449,7 @@ class Network:
         loop.call_at_us(at_us, self._deliver, frame, summary, connection, target, context=context)
 
     def _transmit(self, frame: Frame, connection: _Connection) -> int:
-        """When the last byte of `frame` has left, behind all others of its channel."""
+        """Queues `frame` on its channel and returns the time at which its last byte is sent."""
         size = FRAME_BYTES + len(frame.payload)
         handle_bytes(size)
         lane = connection.lanes.setdefault((frame.target, frame.channel), _Lane())
@@ -480,7 +470,6 @@ class Network:
     def _handle(
         self, frame: Frame, summary: FrameSummary, connection: _Connection, target: Endpoint
     ) -> None:
-        """Hands the frame to the node."""
         if not connection.is_open or not target.power.on:
             return
         lane = connection.lanes.get((frame.target, frame.channel))
@@ -497,13 +486,13 @@ class Network:
             self._close(connection, error.code)
         except PowerCut:
             pass
-        except OSError as error:  # of its own disk, which ends a real node too
+        except OSError as error:  # a disk error also stops a real node
             target.stop(f"OSError: {error}")
         else:
-            assert held is None, "a node that holds a connection back is not simulated yet"
+            assert held is None, "backpressure from a node is not simulated"
 
     def penalize(self, by: Endpoint, member: str, points: int, reason: str) -> None:
-        """See `Mesh.penalize`."""
+        """Gives `member` penalty points, and disconnects it if that results in a ban."""
         if not by.power.on:
             return
         self._trace.add(Event(self._loop.now_us, "penalize", by.name, member, note=reason))
@@ -512,14 +501,12 @@ class Network:
         if by.scores.add(member, points, self._loop.time()) and connection is not None:
             self._close(connection, "banned")
 
-    # Words.
-
     def describe(self, frame: Frame) -> FrameSummary:
-        """What `frame` says; "garbage" where it is none of ours."""
+        """Returns a summary of `frame`, whose type is "garbage" if it cannot be decoded."""
         return self._contents(frame)[0]
 
     def packet(self, frame: Frame) -> Packet | None:
-        """The consensus message in `frame`; None where there is none."""
+        """Returns the consensus packet in `frame`, or None if it has none."""
         return self._contents(frame)[1]
 
     def _contents(self, frame: Frame) -> tuple[FrameSummary, Packet | None]:
@@ -535,7 +522,7 @@ class Network:
 
     def _note(self, kind: EventKind, node: str, peer: str, summary: FrameSummary) -> None:
         what, author, height, view, block = summary
-        note = f"of {author}" if author and kind != "deliver" and author != node else ""
+        note = f"from {author}" if author and kind != "deliver" and author != node else ""
         self._trace.add(Event(self._loop.now_us, kind, node, peer, what, height, view, block, note))
 
     def _note_connection(
@@ -545,7 +532,7 @@ class Network:
 
 
 def _trust_each_other(one: Endpoint, other: Endpoint) -> bool:
-    """A node takes connections of those only whose certificates it knows."""
+    """Returns whether each node knows the other's certificate, which a connection requires."""
     return one.member in other.trusted and other.member in one.trusted
 
 
@@ -556,7 +543,7 @@ _BULK: Final[dict[int, FrameSummary]] = {
 
 
 def summarize(frame: Frame, packet: Packet | None) -> FrameSummary:
-    """What `frame` says; `packet` is what it carries on the consensus channel."""
+    """Returns a summary of `frame`, given its decoded consensus `packet` if it has one."""
     if packet is None:
         return _BULK.get(frame.kind, _GARBAGE) if frame.channel is Channel.BULK else _GARBAGE
     return _packet_summary(packet)

@@ -1,37 +1,35 @@
-"""The power of one simulated process: every effect it has passes here, so that it can end anywhere.
-
-A process that has no power left can do nothing: each further effect raises `PowerCut`, while its
-tasks are being cleared away.
-"""
+"""Simulates power loss. Every side effect of a process passes through here, so any can crash it."""
 
 from collections.abc import Callable
 
 
 class PowerCut(BaseException):
-    """The process ended at this very effect. No code of a node may catch it."""
+    """The process lost power at this side effect. Node code must never catch this."""
 
 
 class Power:
-    """One life of a process, from its start to its end."""
+    """The power supply of one process. Once it is off, every side effect raises `PowerCut`."""
 
     def __init__(self, ended: Callable[[], None]) -> None:
-        """`ended` is called when the life ends by an armed crash, before `PowerCut` is raised."""
+        """`ended` is called when an armed crash fires, just before `PowerCut` is raised."""
         self.on = True
         self._ended = ended
         self._left: int | None = None
         self._kind: str | None = None
 
     def crash_after(self, effects: int, kind: str | None = None) -> None:
-        """Ends this life before its effect number `effects` from now (0: the next one), counting
-        all kinds or only `kind` ("send", "write", "sync", "work")."""
+        """Arms a crash that fires after `effects` more side effects (0: before the next one).
+
+        `kind` counts only "send", "write", "sync" or "work" effects.
+        """
         self._left, self._kind = effects, kind
 
     def disarm(self) -> None:
-        """The crash that was armed will not come."""
+        """Cancels the armed crash."""
         self._left = None
 
     def spend(self, kind: str) -> None:
-        """Called before each effect."""
+        """Counts a side effect that is about to happen. Raises `PowerCut` if the power is off."""
         if not self.on:
             raise PowerCut
         if self._left is not None and (self._kind is None or self._kind == kind):

@@ -1,7 +1,7 @@
-"""The processor of a simulated machine: what a node does takes time, by the bytes that it handles.
+"""A simulated CPU that charges time for the bytes a node handles.
 
-Frames and work wait for their turn. Each connection and each pool of workers has a queue, and these
-are served in turn, as a real machine shares its time among sockets and threads.
+Each connection and worker pool has a queue. The queues are served round robin, as a real machine
+shares its time among sockets and threads.
 """
 
 from collections.abc import Callable, Hashable
@@ -12,28 +12,27 @@ from limits.queue import FairQueue
 from simulator.runtime.loop import OWNER, Owner, VirtualLoop
 
 FRAME_BYTES: Final = 1_000
-"""What a frame costs beside its own bytes, and so for the next one: measured on a node, in the time
-that it takes for a byte."""
+"""The fixed cost of a frame (and, below, a signature) in bytes, as measured on a real node."""
 SIGNATURE_BYTES: Final = 3_000
 _WAITING_MAX: Final = 1 << 60
-"""Connections limit what waits; see `simulator.runtime.network`."""
+"""Effectively unlimited, because the connections already limit their queues."""
 Finish = Callable[[], None]
 
 
 def handle_bytes(count: int) -> None:
-    """The process that runs now, if any, has received, sent, verified or written so much."""
+    """Charges the current process, if any, for handling `count` bytes."""
     owner = OWNER.get()
     if owner is not None:
         owner.unpaid_bytes += count
 
 
 class Processor:
-    """One for each process of a node."""
+    """The CPU of one node process."""
 
     def __init__(
         self, loop: VirtualLoop, owner: Owner, context: Context, ms_per_mb: Callable[[], float]
     ) -> None:
-        """`ms_per_mb` is asked again and again; while it is 0 nothing takes time."""
+        """`ms_per_mb` returns the current cost of a megabyte; 0 makes all work instant."""
         self._loop = loop
         self._owner = owner
         self._context = context
@@ -43,16 +42,15 @@ class Processor:
 
     @property
     def is_free(self) -> bool:
-        """True where nothing has to wait, nor takes time."""
+        """Whether work can run immediately and at no cost."""
         return not (self._is_busy or self._ms_per_mb())
 
     def take(self, queue: Hashable, job: Callable[[], Finish | None]) -> None:
-        """Calls `job` when it is the turn of `queue`, and what `job` returns once the time for it
-        has passed."""
+        """Queues `job`. The callback that it returns is called once its cost has elapsed."""
         self._waiting.put(queue, job)
         if not self._is_busy:
             self._is_busy = True
-            self._owner.unpaid_bytes = 0  # there was time for it
+            self._owner.unpaid_bytes = 0  # the CPU was idle, so earlier work is free
             self._next(None)
 
     def _next(self, finish: Finish | None) -> None:
@@ -64,7 +62,7 @@ class Processor:
             return
         _, job = turn
         finish = job()
-        # What the node does besides, such as sending, is paid for by who comes next.
+        # Work done outside a job, such as sending, is charged to the next job.
         handled, self._owner.unpaid_bytes = self._owner.unpaid_bytes, 0
         took_us = round(handled * self._ms_per_mb() / 1_000)
         due_us = self._loop.now_us + took_us

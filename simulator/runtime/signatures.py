@@ -1,8 +1,7 @@
-"""Keyed hashes in place of Ed25519, for speed: a thousandth of the time, the same shapes.
+"""Replaces Ed25519 with keyed hashes of the same sizes, which are about 1,000 times faster.
 
-Anyone could forge them who wanted to: adversaries here have no wish that their scripts do not give
-them. The product has no such switch; a simulation lays this over libsodium's functions while it
-runs, in its own process.
+The hashes are forgeable, but no simulated adversary exploits that. The replacement is patched in
+only while a simulation runs; production code has no such switch.
 """
 
 from collections.abc import Iterator
@@ -20,39 +19,36 @@ from simulator.runtime.processor import SIGNATURE_BYTES, handle_bytes
 _SIGNATURE_BYTES: Final = 64
 _SEED_BYTES: Final = 32
 _SIGNATURES_MAX: Final = 4_096
-"""What one node signs, all others check."""
+"""The size of the signature cache, which helps because every node verifies each signature."""
 
 
 class KeyedHashes:
-    """What `chain.keys` uses of libsodium, under the same names. A secret is seed ‖ public key."""
+    """A stand-in for the libsodium functions that `chain.keys` uses. A secret is seed ‖ public
+    key."""
 
     crypto_sign_BYTES: Final = _SIGNATURE_BYTES  # noqa: N815 - libsodium's name
     crypto_sign_SEEDBYTES: Final = _SEED_BYTES  # noqa: N815 - libsodium's name
 
     @staticmethod
     def crypto_sign_seed_keypair(seed: bytes) -> tuple[bytes, bytes]:
-        """(public, secret)."""
         public = sha256(seed).digest()
         return public, seed + public
 
     @staticmethod
     def crypto_sign(message: bytes, secret: bytes) -> bytes:
-        """Signature ‖ message."""
         handle_bytes(SIGNATURE_BYTES + len(message))
         return _signature(secret[_SEED_BYTES:], message) + message
 
     @staticmethod
     def crypto_sign_open(signed: bytes, public: bytes) -> bytes:
-        """The message; raises where the signature is not that of `public`."""
         handle_bytes(SIGNATURE_BYTES + len(signed))
         message = signed[_SIGNATURE_BYTES:]
         if _signature(public, message) != signed[:_SIGNATURE_BYTES]:
-            raise BadSignatureError("a keyed hash that does not match")
+            raise BadSignatureError("the keyed hash does not match")
         return message
 
     @staticmethod
     def crypto_core_ed25519_is_valid_point(public: bytes) -> bool:
-        """All of 32 bytes are."""
         return len(public) == 32
 
 
@@ -62,13 +58,13 @@ def _signature(public: bytes, message: bytes) -> bytes:
 
 
 def is_signed(public_key: bytes, signature: bytes, covered: bytes) -> bool:
-    """`chain.keys.verify` for who watches: it takes no time of the process that runs now."""
+    """Verifies a signature for an observer, without charging the current process for it."""
     return Context().run(keys.verify, public_key, signature, covered)
 
 
 @contextmanager
 def keyed_hashes(*, wanted: bool = True) -> Iterator[None]:
-    """Lays `KeyedHashes` over libsodium in this process until the end of the block."""
+    """Replaces libsodium with `KeyedHashes` within the block, if `wanted`."""
     if not wanted:
         yield
         return

@@ -1,8 +1,5 @@
-"""Runs in several processes: each process does one at a time, so that it is known which run a dead
-one had. Must not know what a run is.
-
-A process that dies or exceeds its time limit is reported, and replaced by another one.
-"""
+"""A process pool that reports which task a worker had when it died or timed out, and replaces
+it."""
 
 import signal
 import time
@@ -17,15 +14,15 @@ from typing import Any, Final, Generic, TypeVar
 Task = TypeVar("Task")
 Result = TypeVar("Result")
 DEATHS_IN_A_ROW_MAX: Final = 8
-"""After that many without a result in between no process is started any more."""
+"""The pool stops replacing workers after this many deaths with no result in between."""
 START_S_MAX: Final = 120.0
-"""How long a process may take until it is ready for its first task."""
+"""The time limit for a worker to become ready for its first task."""
 _LOOK_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerFailure(Generic[Task]):
-    """A process that ended without a result of its task; None where it had none yet."""
+    """A worker ended without a result. `task` is None if it had not received one yet."""
 
     task: Task | None
     cause: str
@@ -37,7 +34,7 @@ class _Worker(Generic[Task]):
     connection: Connection
     since_s: float
     task: Task | None = None
-    """None until it is ready."""
+    """None until the worker is ready."""
     killed: bool = False
 
 
@@ -49,8 +46,10 @@ def results(
     prepare: Callable[[], None],
     seconds_max: float,
 ) -> Iterator[Result | WorkerFailure[Task]]:
-    """The result of `work` for each of `tasks`, as they come. `prepare` is called once in each
-    process. A process that works longer than `seconds_max` on one task is killed."""
+    """Yields the result of `work` for each task, in order of completion.
+
+    Each worker calls `prepare` once, and is killed if a task takes longer than `seconds_max`.
+    """
     pool = _Pool(list(reversed(tasks)), work, prepare, seconds_max)
     try:
         for _ in range(min(jobs, len(tasks))):
@@ -77,12 +76,11 @@ class _Pool(Generic[Task, Result]):
         self._last_cause = ""
 
     def start_worker(self) -> None:
-        """One more process; it gets a task once it is ready."""
         context = get_context("spawn")
         ours, theirs = context.Pipe()
         process = context.Process(target=_serve, args=(theirs, self._work, self._prepare))
-        # Not even while it starts does an interrupt reach it: the first process, which knows it by
-        # the time that it can be interrupted itself, ends it.
+        # The worker inherits the blocked SIGINT, so Ctrl-C cannot hit it during startup. The parent
+        # unblocks it only after registering the worker, so it can always kill it.
         before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
         try:
             process.start()
@@ -101,7 +99,6 @@ class _Pool(Generic[Task, Result]):
             yield WorkerFailure(self._tasks.pop(), self._last_cause)
 
     def close(self) -> None:
-        """Ends all that still runs."""
         for worker in self._workers:
             worker.process.kill()
         for worker in self._workers:
@@ -128,7 +125,7 @@ class _Pool(Generic[Task, Result]):
             return
         worker.task = self._tasks.pop()
         worker.since_s = time.monotonic()
-        # A dead one is noticed where its result is awaited.
+        # A dead worker is detected when its result is read.
         with suppress(OSError):
             worker.connection.send(worker.task)
 
@@ -165,10 +162,10 @@ class _Pool(Generic[Task, Result]):
 def _serve(
     connection: Connection, work: Callable[[Any], object], prepare: Callable[[], None]
 ) -> None:
-    """The life of a process. Interrupts go to the first process, which ends the others."""
+    """Runs a worker's main loop. SIGINT is ignored, because the parent kills its workers."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     prepare()
-    # Where the first process is gone there is nobody to work for, nor to tell.
+    # A broken pipe means that the parent is gone, so exit quietly.
     with suppress(EOFError, BrokenPipeError, ConnectionResetError):
         connection.send(None)
         while True:
@@ -176,8 +173,8 @@ def _serve(
 
 
 def _done(work: Callable[[Any], object], task: object) -> object:
-    """A result. A pipe that breaks inside `work` is no sign that the first process is gone."""
+    """Calls `work`, wrapping pipe errors so that they are not mistaken for a dead parent."""
     try:
         return work(task)
     except (EOFError, BrokenPipeError, ConnectionResetError) as error:
-        raise RuntimeError(f"the work itself met {type(error).__name__}") from error
+        raise RuntimeError(f"the task raised {type(error).__name__}") from error

@@ -1,7 +1,4 @@
-"""Records what chaos does to a simulation, as events of a scenario.
-
-With the same seed, the scenario does the same to the same simulation at the same moments.
-"""
+"""Records random faults as scenario events, which replay the same run with the same seed."""
 
 import asyncio
 from collections.abc import Callable
@@ -35,14 +32,14 @@ _ACTIONS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "admit": ("admit", ("node",)),
     "remove": ("remove", ("node", "forced")),
 }
-"""Methods of a simulation: the name of the event, and of its arguments in order."""
+"""The event action and argument names for each recorded method of `Simulation`."""
 _MEMBERSHIP_METHODS: Final = ("announce", "rotate", "admit", "remove")
 _SUBMIT_OPTIONS: Final = ("attachment_bytes", "by_node_clock")
 _OTHER_METHODS: Final = ("start", "submit", "partition", "show", "drop")
 
 
 class ScenarioRecorder(Observer):
-    """Records one simulation from its start until it heals."""
+    """Records one simulation from its start until it begins to heal."""
 
     simulation: Simulation
 
@@ -51,19 +48,16 @@ class ScenarioRecorder(Observer):
         self.end_s: float | None = None
         self._begun = False
         self.drift_ppm: dict[str, int] = {}
-        """How much too fast clocks go."""
         self._depth = 0
         self._submitted: dict[bytes, str] = {}
 
     def attach(self, simulation: Cluster) -> None:
-        """Wraps the methods of `simulation` that inject faults."""
         super().attach(simulation)
         for name in (*_ACTIONS, *_OTHER_METHODS):
             owner = self.simulation.membership if name in _MEMBERSHIP_METHODS else self.simulation
             setattr(owner, name, self._watched(name, getattr(owner, name)))
 
     def healing_started(self) -> None:
-        """Stops recording."""
         self.end_s = self.simulation.now_s
 
     def _watched(self, name: str, method: Callable[..., Any]) -> Callable[..., Any]:
@@ -90,7 +84,7 @@ class ScenarioRecorder(Observer):
         return watched
 
     def _is_in_callback(self) -> bool:
-        """True while a callback of the simulation runs: then an adversary does it, not chaos."""
+        """Returns whether a loop callback is running, in which case the caller is not `Chaos`."""
         try:
             return asyncio.get_running_loop() is self.simulation.loop
         except RuntimeError:

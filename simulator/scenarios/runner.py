@@ -1,4 +1,4 @@
-"""Runs a scenario: performs its events at their time or state, and checks its expectations."""
+"""Runs a scenario: performs each event at its time or protocol step, then checks expectations."""
 
 from collections.abc import Callable, Iterable
 from copy import copy
@@ -40,7 +40,7 @@ _STEPS: Final = {
     ViewChange: "view_change",
     NewView: "new_view",
 }
-"""The protocol step that a message shows its sender to have reached."""
+"""The protocol step that a node has reached when it sends each message type."""
 _NEED_RUNNING_NODE: Final = {"crash", "pause", "resume"}
 _NEED_STOPPED_NODE: Final = {"wipe", "restore_backup"}
 _VALIDATOR_CHANGES: Final[dict[str, ChangeKind]] = {"admit": "admit", "remove": "remove"}
@@ -55,9 +55,11 @@ def play(
     keep_trace: bool = False,
     finished: Callable[[Simulation], None] = lambda _: None,
 ) -> Outcome:
-    """Runs `scenario` with `seed`. An event whose state never came, or that was impossible at its
-    time, is an error of the scenario. A caller that passes `actions` finds those events there
-    instead."""
+    """Runs `scenario` with `seed`.
+
+    An event that never fires or is impossible at its time makes the run fail, unless the caller
+    passes `actions` and inspects `actions.skipped` itself.
+    """
     views, is_strict = DecisionViews(), actions is None
     actions = actions or ScenarioActions(scenario)
     parameters = replace(
@@ -80,7 +82,9 @@ def play(
         _play(simulation, scenario, actions, views)
         if expected:
             outcome.invariant = "expectation"
-            outcome.violation = f"{scenario.path}: no violation of {expected} came"
+            outcome.violation = (
+                f"{scenario.path}: the expected violation of {expected} did not occur"
+            )
     except Violation as violation:
         if violation.invariant != expected:
             outcome.invariant, outcome.violation = violation.invariant, str(violation)
@@ -126,14 +130,14 @@ def _perform_events(simulation: Simulation, scenario: Scenario, actions: "Scenar
         (each for each in scenario.events if each.at_s is not None),
         key=lambda each: each.at_s or 0.0,
     ):
-        assert event.at_s is not None, "so they were chosen"
+        assert event.at_s is not None, "only timed events were selected"
         _advance_to(simulation, event.at_s)
         actions.do(event)
     _advance_to(simulation, scenario.seconds)
 
 
 def _advance_to(simulation: Simulation, at_s: float) -> None:
-    """Events of one moment are performed before anything else happens at that moment."""
+    """Advances to `at_s`. Events with the same time run with no callbacks between them."""
     if at_s > simulation.now_s:
         simulation.advance(at_s - simulation.now_s)
 
@@ -149,7 +153,10 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
     facts: dict[str, tuple[Callable[[Any], bool], str]] = {
         "height_at_least": (lambda most: lowest >= most, f"a running node is at height {lowest}"),
         "acknowledged_at_least": (lambda least: receipts >= least, f"{receipts} receipts"),
-        "all_acknowledged": (lambda _: unanswered == 0, f"{unanswered} without a receipt"),
+        "all_acknowledged": (
+            lambda _: unanswered == 0,
+            f"{unanswered} transactions have no receipt",
+        ),
         "view_at_least": (
             lambda least: max(simulation.views_seen, default=0) >= least,
             f"views {sorted(simulation.views_seen)} were seen",
@@ -161,7 +168,7 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
         ),
         "validators": (
             lambda names: sorted(names) == list(simulation.validators.current.members),
-            f"{', '.join(simulation.validators.current.members)} vote",
+            f"the validators are {', '.join(simulation.validators.current.members)}",
         ),
         "changes_decided": (lambda _: not undecided, f"not decided: {', '.join(undecided)}"),
     }
@@ -176,7 +183,7 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
 
 
 class ScenarioActions(Observer):
-    """Performs the events of a scenario, also those that wait for a state of the protocol."""
+    """Performs the events of a scenario, including those triggered by a protocol step."""
 
     simulation: Simulation
 
@@ -189,25 +196,23 @@ class ScenarioActions(Observer):
         self.is_over = False
 
     def healing_started(self) -> None:
-        """No event is performed while the network heals."""
         self.is_over = True
 
     @property
     def skipped(self) -> list[tuple[ScenarioEvent, str]]:
-        """Events that were not performed, with the cause; impossible ones first."""
-        never = "the state that this event waits for never came"
-        unfollowed = "the event that this one comes after never came, or too late"
+        """The events that were not performed, each with the reason. Impossible events come
+        first."""
+        never = "the step that this event waits for was never reached"
+        unfollowed = "the event that this one follows fired too late or never"
         left = [(each, never if each.when else unfollowed) for each in self._left]
         return self._impossible + left
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """A message shows the step that its sender has reached."""
         step = _STEPS.get(type(signed.message))
         if step is not None and self.waiting:
             self._on_step(machine, step, signed.message.height, signed.message.view)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """A block is durable."""
         certificate = committed.certificate
         self._on_step(machine, "committed", certificate.height, certificate.view)
 
@@ -216,25 +221,24 @@ class ScenarioActions(Observer):
             return
         for event in list(self.waiting):
             when = event.when
-            assert when is not None, "so they were chosen"
+            assert when is not None, "only events with a trigger wait"
             if _matches(when, machine, step, height, view):
                 self.waiting.remove(event)
                 self.do(event, machine.name)
 
     def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
-        """Performs the event now. `context_node` is the node whose state was awaited, or the node of the
-        preceding event."""
+        """Performs `event`. `context_node` triggered it or was the previous event's target."""
         simulation, arguments = self.simulation, dict(event.arguments)
         self._left.remove(event)
         wanted = arguments.pop("node", None)
         node = self._resolve_node(wanted, context_node) if wanted else ""
         for each in self._followers:
             if each.after == event.id:
-                # Ends with the simulation where it is later than the scenario.
+                # A timer that is due after the scenario ends simply never fires.
                 simulation.loop.call_later(each.delay_s, partial(self._do_later, each, node))
         action = getattr(self, f"_{event.action}", None)
         if wanted and not node:
-            self._impossible.append((event, f"no node is {wanted} at that moment"))
+            self._impossible.append((event, f"no node is {wanted} at that time"))
         elif cause := self._why_impossible(event.action, node):
             self._impossible.append((event, cause))
         elif event.action == "submit":
@@ -251,7 +255,7 @@ class ScenarioActions(Observer):
             self.do(event, context_node)
 
     def _why_impossible(self, action: str, node: str) -> str:
-        """Why it is impossible now; empty if it is possible."""
+        """Returns the reason why `action` is impossible now, or "" if it is possible."""
         machine = self.simulation.machines.get(node)
         if machine is None:
             return ""
@@ -260,16 +264,16 @@ class ScenarioActions(Observer):
             machine.member in self.simulation.validators.current,
         )
         causes = (
-            (action in _NEED_RUNNING_NODE and not is_up, "is down at that moment"),
+            (action in _NEED_RUNNING_NODE and not is_up, "is down at that time"),
             (
                 action in _NEED_STOPPED_NODE and is_up,
-                "is up at that moment, and uses its directories",
+                "is running at that time and using its directories",
             ),
-            (action == "restore_backup" and not machine.has_backup, "was not backed up until then"),
-            (action in {"restart", "repair"} and is_up, "is up at that moment"),
-            (action == "admit" and votes, "votes already at that moment"),
-            (action == "remove" and not votes, "does not vote at that moment"),
-            (self._exceeds_f(action, machine.member), "would leave more than f of a set who lie"),
+            (action == "restore_backup" and not machine.has_backup, "has no backup at that time"),
+            (action in {"restart", "repair"} and is_up, "is running at that time"),
+            (action == "admit" and votes, "is already a validator at that time"),
+            (action == "remove" and not votes, "is not a validator at that time"),
+            (self._exceeds_f(action, machine.member), "could leave more than f validators faulty"),
         )
         return next((f"{node} {cause}" for applies, cause in causes if applies), "")
 
@@ -329,7 +333,7 @@ class ScenarioActions(Observer):
             self.simulation.crash(node, loss)
 
     def _resolve_node(self, name: str, context_node: str | None) -> str:
-        """The node with that name or role; empty if there is none now."""
+        """Returns the node with the given name or role, or "" if there is none now."""
         simulation = self.simulation
         if name == SAME:
             return context_node or ""

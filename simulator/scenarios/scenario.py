@@ -1,8 +1,7 @@
-"""Scenario files (TOML): a network, the events that happen to it, and the expected result.
+"""Reads scenario files (TOML), which describe a network, its events and the expected result.
 
-Reading is strict: an unknown key, an impossible node, an event that can never fire and a file
-without expectations are errors with file, line and cause. `simulator.scenarios.runner` implements
-the events and expectations.
+Unknown keys or nodes, events that can never fire and missing expectations are reported with file,
+line and cause. `simulator.scenarios.runner` executes the result.
 """
 
 import re
@@ -22,7 +21,7 @@ from simulator.runtime.network import NetworkConditions
 STEPS: Final = ("proposed", "accepted", "prepared", "view_change", "new_view", "committed")
 ROLES: Final = ("primary", "backup", "any")
 SAME: Final = "same"
-"""The node to which the event before was done."""
+"""Refers to the target node of the preceding event."""
 TIMEOUT_BASE_MS: Final = PARAMETERS.timeout_base_ms
 TIMEOUT_MS_MAX: Final = PARAMETERS.timeout_ms_max
 SECONDS_MAX: Final = 86_400.0
@@ -31,12 +30,12 @@ HEIGHT_MAX: Final = 100_000
 
 
 class InvalidInput(Exception):  # noqa: N818 - whose fault it is
-    """The command's input cannot be used."""
+    """An option, scenario file or report given to `medlock simulate` is invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class When:
-    """A state of the protocol. `node` is a name, or a role at that view."""
+    """A protocol step that triggers an event. `node` is a name or a role."""
 
     step: str
     node: str = "any"
@@ -46,8 +45,7 @@ class When:
 
 @dataclass(frozen=True, slots=True)
 class ScenarioEvent:
-    """One event: a deed, and when it is done: at a time, in a state, or `delay_s` after the event
-    whose `id` is `after`."""
+    """An action that fires at `at_s`, on `when`, or `delay_s` after the event with ID `after`."""
 
     line: int
     action: str
@@ -61,7 +59,7 @@ class ScenarioEvent:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A file that was understood."""
+    """A validated scenario file."""
 
     path: Path
     title: str
@@ -74,13 +72,13 @@ class Scenario:
     events: tuple[ScenarioEvent, ...]
     expectations: Mapping[str, Any]
     seed: int = 1
-    """Unless the command line gives others."""
+    """The default seed, which the command line can override."""
     drift_ppm: Mapping[str, int] = field(default_factory=dict)
-    """How much too fast a member's clock goes."""
+    """The clock drift of each member; a positive value runs fast."""
     swarm: FaultProfile | None = None
-    """Random trouble instead of events."""
+    """Random faults to inject instead of `events`."""
     standbys: int = 0
-    """Members beyond `nodes` that have a machine, and no seat in the beginning."""
+    """The number of members beyond `nodes` that do not start as validators."""
 
 
 _NODES: Final = (str, list)
@@ -151,32 +149,32 @@ INVARIANT_NAMES: Final = (
     "S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "validator", "valid", "blame", "held", "live",
     "leak", "stopped", "stuck",
 )  # fmt: skip
-"""What a run may report as broken (`simulator.checks.invariants` and `run`)."""
+"""The invariants that `expect.violation` can name."""
 _TOP: Final = {
     "title", "seed", "nodes", "standbys", "seconds", "timing", "network", "byzantine", "drift_ppm",
     "swarm", "event", "expect",
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
-"""What has to come first."""
+"""Actions that require an earlier action on the same node."""
 _NOT_RATES: Final = {"n", "standbys", "chaos_s", "conditions", "byzantine", "disk_failures"}
-"""Knobs of a swarm that the file tells elsewhere, or otherwise."""
+"""The fields of `FaultProfile` that are not numeric keys of `[swarm]`."""
 RATE_MAX: Final = 100_000
 DRIFT_PPM_MAX: Final = 100_000
 SEED_MAX: Final = 2**63 - 1
 
 
 def swarm_rates() -> list[str]:
-    """The knobs of `[swarm]` that are numbers."""
+    """Returns the numeric keys of `[swarm]`."""
     return [each for each in FaultProfile.__dataclass_fields__ if each not in _NOT_RATES]
 
 
 def load_scenario(path: Path) -> Scenario:
-    """Reads and checks the file. Raises `InvalidInput`."""
+    """Reads and validates a scenario file. Raises `InvalidInput`."""
     try:
         text = path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
-        raise InvalidInput(f"{path}: cannot be read: {error}") from None
+        raise InvalidInput(f"cannot read {path}: {error}") from None
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -187,7 +185,7 @@ def load_scenario(path: Path) -> Scenario:
 
 
 class _Reader:
-    """Knows where things are in the text, for errors: TOML's parser does not tell."""
+    """Validates a scenario. It searches the text for line numbers, which tomllib does not keep."""
 
     def __init__(self, path: Path, text: str) -> None:
         self._path = path
@@ -212,7 +210,7 @@ class _Reader:
         swarm = self._swarm(document, byzantine)
         title = document.get("title", "")
         if not isinstance(title, str) or not title:
-            raise self.fault(self._line("title"), "title: one sentence that says what happens")
+            raise self.fault(self._line("title"), "title: expected a description of the scenario")
         return Scenario(
             self._path,
             title,
@@ -230,32 +228,30 @@ class _Reader:
             self._standbys,
         )
 
-    # Tables.
-
     def _byzantine(self, table: object) -> dict[str, str]:
         line = self._line("byzantine")
         if not isinstance(table, dict):
-            raise self.fault(line, "byzantine: a table of nodes and kinds")
+            raise self.fault(line, "byzantine: expected a table of nodes and adversaries")
         for name, kind in table.items():
             at = self._line(name, line)
             self._node(name, at)
             if kind not in ADVERSARIES and kind != TWINS:
                 known = _suggestions(kind, (*ADVERSARIES, TWINS))
-                raise self.fault(at, f"byzantine.{name}: no adversary {kind!r}{known}")
+                raise self.fault(at, f"byzantine.{name}: unknown adversary {kind!r}{known}")
         self._check_faulty_count(line, table, "lie")
         return dict(table)
 
     def _check_faulty_count(self, line: int, names: Iterable[str], what: str) -> None:
-        """At most f of those who vote in the beginning; later ones are looked at when they come."""
+        """Allows at most f faulty initial validators. Later sets are checked during the run."""
         faulty, most = len(set(names).intersection(NAMES[: self._nodes])), faults_max(self._nodes)
         if faulty > most:
-            raise self.fault(line, f"{faulty} of {self._nodes} {what}; at most {most} are allowed")
+            raise self.fault(line, f"{faulty} of {self._nodes} {what}; the limit is {most}")
 
     def _conditions(self, table: object) -> NetworkConditions:
         line = self._line("network")
         conditions = NetworkConditions()
         if not isinstance(table, dict):
-            raise self.fault(line, "network: a table")
+            raise self.fault(line, "network: expected a table")
         for name, value in table.items():
             at = self._line(name, line)
             if name not in NetworkConditions.__dataclass_fields__:
@@ -263,31 +259,31 @@ class _Reader:
                 raise self.fault(at, f"network.{name}: unknown key{known}")
             most = 60_000 if "_ms" in name else 1
             if isinstance(value, bool) or not isinstance(value, int | float):
-                raise self.fault(at, f"network.{name}: a number")
+                raise self.fault(at, f"network.{name}: expected a number")
             if not 0 <= value <= most:
-                raise self.fault(at, f"network.{name}: between 0 and {most}")
+                raise self.fault(at, f"network.{name}: must be between 0 and {most}")
             setattr(conditions, name, float(value))
         return conditions
 
     def _drift(self, table: object) -> dict[str, int]:
         line = self._line("drift_ppm")
         if not isinstance(table, dict):
-            raise self.fault(line, "drift_ppm: a table of nodes and numbers")
+            raise self.fault(line, "drift_ppm: expected a table of nodes and numbers")
         for name, value in table.items():
             at = self._line(name, line)
             self._node(name, at)
             if not _is(value, int) or abs(value) > DRIFT_PPM_MAX:
                 most = f"{-DRIFT_PPM_MAX} to {DRIFT_PPM_MAX}"
-                raise self.fault(at, f"drift_ppm.{name}: a whole number from {most}")
+                raise self.fault(at, f"drift_ppm.{name}: expected an integer from {most}")
         return dict(table)
 
     def _swarm(self, document: dict[str, Any], byzantine: Mapping[str, str]) -> FaultProfile | None:
-        """The knobs of random trouble; the network's own are those of the whole file."""
+        """Reads `[swarm]`, taking the network size and adversaries from the rest of the file."""
         table, line = document.get("swarm"), self._line("swarm")
         if table is None:
             return None
         if "event" in document:
-            raise self.fault(line, "swarm: it makes its own events; leave [[event]] out")
+            raise self.fault(line, "swarm: generates its own events; remove all [[event]] tables")
         profile = FaultProfile(self._nodes, byzantine=dict(byzantine), standbys=self._standbys)
         self._check_keys(table, {*swarm_rates(), "disk_failures"}, "swarm")
         for name, value in table.items():
@@ -295,18 +291,18 @@ class _Reader:
             if name == "disk_failures":
                 self._disk_failures(value, profile, at)
             elif isinstance(default, int) and not _is(value, int):
-                raise self.fault(at, f"swarm.{name}: a whole number")
+                raise self.fault(at, f"swarm.{name}: expected an integer")
             elif isinstance(value, bool) or not isinstance(value, int | float):
-                raise self.fault(at, f"swarm.{name}: a number")
+                raise self.fault(at, f"swarm.{name}: expected a number")
             elif not 0 <= value <= RATE_MAX:
-                raise self.fault(at, f"swarm.{name}: between 0 and {RATE_MAX}")
+                raise self.fault(at, f"swarm.{name}: must be between 0 and {RATE_MAX}")
             else:
                 setattr(profile, name, type(default)(value))
         return profile
 
     def _disk_failures(self, table: object, profile: FaultProfile, line: int) -> None:
         if not isinstance(table, dict):
-            raise self.fault(line, "swarm.disk_failures: a table of nodes and kinds")
+            raise self.fault(line, "swarm.disk_failures: expected a table of nodes and kinds")
         for name, kind in table.items():
             self._node(name, line)
             if kind not in DISK_FAILURES:
@@ -318,7 +314,7 @@ class _Reader:
     def _expectations(self, table: object) -> dict[str, Any]:
         line = self._line("expect")
         if not isinstance(table, dict) or not table:
-            raise self.fault(line, "no expectation: a scenario that expects nothing tests nothing")
+            raise self.fault(line, "no expectations: add an [expect] table with at least one key")
         for name, value in table.items():
             at = self._line(name, line)
             kind = _EXPECTED.get(name)
@@ -326,30 +322,30 @@ class _Reader:
                 known = _suggestions(name, _EXPECTED)
                 raise self.fault(at, f"expect.{name}: unknown key{known}")
             if not _is(value, kind):
-                raise self.fault(at, f"expect.{name}: {_type_name(kind)}")
+                raise self.fault(at, f"expect.{name}: expected {_type_name(kind)}")
             if value is False:
-                raise self.fault(at, f"expect.{name}: false expects nothing; leave it out")
+                raise self.fault(at, f"expect.{name}: false checks nothing; remove the key")
             if name == "validators":
                 self._check_nodes(value, at)
             if name.endswith("_at_least") and value < 1:
-                raise self.fault(at, f"expect.{name}: below 1 it expects nothing; leave it out")
+                raise self.fault(at, f"expect.{name}: must be at least 1")
             if name.endswith("_at_most") and value < 0:
-                raise self.fault(at, f"expect.{name}: below 0 nothing can be")
+                raise self.fault(at, f"expect.{name}: must not be negative")
             if name == "violation" and value not in INVARIANT_NAMES:
                 known = _suggestions(value, INVARIANT_NAMES)
-                raise self.fault(at, f"expect.violation: no invariant {value!r}{known}")
+                raise self.fault(at, f"expect.violation: unknown invariant {value!r}{known}")
         return dict(table)
 
     def _events(self, tables: object, seconds: float) -> tuple[ScenarioEvent, ...]:
         if not isinstance(tables, list) or len(tables) > EVENTS_MAX:
-            raise self.fault(1, f"event: at most {EVENTS_MAX} tables, each [[event]]")
+            raise self.fault(1, f"event: expected at most {EVENTS_MAX} [[event]] tables")
         lines = [
             number
             for number, line in enumerate(self._lines, 1)
             if re.match(r"\s*\[\[\s*event\s*\]\]", line)
         ]
         if len(lines) != len(tables):
-            raise self.fault(self._line("event"), "event: tables, each under [[event]]")
+            raise self.fault(self._line("event"), "event: write each event as an [[event]] table")
         events = tuple(
             self._event(event, line, seconds) for event, line in zip(tables, lines, strict=True)
         )
@@ -357,12 +353,12 @@ class _Reader:
         return events
 
     def _check_references(self, events: tuple[ScenarioEvent, ...], seconds: float) -> None:
-        """What events say of each other is possible."""
+        """Validates the references between events."""
         by_id: dict[str, ScenarioEvent] = {}
         for each in events:
             if each.id in by_id:
                 before = by_id[each.id].line
-                raise self.fault(each.line, f"id {each.id!r} is taken, in line {before}")
+                raise self.fault(each.line, f"id {each.id!r} is already used on line {before}")
             if each.id:
                 by_id[each.id] = each
         for each in events:
@@ -373,14 +369,16 @@ class _Reader:
                     known = _suggestions(other, by_id)
                     raise self.fault(at, f"{word}: no event has the id {other!r}{known}")
             if again and by_id[again].action != "submit":
-                raise self.fault(self._line("again", each.line), f"again: {again!r} is no submit")
+                raise self.fault(
+                    self._line("again", each.line), f"again: {again!r} is not a submit"
+                )
             self._check_chain(each, by_id, seconds)
             self._check_prerequisite(each, events)
 
     def _check_chain(
         self, event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
     ) -> None:
-        """It has a beginning, and comes before the end."""
+        """Checks that the chain of `after` references has no cycle and ends within the run."""
         chain, delay_s = [event], event.delay_s
         while chain[-1].after:
             before = by_id[chain[-1].after]
@@ -391,11 +389,11 @@ class _Reader:
             delay_s += before.delay_s
         at_s = chain[-1].at_s or 0.0
         if at_s + delay_s > seconds:
-            cause = f"not before {at_s + delay_s:g} s: this can never fire, the run ends after"
+            cause = f"this can never fire: it is due at {at_s + delay_s:g} s, but the run ends at"
             raise self.fault(event.line, f"{cause} {seconds:g} s")
 
     def _check_prerequisite(self, event: ScenarioEvent, events: tuple[ScenarioEvent, ...]) -> None:
-        """A backup was made before it is restored, a process stopped before it goes on."""
+        """Checks that a restore follows a backup and a resume follows a pause."""
         first = _PREREQUISITES.get(event.action)
         if first is None:
             return
@@ -407,7 +405,7 @@ class _Reader:
             is_later = each.at_s is not None and event.at_s is not None and each.at_s > event.at_s
             if each.action == first and not is_other and not is_later:
                 return
-        cause = f"{event.action} of {node}: no {first} comes before it, this can never fire"
+        cause = f"{event.action} of {node} can never fire: no {first} comes before it"
         raise self.fault(event.line, cause)
 
     def _event(self, event: dict[str, Any], line: int, seconds: float) -> ScenarioEvent:
@@ -419,18 +417,20 @@ class _Reader:
             if name not in {*_EVENT, *allowed}:
                 at = self._line(name, line)
                 known = _suggestions(name, (*_EVENT, *allowed))
-                raise self.fault(at, f"{name}: unknown key of {action}{known}")
+                raise self.fault(at, f"{name}: unknown key for {action}{known}")
         arguments = {name: event[name] for name in allowed if name in event}
         after, event_id = event.get("after", ""), event.get("id", "")
         for name, value in (("after", after), ("id", event_id)):
             if not isinstance(value, str):
-                raise self.fault(self._line(name, line), f"{name}: a string")
+                raise self.fault(self._line(name, line), f"{name}: expected a string")
         self._arguments(action, arguments, line, follows=bool(after))
         if sum(name in event for name in ("at", "when", "after")) != 1:
-            cause = "an event has either `at` (seconds), `when` (a state) or `after` (another's id)"
+            cause = (
+                "an event needs exactly one of `at` (seconds), `when` (a step) or `after` (an id)"
+            )
             raise self.fault(line, cause)
         if "delay_s" in event and not after:
-            raise self.fault(self._line("delay_s", line), "delay_s: only with `after`")
+            raise self.fault(self._line("delay_s", line), "delay_s: requires `after`")
         at_s = self._time(event, "at", line, seconds) if "at" in event else None
         delay_s = self._time(event, "delay_s", line, seconds) if "delay_s" in event else 0.0
         when = self._when(event["when"], line) if "when" in event else None
@@ -439,9 +439,9 @@ class _Reader:
     def _time(self, event: dict[str, Any], name: str, line: int, seconds: float) -> float:
         value, at = event[name], self._line(name, line)
         if isinstance(value, bool) or not isinstance(value, int | float) or not value >= 0:
-            raise self.fault(at, f"{name}: seconds, 0 or more")
+            raise self.fault(at, f"{name}: expected 0 or more seconds")
         if value > seconds:
-            cause = f"{name} = {value}: this can never fire, the run ends after {seconds:g} s"
+            cause = f"{name} = {value}: this can never fire because the run ends at {seconds:g} s"
             raise self.fault(at, cause)
         return float(value)
 
@@ -457,37 +457,37 @@ class _Reader:
                 raise self.fault(line, f"{action} needs {name}")
             at, value = self._line(name, line), arguments[name]
             if not _is(value, kind):
-                raise self.fault(at, f"{name}: {_type_name(kind)}")
+                raise self.fault(at, f"{name}: expected {_type_name(kind)}")
             self._argument(name, value, at)
         node = arguments.get("node")
         if action == "show_twin" and node not in self._twins:
             at = self._line("node", line)
-            raise self.fault(at, f"{node} has no twin: [byzantine] {node} = {TWINS!r} is missing")
+            raise self.fault(at, f"{node} has no twin: add {node} = {TWINS!r} to [byzantine]")
 
     def _argument(self, name: str, value: Any, line: int) -> None:
         if name in {"node", "source", "target"} and isinstance(value, str):
             self._node(value, line, role=name == "node")
         elif name in _CHOICES and value not in _CHOICES[name]:
-            raise self.fault(line, f"{name} = {value!r}: one of {', '.join(_CHOICES[name])}")
+            raise self.fault(line, f"{name} = {value!r}: expected {', '.join(_CHOICES[name])}")
         elif name == "groups":
             if not all(isinstance(group, list) for group in value):
-                raise self.fault(line, "groups: a list of lists of nodes")
+                raise self.fault(line, "groups: expected a list of lists of nodes")
             self._check_nodes([node for group in value for node in group], line)
         elif isinstance(value, list):
             self._check_nodes(value, line)
         elif isinstance(value, int) and name != "offset_ms" and value < 0:
-            raise self.fault(line, f"{name}: not below 0")
+            raise self.fault(line, f"{name}: must not be negative")
 
     def _check_nodes(self, nodes: list[object], line: int) -> None:
         for index, node in enumerate(nodes):
             self._node(node, line)
             if node in nodes[:index]:
-                raise self.fault(line, f"{node} is named twice")
+                raise self.fault(line, f"{node} is listed twice")
 
     def _when(self, table: object, line: int) -> When:
         at = self._line("when", line)
         if not isinstance(table, dict):
-            raise self.fault(at, "when: a table like {height = 3, view = 0, step = ...}")
+            raise self.fault(at, "when: expected a table like {height = 3, step = ...}")
         for name in table:
             if name not in {"height", "view", "step", "node"}:
                 known = _suggestions(name, ("height", "view", "step", "node"))
@@ -495,7 +495,7 @@ class _Reader:
         step, node = table.get("step"), table.get("node", "any")
         height, view = table.get("height"), table.get("view")
         if step not in STEPS:
-            raise self.fault(at, f"when.step = {step!r}: one of {', '.join(STEPS)}")
+            raise self.fault(at, f"when.step = {step!r}: expected one of {', '.join(STEPS)}")
         self._node(node, at, role=True)
         for name, value, least in (("height", height, 1), ("view", view, 0)):
             if value is None:
@@ -506,15 +506,13 @@ class _Reader:
         return When(step, node, height, view)
 
     def _check_reachable(self, step: str, node: str, view: int | None, line: int) -> None:
-        """Some states never come, whatever happens."""
+        """Rejects triggers that the protocol can never reach."""
         if step in {"view_change", "new_view"} and view == 0:
-            raise self.fault(line, f"when: a {step} has a view above 0, this can never fire")
+            raise self.fault(line, f"when: this can never fire because view 0 has no {step}")
         if step in {"proposed", "new_view"} and node == "backup":
-            raise self.fault(line, "when: a backup never proposes, this can never fire")
+            raise self.fault(line, "when: this can never fire because a backup never proposes")
         if step == "proposed" and view is not None and view > 0:
-            raise self.fault(line, "when: above view 0 it is a new_view, this can never fire")
-
-    # Values.
+            raise self.fault(line, "when: this can never fire; above view 0, use new_view")
 
     def _node(self, name: object, line: int, *, role: bool = False) -> None:
         names = NAMES[: self._nodes + self._standbys]
@@ -522,15 +520,15 @@ class _Reader:
         if name in names or name in twins or (role and name in ROLES):
             return
         if role and name == SAME:
-            raise self.fault(line, "node = 'same' is the node of the event before: only with after")
-        raise self.fault(line, f"no node {name!r}: there are {', '.join(names)}")
+            raise self.fault(line, "node = 'same' requires `after`")
+        raise self.fault(line, f"unknown node {name!r}; the nodes are {', '.join(names)}")
 
     def _seconds(self, document: dict[str, Any]) -> float:
         value = document.get("seconds", 60)
         if isinstance(value, bool) or not isinstance(value, int | float):
-            raise self.fault(self._line("seconds"), "seconds: a number")
+            raise self.fault(self._line("seconds"), "seconds: expected a number")
         if not 0 < value <= SECONDS_MAX:
-            raise self.fault(self._line("seconds"), f"seconds: above 0, at most {SECONDS_MAX:g}")
+            raise self.fault(self._line("seconds"), f"seconds: must be in (0, {SECONDS_MAX:g}]")
         return float(value)
 
     def _integer(
@@ -538,12 +536,14 @@ class _Reader:
     ) -> int:
         value = table.get(name, default)
         if not _is(value, int) or not least <= value <= most:
-            raise self.fault(self._line(name), f"{name}: a whole number from {least} to {most}")
+            raise self.fault(
+                self._line(name), f"{name}: expected an integer from {least} to {most}"
+            )
         return int(value)
 
     def _check_keys(self, table: object, known: set[str], where: str) -> None:
         if not isinstance(table, dict):
-            raise self.fault(self._line(where), f"{where}: a table")
+            raise self.fault(self._line(where), f"{where}: expected a table")
         for name in table:
             if name not in known:
                 location = f"{where}.{name}" if where else name
@@ -551,7 +551,7 @@ class _Reader:
                 raise self.fault(self._line(name), f"{location}: unknown key{listed}")
 
     def _line(self, name: str, after: int = 1) -> int:
-        """Where `name` stands first, from line `after` on; `after` where it is not found."""
+        """Returns the first line from `after` onward that has the key `name`, or else `after`."""
         pattern = re.compile(rf'(^|[\s{{,\[.])"?{re.escape(name)}"?\s*[=\].]')
         for number in range(after, len(self._lines) + 1):
             if pattern.search(self._lines[number - 1]):
@@ -560,18 +560,18 @@ class _Reader:
 
 
 def _suggestions(word: object, known: Iterable[str]) -> str:
-    """The likely one, and all that there are."""
+    """Returns an error suffix with the closest match and all valid values."""
     words = list(known)
     close = get_close_matches(str(word), words, 1)
     likely = f"; did you mean {close[0]!r}?" if close else ""
-    return f"{likely}; there are {', '.join(words)}" if words else likely
+    return f"{likely}; valid values: {', '.join(words)}" if words else likely
 
 
 def _is(value: object, kind: type | tuple[type, ...]) -> bool:
-    """A boolean is no number here."""
+    """Works like `isinstance`, except that a boolean does not count as a number."""
     return isinstance(value, kind) and (kind is bool or not isinstance(value, bool))
 
 
 def _type_name(kind: type | tuple[type, ...]) -> str:
-    names = {int: "a whole number", str: "a string", bool: "true or false", list: "a list"}
+    names = {int: "an integer", str: "a string", bool: "true or false", list: "a list"}
     return names.get(kind, "a number") if isinstance(kind, type) else "a number"

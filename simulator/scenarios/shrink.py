@@ -1,10 +1,9 @@
 """Searches for the smallest scenario that still violates the same invariant.
 
-First the knobs of a seed are turned down: fewer members, families of faults left out, less load,
-less time. Then what chaos did is written down as events, and these are thinned out like a heap of
-straw in which one needle is known to be: halves, quarters, single ones (Zeller and Hildebrandt,
-"Simplifying and isolating failure-inducing input", 2002). Only smaller candidates are tried, so
-that this ends; and it is bounded in time.
+The search first reduces the fault profile: fewer members, fewer kinds of fault, less load and less
+time. It then records the random faults as events and removes them by delta debugging (Zeller and
+Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002). It terminates because every
+candidate is smaller, and it also has a time limit.
 """
 
 import time
@@ -31,35 +30,34 @@ from simulator.scenarios.scenario import (
 )
 
 RUN_S_MAX: Final = 60
-"""Wall-clock seconds for one try."""
+"""The time limit for one candidate, in wall-clock seconds."""
 OTHER_SEEDS: Final = 6
-"""How many other seeds a candidate is tried under whose history has nothing in common with the
-one that is known to fail."""
+"""The number of extra seeds to try for a candidate whose run is unrelated to the failing one."""
 _SIZES: Final = (1, 2, 3, 4, 5, 6, 7, 10)
 _IDEAL: Final = NetworkConditions()
 
 
 class NothingToShrink(Exception):  # noqa: N818 - what was found
-    """The run to be shrunk violates no invariant."""
+    """The run to shrink does not violate any invariant."""
 
 
 @dataclass(slots=True)
 class ShrinkResult:
-    """The smallest that was found."""
+    """The smallest failing scenario found."""
 
     scenario: Scenario
     outcome: Outcome
     tries: int
     is_finished: bool
-    """False where time was up before everything had been tried."""
+    """False if the search reached its time limit."""
 
 
 def scenario_for_seed(seed: int) -> Scenario:
-    """The scenario that a seed of the swarm means."""
+    """Returns the scenario that is equivalent to the random run of `seed`."""
     profile = draw(seed)
     return Scenario(
         path=Path(f"seed {seed}"),
-        title=f"What seed {seed} came to",
+        title=f"Reduced from seed {seed}",
         nodes=profile.n,
         seconds=profile.chaos_s,
         timeout_base_ms=TIMEOUT_BASE_MS,
@@ -75,7 +73,7 @@ def scenario_for_seed(seed: int) -> Scenario:
 
 
 def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], None]) -> ShrinkResult:
-    """Raises `NothingToShrink`. `scenario.seed` is the one that fails."""
+    """Shrinks `scenario`. Raises `NothingToShrink` if it passes with its own seed."""
     search = _Search(scenario, time.monotonic() + within_s, progress)
     is_finished = True
     try:
@@ -90,7 +88,7 @@ def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], Non
 
 
 class _TimeIsUp(Exception):  # noqa: N818 - what happened
-    """What is found until now is what there is."""
+    """The search reached its time limit."""
 
 
 @dataclass(slots=True)
@@ -107,16 +105,18 @@ class _Search:
         self.invariant = self.outcome.invariant
         if not self.invariant:
             harness_error = self.outcome.harness_error
-            raise NothingToShrink(harness_error or f"{self.best.path}: seed {self.best.seed} holds")
+            raise NothingToShrink(
+                harness_error or f"{self.best.path}: seed {self.best.seed} passes"
+            )
         self._report_progress()
 
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
-        """Takes the first smaller one that fails, until none does."""
+        """Repeatedly adopts the first smaller candidate that still fails."""
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 
     def record_events(self) -> None:
-        """From random trouble to the events that it came to."""
+        """Replaces the random faults with the equivalent scripted events."""
         if self.best.swarm is None:
             return
         recorder = ScenarioRecorder()
@@ -128,7 +128,7 @@ class _Search:
         self.accepts(recorded)
 
     def remove_events(self) -> None:
-        """Leaves out events: whole families, halves, quarters, …, single ones."""
+        """Removes events: first by action, then in halves, quarters and so on."""
         if not self.best.events:
             return
         for action in sorted({each.action for each in self.best.events}):
@@ -145,7 +145,7 @@ class _Search:
         return bool(left_out) and self.accepts(smaller)
 
     def accepts(self, candidate: Scenario) -> bool:
-        """Runs it, and keeps it if it violates the same invariant."""
+        """Runs `candidate` and adopts it if it violates the same invariant."""
         is_known = candidate.swarm is None and _members(candidate) == _members(self.best)
         others = () if is_known else range(1, OTHER_SEEDS + 1)
         for seed in dict.fromkeys((candidate.seed, *others)):
@@ -182,12 +182,10 @@ class _Search:
 
 def _describe(profile: FaultProfile) -> str:
     on = [name for name in swarm_rates() if getattr(profile, name)]
-    return (
-        f"{len(on)} knobs turned up, {len(profile.byzantine) + len(profile.disk_failures)} faulty"
-    )
+    return f"{len(on)} nonzero rates, {len(profile.byzantine) + len(profile.disk_failures)} faulty"
 
 
-# Smaller ones, the largest steps first.
+# Candidate generators, which yield the largest reductions first.
 
 
 def _simpler_profiles(scenario: Scenario) -> Iterator[Scenario]:
@@ -221,7 +219,7 @@ def _with_fewer_members(scenario: Scenario) -> Iterator[Scenario]:
 
 
 def _with_fewer_faults(scenario: Scenario) -> Iterator[Scenario]:
-    """What every scenario has."""
+    """Yields candidates with better network conditions, fewer adversaries or no clock drift."""
     if scenario.conditions != _IDEAL:
         yield replace(scenario, conditions=NetworkConditions())
         for name, usual in vars_of(_IDEAL).items():
@@ -265,7 +263,7 @@ def _is_round(events: Sequence[ScenarioEvent], digits: int) -> bool:
 
 
 def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
-    """The same deed with less to it."""
+    """Yields variants of `event` with fewer or smaller arguments."""
     arguments = event.arguments
     for name in ("attachment_bytes", "abrupt", "kind", "forced"):
         if arguments.get(name):
@@ -279,7 +277,7 @@ def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
 
 
 def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
-    """Only the first `n` members and the next `standbys`, and what concerns them."""
+    """Returns `scenario` restricted to its first `n` validators and `standbys` standbys."""
     members = NAMES[: n + standbys]
     names = {*members, *(f"{each}2" for each in members)}
     byzantine = {name: kind for name, kind in scenario.byzantine.items() if name in names}
@@ -302,7 +300,7 @@ def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
 
 
 def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | None:
-    """The event as far as it concerns `names`; None where it does not."""
+    """Returns `event` restricted to `names`, or None if it targets another node."""
     arguments = dict(event.arguments)
     members = {*NAMES, *(f"{each}2" for each in NAMES)}
     for name in ("node", "source", "target"):
@@ -320,7 +318,7 @@ def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | Non
 
 
 def _without_dangling(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, ...]:
-    """Without those that refer to one that is left out, and without names that nobody uses."""
+    """Removes the events that refer to a missing event, and clears unused IDs."""
     left = list(events)
     while True:
         ids = {each.id for each in left if each.id}
@@ -346,5 +344,4 @@ def _without_key(table: Mapping[str, Any], name: str) -> dict[str, Any]:
 
 
 def vars_of(conditions: NetworkConditions) -> dict[str, float]:
-    """Its fields by name."""
     return {name: getattr(conditions, name) for name in NetworkConditions.__dataclass_fields__}

@@ -1,4 +1,4 @@
-"""A scenario as TOML that `load_scenario` reads back: what shrinking writes."""
+"""Writes a scenario as TOML that `load_scenario` can read."""
 
 from collections.abc import Mapping
 from dataclasses import fields
@@ -20,7 +20,7 @@ _IDLE: Final = FaultProfile()
 
 
 def to_toml(scenario: Scenario, comment: str = "") -> str:
-    """The file; `comment` comes first."""
+    """Returns the text of the scenario file, starting with `comment`."""
     lines = [f"# {line}".rstrip() for line in comment.splitlines()]
     lines += [
         f"title = {_value(scenario.title)}",
@@ -98,7 +98,7 @@ def _value(value: Any) -> str:
         case dict():
             return f"{{ {', '.join(f'{key} = {_value(each)}' for key, each in value.items())} }}"
         case _:
-            raise AssertionError(f"no TOML for {value!r}")
+            raise AssertionError(f"cannot write {value!r} as TOML")
 
 
 def _string(text: str) -> str:

@@ -1,2 +1,1 @@
-"""The family "upgrade": two releases, an activation and changes of parameters under all other
-faults. See docs/simulator.md."""
+"""Simulates software upgrades, rule activations and parameter changes under random faults."""

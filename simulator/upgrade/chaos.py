@@ -1,5 +1,4 @@
-"""The chaotic time of an upgrade: what operators, administrators and clients do amid the usual
-faults, and more faults at the heights around the activation."""
+"""Adds upgrades, votes and version-specific load to the random faults of a run."""
 
 from contextlib import suppress
 from random import Random
@@ -17,13 +16,14 @@ from simulator.upgrade.releases import Samples
 
 AFTER_BLOCKS: Final = (1, 1, 2, 3, 5, 8)
 CHANGE_BLOCKS: Final = 4
-"""That many times as long where validators change, so that a change fits in between."""
+"""Lengthens the activation delay in runs with validator changes, so that a change fits within
+it."""
 DOWNGRADE_SHARE: Final = 0.2
-"""Of the visits of an operator to a machine that has the new release."""
+"""The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
-"""Of the seeds; in the others up to half of the operators upgrade only when their node stops."""
+"""The fraction of seeds in which no operator waits for their node to stop before upgrading."""
 TIMEOUT_MS_MAX: Final = 20_000
-"""The highest time-out that is drawn: a run has minutes for everything that it waits for."""
+"""The highest timeout to draw, since a run waits only minutes for each step."""
 _TIMEOUTS: Final = ("timeout_base_ms", "timeout_ms_max", "idle_timeout_ms", "censorship_ms")
 _EXERCISED: Final = (
     *_TIMEOUTS,
@@ -34,13 +34,13 @@ _EXERCISED: Final = (
     "inline_attachment_bytes_max",
     "validity_ms_max",
 )
-"""The parameters that the load of a run meets; they are drawn more often than the others."""
+"""The parameters that affect the simulated load, which are drawn more often than the others."""
 BUNDLE_ACTIONS: Final = PARAMETER_RANGES["actions_max"].lowest + 1
 ATTACHMENT_BYTES: Final = (1_000, PARAMETER_RANGES["attachment_bytes_max"].lowest + 1)
 
 
 class UpgradeChaos(Chaos):
-    """Every machine begins with the old release."""
+    """Injects faults during an upgrade. Every machine starts with the old version."""
 
     def __init__(self, simulation: Simulation, profile: FaultProfile, samples: Samples) -> None:
         super().__init__(simulation, profile)
@@ -51,9 +51,9 @@ class UpgradeChaos(Chaos):
         late = 0 if rng.random() < ALL_IN_TIME_SHARE else rng.randint(1, len(members) // 2 + 1)
         self._late = set(rng.sample(members, late))
         self._forced = [False, True] if rng.random() < 0.7 else [True]
-        """The activations that are still to be proposed: a plain one may never be decided."""
+        """The `forced` flags of the activations left to propose; an unforced one may never pass."""
         self.is_proposed = False
-        """An activation was proposed, and so may come to be."""
+        """Whether an activation was proposed and might therefore be decided."""
         once = 60 / profile.chaos_s
         self._faults += [
             (5 * len(members) * once, self._change_version),
@@ -65,13 +65,13 @@ class UpgradeChaos(Chaos):
         ]
 
     def prepare(self) -> None:
-        """See `Chaos.prepare`."""
         super().prepare()
         for machine in self._simulation.machines.values():
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Ends early, with trouble, when a block around the activation is decided."""
+        """Waits, but injects extra load and faults as soon as a block near the activation
+        commits."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):
@@ -86,14 +86,12 @@ class UpgradeChaos(Chaos):
                 rng.choice((*faults, self._change_version, self._change_version, self._cut_power))()
 
     def _is_near(self) -> bool:
-        """From the deciding block to the first one of the new rules."""
+        """Returns whether the chain is between the deciding vote and the activation height."""
         activation = self._simulation.parameters.activation
         return activation is not None and self._simulation.validators.decided <= activation.height
 
-    # Operators.
-
     def _change_version(self) -> None:
-        """An operator changes the release of one machine: first of one that has stopped for it."""
+        """Downgrades or upgrades one machine, preferring one that stopped for an upgrade."""
         simulation, rng = self._simulation, self._upgrades
         old, new = self._releases.old, self._releases.new
         machines = list(simulation.machines.values())
@@ -114,10 +112,8 @@ class UpgradeChaos(Chaos):
             if machine.outdated:
                 repair(simulation, machine.name)
 
-    # Administrators.
-
     def _propose(self) -> None:
-        """Whether or not anybody has the new release yet."""
+        """Proposes the activation, even if no node has the new version yet."""
         if self._forced and self._simulation.parameters.activation is None:
             after_blocks = self._upgrades.choice(AFTER_BLOCKS)
             if self._profile.membership:
@@ -127,7 +123,7 @@ class UpgradeChaos(Chaos):
             self.is_proposed = True
 
     def _change_parameters(self) -> None:
-        """One change at a time, so that each is valid when it is decided."""
+        """Proposes a change only if none is pending, so that it is still valid when decided."""
         simulation = self._simulation
         if any(
             isinstance(each.subject, ParametersChange) for each in simulation.amendments.pending
@@ -135,8 +131,6 @@ class UpgradeChaos(Chaos):
             return
         if values := draw_parameters(simulation.parameters.current, self._upgrades):
             simulation.amendments.change(**values)
-
-    # Clients.
 
     def _client_node(self) -> str | None:
         node = self._random_running()
@@ -152,7 +146,7 @@ class UpgradeChaos(Chaos):
             self._samples.submit(self._simulation, node, release)
 
     def _submit_near_limits(self) -> None:
-        """A transaction that fits under some values of the parameters, and not under others."""
+        """Submits a transaction that is valid only under some parameter values."""
         simulation, rng, node = self._simulation, self._upgrades, self._client_node()
         if node is None:
             return
@@ -171,8 +165,7 @@ class UpgradeChaos(Chaos):
 
 
 def draw_parameters(current: Parameters, rng: Random) -> dict[str, int]:
-    """New values for a few parameters, often at an end of their range; none if they do not go
-    together."""
+    """Returns new, often extreme, values for a few parameters, or {} if they are inconsistent."""
     values: dict[str, int] = {}
     for name in (*rng.sample(_EXERCISED, 3), rng.choice(list(PARAMETER_RANGES))):
         lowest, highest, _ = PARAMETER_RANGES[name]

@@ -1,4 +1,4 @@
-"""What has to happen somewhere in a campaign of upgrades."""
+"""The coverage goals of an upgrade campaign."""
 
 from typing import Final
 
@@ -9,22 +9,22 @@ from simulator.upgrade.invariants import is_converted
 from simulator.upgrade.releases import Samples
 
 UPGRADE_COVERAGE_GOALS: Final[dict[str, str]] = {
-    "mixed": "nodes of both releases sealed one block",
-    "downgrade": "a node went back to the old release",
-    "too early": "a vote for an activation was refused for too little readiness",
-    "plain": "an activation was decided with the readiness of all",
-    "forced": "an activation was forced while a validator had the old release",
-    "late activation": "the first block of the new rules was decided in a view above 0",
-    "parted activation": "the first block of the new rules was decided while the network was cut",
-    "new seats": "validators changed between the deciding vote and the activation",
-    "old node stops": "a node stopped after the last block of its rules",
-    "old node refuses": "a node did not start, because it lacks the rules of its next block",
-    "continues": "a node that had stopped was upgraded, and committed on its converted store",
-    "old rules": "what only the old rules take was committed after the deciding vote",
-    "new rules": "what only the new rules take was committed in their first block",
-    "rules refuse": "a transaction was accepted, and refused when the rules changed",
-    "limits refuse": "a transaction was accepted, and refused when a limit was lowered",
-    "short term": "a term ended by a changed term_blocks",
+    "mixed": "nodes of both versions signed one block",
+    "downgrade": "a node was downgraded to the old version",
+    "too early": "an activation vote was rejected because too few validators were ready",
+    "plain": "an activation was decided with all validators ready",
+    "forced": "an activation was forced while a validator had the old version",
+    "late activation": "the activation block was decided in a view above 0",
+    "parted activation": "the activation block was decided during a partition",
+    "new seats": "the validator set changed between the vote and the activation",
+    "old node stops": "a node stopped after the last block that its rules support",
+    "old node refuses": "a node could not start because it lacks the next block's rules",
+    "continues": "a stopped node was upgraded and committed on its converted store",
+    "old rules": "a transaction valid only under the old rules committed after the vote",
+    "new rules": "a transaction valid only under the new rules was in the activation block",
+    "rules refuse": "an accepted transaction was rejected when the rules changed",
+    "limits refuse": "an accepted transaction was rejected when a limit was lowered",
+    "short term": "a term ended according to a changed term_blocks",
     "validity lowered": "validity_ms_max was raised and lowered again",
 }
 _OVER_A_LIMIT: Final = {
@@ -35,7 +35,7 @@ _OVER_A_LIMIT: Final = {
 
 
 class UpgradeCoverageTracker(Observer):
-    """Which of these goals one run reached."""
+    """Records the upgrade coverage goals that one run reaches."""
 
     simulation: Simulation
 
@@ -47,7 +47,6 @@ class UpgradeCoverageTracker(Observer):
         self._stopped: set[str] = set()
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """With which release."""
         del height, block_hash
         version = machine.release.rules_version
         if version < self._versions.get(machine.name, 0):
@@ -56,7 +55,6 @@ class UpgradeCoverageTracker(Observer):
         self._running.add(machine.name)
 
     def ended(self, machine: Machine, reason: str) -> None:
-        """Whether for its release."""
         del reason
         if machine.outdated:
             was_running = machine.name in self._running
@@ -65,7 +63,6 @@ class UpgradeCoverageTracker(Observer):
         self._running.discard(machine.name)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """What was decided, and by whom."""
         history, height = self.simulation.parameters, committed.block.header.height
         sealers = {self._versions.get(seal.validator) for seal in committed.certificate.seals}
         now, before = history.at(height), history.at(height - 1)
@@ -103,7 +100,7 @@ class UpgradeCoverageTracker(Observer):
         )
 
     def reached(self) -> set[str]:
-        """Those that were seen on the way, and those that the answers to clients show."""
+        """Returns the goals reached, including those shown by the responses to clients."""
         simulation = self.simulation
         votes = simulation.administrators.submissions
         dropped = [each for each in simulation.submissions if each.id and each.state == "rejected"]

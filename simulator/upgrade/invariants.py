@@ -1,8 +1,4 @@
-"""What must never happen while releases, rules and parameters change.
-
-Like the other checkers, they count for themselves. They know what is installed on a machine, which
-transactions the clients meant for which rules, and what the members enacted.
-"""
+"""The invariants that apply while software versions, rules and parameters change."""
 
 from collections.abc import Callable
 from functools import partial
@@ -17,8 +13,8 @@ from storage import keyspace
 
 
 class ActivatedWhenReady(Invariant):
-    """No activation is decided unless all validators have run a release with its rules; if it is
-    forced, a quorum of them. Whoever has said that they are ready may have gone back since."""
+    """An activation is decided only after all validators, or a quorum if it is forced, have run a
+    version with the new rules. They may have downgraded since."""
 
     name = "ready"
 
@@ -26,13 +22,11 @@ class ActivatedWhenReady(Invariant):
         self._highest: dict[str, int] = {}
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """Notes the highest version that each member has run."""
         del height, block_hash
         before = self._highest.get(machine.member, 0)
         self._highest[machine.member] = max(before, machine.release.rules_version)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Looks at the deciding block."""
         activation, height = self.simulation.parameters.activation, committed.block.header.height
         if activation is None or activation.decided != height:
             return
@@ -43,12 +37,12 @@ class ActivatedWhenReady(Invariant):
             for voters in self._validators_within(height)
         ):
             description = (
-                f"version {subject.version} is activated, which only {sorted(ready)} have run"
+                f"version {subject.version} was activated, but only {sorted(ready)} have run it"
             )
             self.fail(machine.name, height, description)
 
     def _validators_within(self, height: int) -> list[set[str]]:
-        """The block may change the validators as well, before the deciding vote or after it."""
+        """Returns every validator set that can occur within the block, which may change it."""
         before, after = (
             set(self.simulation.validators.at(height + each).members) for each in (0, 1)
         )
@@ -61,7 +55,8 @@ class ActivatedWhenReady(Invariant):
 
 
 class ActiveRulesApply(Invariant):
-    """A block carries only what the rules of its height take, and the state names these."""
+    """A block has only transactions valid under its height's rules, whose version the state
+    names."""
 
     name = "rules"
 
@@ -69,37 +64,33 @@ class ActiveRulesApply(Invariant):
         self._samples = samples
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Looks for the samples of the other version."""
         if not machine.honest:
             return
         history, height = self.simulation.parameters, committed.block.header.height
         version = history.version_at(height)
         for raw in committed.block.transactions:
             if (needed := self._samples.versions.get(raw, version)) != version:
-                description = f"a block of version {version} carries what only {needed} takes"
+                description = f"a block of version {version} has a transaction that needs {needed}"
                 self.fail(machine.name, height, description)
         named, due = history.at(height + 1).rules_version, history.version_at(height + 1)
         if named != due:
-            description = f"the state names version {named} for the next block, and not {due}"
+            description = f"the state names version {named} for the next block instead of {due}"
             self.fail(machine.name, height, description)
 
 
 class WithinSoftwareVersion(Invariant):
-    """No node votes at a height whose rules it lacks, or commits its block. None converts its store
-    while its operator may still go back to the earlier release."""
+    """A node never votes on or commits a block whose rules it lacks, and never converts its store
+    while a downgrade is still allowed."""
 
     name = "release"
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Whether or not it is sent."""
         self._check(machine, message.height, f"signed a {type(message).__name__}")
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Whether it voted, or is catching up."""
         self._check(machine, committed.block.header.height, "committed a block")
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """Stores are converted at the start."""
         del block_hash
         history = self.simulation.parameters
         is_early = history.version_at(height + 1) == history.version_at(1)
@@ -109,11 +100,11 @@ class WithinSoftwareVersion(Invariant):
     def _check(self, machine: Machine, height: int, action: str) -> None:
         version = self.simulation.parameters.version_at(height)
         if machine.honest and version > machine.release.rules_version:
-            self.fail(machine.name, height, f"{action} of version {version}, which it lacks")
+            self.fail(machine.name, height, f"{action} without supporting rules version {version}")
 
 
 class ActiveParametersApply(Invariant):
-    """A block is within the limits of its height, and terms end as often as that height says."""
+    """Blocks respect the limits and the term length of their own height."""
 
     name = "parameters"
 
@@ -121,7 +112,6 @@ class ActiveParametersApply(Invariant):
         self._proposers: dict[int, str] = {}
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Measures each block once."""
         header, raws = committed.block.header, committed.block.transactions
         if not machine.honest or header.height in self._proposers:
             return
@@ -138,11 +128,11 @@ class ActiveParametersApply(Invariant):
         limits = self.simulation.parameters.at(header.height)
         for name, value in measured:
             if value > getattr(limits, name):
-                description = f"{value} is above {name}, which is {getattr(limits, name)}"
+                description = f"{value} exceeds the limit {name} = {getattr(limits, name)}"
                 self.fail(machine.name, header.height, description)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """The proposer of the block before proposes first, unless their term or seat has ended."""
+        """Checks that the last proposer proposes first, unless its term ended or it was removed."""
         height = message.height
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:
@@ -152,16 +142,16 @@ class ActiveParametersApply(Invariant):
         following = next((each for each in validators if each > last), validators[0])
         due = last if height % term and last in validators else following
         if machine.member != due:
-            self.fail(machine.name, height, f"proposes; with terms of {term} blocks {due} does")
+            self.fail(machine.name, height, f"proposed in place of {due} (term_blocks = {term})")
 
 
 def is_converted(machine: Machine) -> bool:
-    """True where its store has a later format than a new one has."""
+    """Returns whether the machine's store has been converted from the initial format."""
     return machine.ledger.pairs.get(keyspace.FORMAT) != bytes([keyspace.FORMAT_VERSION])
 
 
 def upgrade_invariants(samples: Samples) -> tuple[Callable[[], Invariant], ...]:
-    """For the run whose clients make `samples`."""
+    """Returns the upgrade invariants for the run that uses `samples`."""
     return (
         ActivatedWhenReady,
         partial(ActiveRulesApply, samples),

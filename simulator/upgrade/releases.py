@@ -1,4 +1,4 @@
-"""What the family has to know of two releases, and the transactions that tell their rules apart."""
+"""The two software versions of an upgrade, and sample transactions that tell their rules apart."""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -11,10 +11,10 @@ from simulator.simulation import Simulation
 
 
 class Releases(NamedTuple):
-    """The running process has the code of both.
+    """An old and a new software version, both of which this process can run.
 
-    From 16 fresh bytes, `added` makes an action that only the rules of `new` take from an
-    administrator, and `withdrawn` one that only those of `old` take.
+    `added` builds, from a 16-byte nonce, an administrator action that only the new rules accept.
+    `withdrawn` builds one that only the old rules accept.
     """
 
     old: SoftwareVersion
@@ -23,20 +23,20 @@ class Releases(NamedTuple):
     withdrawn: Callable[[bytes], Action]
 
     def activation(self, after_blocks: int, *, forced: bool) -> RulesActivate:
-        """The proposal that leads from the old rules to the new ones."""
+        """Returns the proposal that activates the new rules."""
         return RulesActivate(self.new.rules_version, self.new.name, after_blocks, forced)
 
 
 class Samples:
-    """The transactions of one run that only one version of the rules takes."""
+    """The transactions of one run that are valid under only one rules version."""
 
     def __init__(self, releases: Releases) -> None:
         self.releases = releases
         self.versions: dict[bytes, int] = {}
-        """By transaction: that version."""
+        """The rules version that each raw transaction needs."""
 
     def submit(self, simulation: Simulation, node: str, release: SoftwareVersion) -> Submission:
-        """A client hands `node` a transaction that only the rules of `release` take."""
+        """Submits a transaction to `node` that only the rules of `release` accept."""
         make = self.releases.added if release == self.releases.new else self.releases.withdrawn
         sender = simulation.machines[node].member
         raw = simulation.consortium.bundle(sender, simulation.signing_ms(node), 1, make)

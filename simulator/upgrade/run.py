@@ -1,8 +1,7 @@
-"""One run of the family: the faults of a seed of the swarm, amid which the members upgrade.
+"""Runs one upgrade seed: the members upgrade while the seed's usual faults are injected.
 
-Beyond what every run demands, the healed core finishes the activation and goes on under the new
-rules; nodes of the old release stop there, and continue once they are upgraded; and no client is
-left without an answer.
+In addition to the usual checks, the healed core must complete the activation, old nodes must stop
+there and continue once upgraded, and every client must get a response.
 """
 
 from functools import partial
@@ -33,15 +32,15 @@ from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
-"""Time for all to upgrade and vote. Networks of more than `SMALL` machines cost too much for that,
-and mostly activate when they have healed."""
+"""Enough time to upgrade and vote. It is too costly for networks larger than `SMALL`, which
+therefore usually activate after healing."""
 SMALL: Final = 7
 
 
 def run_upgrade(
     seed: int, releases: Releases, *, profile: FaultProfile | None = None, keep_trace: bool = False
 ) -> Outcome:
-    """Runs `seed`, with the knobs that it has in the swarm unless others are given."""
+    """Runs `seed` with `profile`, by default the one drawn from the seed."""
     if profile is None:
         profile = draw(seed)
         if profile.n + profile.standbys <= SMALL:
@@ -67,7 +66,8 @@ def _run(
     simulation.start()
     chaos.run()
     upgrade = partial(_upgrade, simulation, samples.releases)
-    # A quorum that lacks rules which may be decided owes nothing; any other stays mixed.
+    # If an activation might be decided, the core needs the new rules to make progress. Otherwise
+    # its versions stay mixed.
     core = heal_core(simulation, lambda names: upgrade(names if chaos.is_proposed else []))
     require_liveness(simulation, core, views)
     upgrade(core)
@@ -85,7 +85,7 @@ def _upgrade(simulation: Simulation, releases: Releases, names: list[str]) -> No
 
 
 def _require_activation(simulation: Simulation, core: list[str], samples: Samples) -> None:
-    """The core activates the new rules if nobody has, comes to their height, and applies them."""
+    """Requires the core to activate the new rules if needed, reach their height and apply them."""
     releases, history, node = samples.releases, simulation.parameters, core[0]
     if history.activation is None:
         simulation.amendments.activate(releases.activation(2, forced=True))
@@ -104,16 +104,18 @@ def _require_activation(simulation: Simulation, core: list[str], samples: Sample
 def _require_response(simulation: Simulation, submission: Submission, due: SubmissionState) -> None:
     node = submission.node
     require(
-        simulation, lambda: submission.state != "pending", node, "the upgraded core does not answer"
+        simulation,
+        lambda: submission.state != "pending",
+        node,
+        "the upgraded core does not respond",
     )
     if submission.state != due:
-        description = f"a transaction is {submission.state} and not {due}: {submission.error}"
+        description = f"a transaction is {submission.state} instead of {due}: {submission.error}"
         raise Violation("live", node, simulation.height(node), description)
 
 
 def _require_old_nodes_stop(simulation: Simulation, releases: Releases) -> None:
-    """The other honest machines come back. Those of the old release follow the chain as far as
-    they can, and stop; only then they are upgraded."""
+    """Requires the honest old-version nodes to catch up and stop, and then upgrades them."""
     machines = simulation.machines
     old = [name for name, each in machines.items() if each.honest and each.release == releases.old]
     following = [
@@ -125,15 +127,15 @@ def _require_old_nodes_stop(simulation: Simulation, releases: Releases) -> None:
         repair(simulation, name)
     for name in following:
         stopped = partial(attrgetter("outdated"), machines[name])
-        require(
-            simulation, stopped, name, "a node of the old release does not stop at the activation"
-        )
+        require(simulation, stopped, name, "an old-version node does not stop at the activation")
     _upgrade(simulation, releases, old)
 
 
 def require_responses(simulation: Simulation) -> None:
-    """What a node that still runs has accepted is committed, or refused with a code. That excludes
-    what has expired, of which a client knows by itself, and what no block may carry yet."""
+    """Requires every transaction that a running node accepted to be committed or rejected.
+
+    Expired transactions and those that are not valid yet are exempt.
+    """
     names = honest_known_nodes(simulation)
 
     def is_owed(submission: Submission) -> bool:
@@ -145,5 +147,5 @@ def require_responses(simulation: Simulation) -> None:
 
     for each in (*simulation.submissions, *simulation.administrators.submissions):
         if is_owed(each):
-            description = f"{each.name} was accepted, and is neither committed nor refused"
+            description = f"{each.name} was accepted but is neither committed nor rejected"
             require(simulation, lambda: not is_owed(each), each.node, description)  # noqa: B023 - called at once

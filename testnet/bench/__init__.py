@@ -1,1 +1,1 @@
-"""Measures a network of real processes on this machine, and the machine itself first."""
+"""Benchmarks of a local network of real node processes."""

@@ -1,8 +1,7 @@
-"""How long one decision takes for a patient with ten thousand consents.
+"""Measures one access decision for a patient with 10,000 consents.
 
-The worst case that the rules allow: the policy's maximum of consents in force for the clinician and
-for the clinician's hospital at once, all of which fit, the rest spread over other grantees. Nothing
-is decoded before; values come from LevelDB.
+This is the worst case that the rules allow: both the clinician and their hospital have the maximum
+number of active, matching consents. Values are read from LevelDB with a cold decode cache.
 """
 
 import statistics
@@ -30,7 +29,7 @@ _HOSPITAL: Final = "hospital-b"
 
 
 class _State:
-    """What a decision reads, in LevelDB."""
+    """The ledger state, read from LevelDB."""
 
     def __init__(self, reader: KeyValueReader) -> None:
         self._reader = reader
@@ -43,7 +42,7 @@ class _State:
 
 
 def decision_ms() -> float:
-    """The median of `ROUNDS` decisions, in ms. Blocks."""
+    """Returns the median time of `ROUNDS` decisions, in milliseconds. This call blocks."""
     actor = Actor(_READER, _HOSPITAL)
     target = Target(_PATIENT, _CATEGORY, organization_owner("hospital-a"), None, None)
     times: list[float] = []
@@ -57,7 +56,7 @@ def decision_ms() -> float:
                     started = time.perf_counter()
                     decision = decide(view, actor, target, "TREAT", _START_MS + 1)
                     times.append((time.perf_counter() - started) * 1_000)
-                    assert decision.permit, "all of these consents permit"
+                    assert decision.permit, "every consent permits the access"
         finally:
             store.close()
     return statistics.median(times)
@@ -79,7 +78,7 @@ def _entries() -> dict[bytes, bytes]:
 
 
 def _consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
-    """`number` consents in force for `grantee`, each permitting treatment in one category."""
+    """Returns state entries for `number` active treatment consents for `grantee`."""
     ids = tuple(
         new_consent_id(_PATIENT, grantee, index.to_bytes(16, "big")) for index in range(number)
     )

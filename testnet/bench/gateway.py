@@ -1,4 +1,4 @@
-"""Measurements of the FHIR gateway: what one hospital writes, and what another reads by consent."""
+"""Measures the FHIR gateway: bundle writes at one hospital and consented reads at another."""
 
 import asyncio
 import json
@@ -21,16 +21,15 @@ from testnet.network import operating
 from testnet.state import Testnet
 
 BUNDLE_RESOURCES: Final = 70
-"""Resources per transaction bundle: one patient with observations."""
+"""The size of a transaction bundle, which has one patient and their observations."""
 CONCURRENT_BUNDLES: Final = 4
-"""Bundles that are under way at once."""
 WAIT_S: Final = 120.0
 BASE: Final = "/fhir/R4"
 _HEADERS: Final = {"Content-Type": "application/fhir+json"}
 
 
 async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
-    """Resources a second that `member`'s gateway commits, in bundles of `BUNDLE_RESOURCES`."""
+    """Returns the number of resources per second that the gateway of `member` commits."""
     bodies = [_bundle(number) for number in range(bundles)]
     waiting = iter(bodies)
     async with operating(testnet, member, WAIT_S) as transport:
@@ -48,8 +47,10 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
 
 
 async def consented_read_ms(testnet: Testnet, home: str, away: str, count: int) -> list[float]:
-    """How long `away` takes to read one record of `home`'s patient who permits it, each access on
-    the chain before it is answered; one at a time, sorted. The key is released before."""
+    """Returns the sorted times that `away` takes to read a record from `home` with consent.
+
+    Each read includes logging the access on the chain. A warm-up read obtains the key grant.
+    """
     read = await _permitted(testnet, home, away)
     taken: list[float] = []
     async with operating(testnet, away, WAIT_S) as transport:
@@ -66,7 +67,8 @@ async def _post(transport: Transport, body: bytes) -> None:
 
 
 async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
-    """Registers a patient at `home` with one record, and permits `away` to read it."""
+    """Creates a patient and record at `home`, grants `away` consent and returns the read
+    request."""
     member = _Member.of(testnet, home)
     patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
     builder = member.builder(member.wallet)
@@ -106,7 +108,7 @@ async def _submit(api: Client, built: BuiltTransaction) -> None:
 
 
 def _bundle(number: int) -> bytes:
-    """A transaction bundle as a hospital's own system would send it."""
+    """Returns a transaction bundle like those that a hospital system sends."""
     patient: dict[str, Any] = {
         "resourceType": "Patient",
         "identifier": [{"system": "urn:bench", "value": f"{number}-{os.urandom(8).hex()}"}],

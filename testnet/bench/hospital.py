@@ -1,8 +1,7 @@
-"""An invented hospital's catalogue, in an encrypted SQLite database.
+"""The record index of a synthetic hospital, in an encrypted SQLite database.
 
-Resources go through `RecordIndex.add` and searches through `RecordIndex.view`, as in a node, and the
-ledger's own function decides the permissions. Only the chain is left out: the few entries of the
-state that these read are made up for each batch.
+Indexing, searches and access decisions use the production code. Only the chain is replaced, by the
+few state entries that each batch needs.
 """
 
 from collections.abc import Iterator
@@ -41,17 +40,17 @@ _CODES: Final = 13
 
 
 def pseudonym(number: int) -> bytes:
-    """Of the patient with this number."""
+    """Returns the pseudonym of patient `number`."""
     return sha256(b"patient %d" % number).digest()[:16]
 
 
 def written_ms(number: int) -> int:
-    """When the records of this patient were written."""
+    """Returns the time at which the records of patient `number` were written."""
     return _START_MS + 1_000 * number
 
 
 def records_of(number: int) -> list[IndexItem]:
-    """The `PATIENT_RESOURCES` of a patient. Another hospital wrote those of every tenth."""
+    """Returns the records of patient `number`. Every tenth patient's are from another hospital."""
     random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
     records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
     author = organization_owner(_THEIRS if number % 10 == 9 else _OURS)
@@ -112,8 +111,8 @@ class _State(dict[bytes, bytes]):
 
 
 class Hospital:
-    """Opens the database in `folder`. `READER` sees 95 % of it: half of the other hospital's
-    patients have given their consent."""
+    """The database in `folder`. `READER` can see 95% of it, because half of the other hospital's
+    patients have consented."""
 
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)
@@ -136,7 +135,7 @@ class Hospital:
         self.record_index = RecordIndex(submitter, self._vault, Keyring(submitter, self._vault))
 
     def admit(self, numbers: range) -> None:
-        """Adds the records of these patients, in one transaction."""
+        """Indexes the records of the given patients in one database transaction."""
         self._state = _State(self._staff)
         items: list[IndexItem] = []
         content = RecordContent(_CATEGORY, 0, bytes(32), bytes(32))
@@ -160,5 +159,4 @@ class Hospital:
         self._state[ACTIVE_CONSENTS.key(patient, grantee)] = active
 
     def close(self) -> None:
-        """Closes the database."""
         self._vault.close()

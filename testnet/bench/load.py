@@ -1,4 +1,4 @@
-"""Load that is signed beforehand, so that the network is what is measured, and how it is sent."""
+"""Builds and sends benchmark load, which is signed in advance so that only the network is timed."""
 
 import os
 import time
@@ -23,7 +23,7 @@ CONTENT: Final = (
     b'{"resourceType":"Observation","status":"final","code":{"text":"Body weight"},'
     b'"valueQuantity":{"value":71.4,"unit":"kg"}}'
 )
-"""What every record of the load holds, before padding and sealing."""
+"""The content of every record, before padding and sealing."""
 VALID_MS: Final = 3_000_000
 BODY_BYTES: Final = 512 << 10
 _LENGTH_BYTES: Final = 4
@@ -31,26 +31,25 @@ _LENGTH_BYTES: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """A hospital that writes records of its own under one category key."""
+    """A hospital that writes its own records under one category key."""
 
     network: Network
     wallet: Wallet
     key: CategoryKey
 
     def transaction(self, actions: int) -> BuiltTransaction:
-        """A signed transaction of `actions` new records."""
+        """Returns a signed transaction with `actions` new records."""
         builder = TransactionBuilder(self.network, self.wallet, os.urandom)
         for _ in range(actions):
             builder.put(CONTENT, self.key)
         return builder.sign(time.time_ns() // 1_000_000 + VALID_MS)
 
     def transactions(self, count: int, actions: int) -> list[BuiltTransaction]:
-        """Many of them."""
         return [self.transaction(actions) for _ in range(count)]
 
 
 async def open_author(testnet: Testnet, member: str) -> Author:
-    """Opens a category of `member`'s own, sealed to itself."""
+    """Opens a category that is owned by and sealed to `member`."""
     genesis = load_genesis(testnet.genesis)
     wallet = testnet.directory(member).load_wallet(NodeConfig())
     network = Network(genesis.chain_id, genesis.hash)
@@ -64,7 +63,7 @@ async def open_author(testnet: Testnet, member: str) -> Author:
 
 
 def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
-    """Bodies for `POST /v1/transactions/batch`, of about `BODY_BYTES` each."""
+    """Returns request bodies of about `BODY_BYTES` each for `POST /v1/transactions/batch`."""
     made: list[bytes] = []
     chunks: list[bytes] = []
     size = 0
@@ -81,10 +80,10 @@ def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
 
 
 async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
-    """Posts one body after the other; a line that is not "accepted" fails the measurement."""
+    """Posts the bodies in order, and raises an error unless every transaction is accepted."""
     for body in made:
         call = Request("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
         response = await transport.call(call)
         for line in response.body.splitlines():
             if b'"accepted"' not in line:
-                raise RequestRejected(f"the batch was refused: {line[:200].decode()}")
+                raise RequestRejected(f"the node rejected a benchmark batch: {line[:200].decode()}")

@@ -1,4 +1,4 @@
-"""What the machine can do: the bound that every other figure is compared with."""
+"""Measures the speed of this machine and the resource usage of its processes."""
 
 import os
 import time
@@ -13,7 +13,7 @@ METER_PAUSE_S = 0.05
 
 
 def verifications_per_s() -> float:
-    """Ed25519 verifications a second on one core."""
+    """Returns the number of Ed25519 verifications per second on one core."""
     key = SigningKey(bytes(32))
     message = bytes(MESSAGE_BYTES)
     signature = key.sign_raw(message)
@@ -27,9 +27,10 @@ def verifications_per_s() -> float:
 
 
 class VerificationMeter:
-    """What one verification costs while something else runs, in µs of processor time: a machine
-    that others share has faster and slower minutes, and what is measured an hour apart is compared
-    in this unit. Takes a fiftieth of a core."""
+    """Measures the CPU time of a signature verification in the background, using 2% of a core.
+
+    The speed of a shared machine varies, so measurements taken far apart are compared in this unit.
+    """
 
     def __init__(self) -> None:
         self._key = SigningKey(bytes(32))
@@ -48,7 +49,7 @@ class VerificationMeter:
 
     @property
     def us(self) -> float:
-        """The mean; to be asked once it has ended."""
+        """The mean CPU time in microseconds. Read it after the meter has stopped."""
         return self._spent_s / self._count * 1e6
 
     def _measure(self) -> None:
@@ -65,12 +66,12 @@ class VerificationMeter:
 
 
 def cores() -> int:
-    """Cores that this process may use."""
+    """Returns the number of cores that this process may use."""
     return len(os.sched_getaffinity(0))
 
 
 def resident_mb(pid: int) -> float:
-    """Resident memory of a process, in MB."""
+    """Returns the resident memory of a process, in MB."""
     with open(f"/proc/{pid}/status", encoding="ascii") as status:  # noqa: PTH123 - not a real file
         for line in status:
             if line.startswith("VmRSS:"):
@@ -79,8 +80,8 @@ def resident_mb(pid: int) -> float:
 
 
 def cpu_time_s(pid: int) -> float:
-    """Processor time that a process has taken, in seconds."""
+    """Returns the CPU time that a process has used, in seconds."""
     with open(f"/proc/{pid}/stat", encoding="ascii") as stat:  # noqa: PTH123 - not a real file
-        # The name, in parentheses, may hold anything; user and system time are 12 and 13 after it.
+        # The name in parentheses may contain spaces. Fields 12 and 13 after it are utime and stime.
         fields = stat.read().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

@@ -1,4 +1,4 @@
-"""Runs all measurements on a fresh network and puts each beside the figure it is built for."""
+"""Runs all benchmarks on a new network and compares each result with its target."""
 
 import asyncio
 import tempfile
@@ -53,7 +53,7 @@ READ_MS: Final = 40.0
 FHIR_RESOURCES_PER_S: Final = 200.0
 ITEMS_PER_S: Final = 8_000.0
 ITEMS_FROM: Final = 10_000
-"""Items on the chain to which the cost on a longer one is compared."""
+"""The baseline number of items for the growth comparison."""
 TRACE_MS: Final = 20.0
 RECALL_S: Final = 2.0
 
@@ -62,7 +62,7 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One measured figure beside its aim; `aim` is None where there is none."""
+    """A measured value and its target, `aim`, which is None if there is no target."""
 
     name: str
     value: float
@@ -71,7 +71,7 @@ class Figure:
     at_most: bool = False
 
     def document(self) -> dict[str, Any]:
-        """For the report; `met` is None where there is no aim."""
+        """Returns the JSON form, in which `met` is None if there is no target."""
         met = None
         if self.aim is not None:
             met = self.value <= self.aim if self.at_most else self.value >= self.aim
@@ -81,10 +81,10 @@ class Figure:
 async def measure(
     scale: float, grow_to: int | None, items_to: int | None, progress: Progress
 ) -> dict[str, Any]:
-    """The report. `scale` multiplies the sizes of the loads: 1 takes about a minute.
+    """Runs the benchmarks and returns the report. A `scale` of 1 takes about a minute.
 
-    `grow_to` adds the cost of a transaction on a chain of that many: 1,000,000 take ten minutes.
-    `items_to` adds what an event costs, and a trace takes, where there are that many items.
+    `grow_to` also measures transactions on a chain of that many (1,000,000 takes ten minutes).
+    `items_to` also measures events and traces with that many supply chain items.
     """
     progress("measuring the machine")
     rate, processors = verifications_per_s(), cores()
@@ -119,7 +119,7 @@ async def measure(
 async def _latency(
     testnet: Testnet, author: Author, scale: float, progress: Progress
 ) -> list[Figure]:
-    progress("latency at light load")
+    progress("measuring latency at light load")
     taken = await latency_ms(testnet, author, max(20, int(200 * scale)))
     return [
         Figure(
@@ -134,35 +134,39 @@ async def _latency(
 
 
 async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
-    progress("one decision among many consents")
+    progress("measuring an access decision")
     decided = await asyncio.to_thread(decision_ms)
-    progress("reading by consent, through the FHIR gateway")
+    progress("measuring consented reads through the FHIR gateway")
     read = await consented_read_ms(testnet, AUTHOR, READER, max(20, int(100 * scale)))
-    progress("writing bundles, through the FHIR gateway")
+    progress("measuring bundle writes through the FHIR gateway")
     written = await resources_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
     return [
-        Figure(f"decision at {CONSENTS_ALL:,} consents", decided, "ms", DECISION_MS, at_most=True),
         Figure(
-            "FHIR read by consent, logged, p50", read[len(read) // 2], "ms", READ_MS, at_most=True
+            f"decision with {CONSENTS_ALL:,} consents", decided, "ms", DECISION_MS, at_most=True
         ),
-        Figure(f"FHIR resources, {BUNDLE_RESOURCES} a bundle", written, "/s", FHIR_RESOURCES_PER_S),
+        Figure(
+            "consented FHIR read, logged, p50", read[len(read) // 2], "ms", READ_MS, at_most=True
+        ),
+        Figure(
+            f"FHIR resources, {BUNDLE_RESOURCES} per bundle", written, "/s", FHIR_RESOURCES_PER_S
+        ),
     ]
 
 
 async def _supply(
     testnet: Testnet, scale: float, items_to: int | None, progress: Progress
 ) -> list[Figure]:
-    progress(f"goods, in events of {EVENT_ITEMS:,}")
+    progress(f"measuring supply chain events of {EVENT_ITEMS:,} items")
     goods = await Goods.open(testnet)
     pack = await travel(goods)
     count = max(10, int(60 * scale)) if items_to is None else ITEMS_FROM // EVENT_ITEMS
     updates = await items_per_s(goods, count)
-    figures = [Figure(f"item updates, {EVENT_ITEMS:,} an event", updates, "/s", ITEMS_PER_S)]
+    figures = [Figure(f"item updates, {EVENT_ITEMS:,} per event", updates, "/s", ITEMS_PER_S)]
     items = count * EVENT_ITEMS
     if items_to is not None:
         figures += await _item_growth(goods, items, items_to, progress)
         items = max(items, items_to)
-    progress("the way of one pack")
+    progress("measuring the trace of one pack")
     taken = await trace_ms(goods, pack, max(20, int(100 * scale)))
     progress("a recall")
     recalled = await recall_s(goods)
@@ -170,7 +174,7 @@ async def _supply(
     return [
         *figures,
         Figure(name, taken[len(taken) // 2], "ms", TRACE_MS, at_most=True),
-        Figure("recall, until its holders are named", recalled, "s", RECALL_S, at_most=True),
+        Figure("recall, until holders are listed", recalled, "s", RECALL_S, at_most=True),
     ]
 
 
@@ -178,12 +182,12 @@ async def _item_growth(goods: Goods, present: int, target: int, progress: Progre
     early = await event_cost(goods)
     await fill(goods, present + SAMPLED_ITEMS, target, progress)
     late = await event_cost(goods)
-    ratio = f"cost of an event at {target:,} items, times that at {present:,}"
+    ratio = f"event cost at {target:,} items relative to {present:,}"
     return [
-        Figure(f"processor time of an event, {present:,} items", early.cpu_us / 1e3, "ms"),
-        Figure(f"processor time of an event, {target:,} items", late.cpu_us / 1e3, "ms"),
+        Figure(f"CPU time per event, {present:,} items", early.cpu_us / 1e3, "ms"),
+        Figure(f"CPU time per event, {target:,} items", late.cpu_us / 1e3, "ms"),
         Figure(f"memory of the largest node, {target:,} items", late.resident_mb, "MB"),
-        Figure(f"{ratio}, in time", late.cpu_us / early.cpu_us, "×"),
+        Figure(f"{ratio}, in CPU time", late.cpu_us / early.cpu_us, "×"),
         Figure(
             f"{ratio}, in verifications",
             late.verifications / early.verifications,
@@ -197,16 +201,16 @@ async def _item_growth(goods: Goods, present: int, target: int, progress: Progre
 async def _throughput(
     testnet: Testnet, author: Author, scale: float, bound: float, progress: Progress
 ) -> list[Figure]:
-    progress("throughput, 1 action a transaction")
+    progress("measuring throughput with 1 action per transaction")
     one = await throughput(testnet, author, int(10_000 * scale), 1)
-    progress(f"throughput, {MANY_ACTIONS} actions a transaction")
+    progress(f"measuring throughput with {MANY_ACTIONS} actions per transaction")
     fifty = await throughput(testnet, author, int(400 * scale), MANY_ACTIONS)
     aim = ED25519_SHARE * bound
     memory = max(one.resident_mb, fifty.resident_mb)
     return [
-        Figure("transactions of 1 action", one.transactions_per_s, "/s", aim),
+        Figure("transactions with 1 action", one.transactions_per_s, "/s", aim),
         Figure(
-            f"records, {MANY_ACTIONS} a transaction",
+            f"records, {MANY_ACTIONS} per transaction",
             fifty.records_per_s,
             "/s",
             RECORDS_FACTOR * aim,
@@ -227,7 +231,7 @@ async def _recovery(
     network, behind = await catch_up(testnet, author, int(10_000 * scale))
     return [
         Figure("first commit after kill -9 of the primary", elapsed, "s", aim, at_most=True),
-        Figure("catch-up, times the network's pace", behind / network, "×", CATCH_UP_FACTOR),
+        Figure("catch-up speed relative to the network", behind / network, "×", CATCH_UP_FACTOR),
     ]
 
 
@@ -236,14 +240,14 @@ async def _growth(
 ) -> list[Figure]:
     grown = await growth(testnet, author, target, progress)
     early, late = grown.early, grown.late
-    ratio = f"cost of a transaction after {target:,}, times that after {GROWTH_FROM:,}"
+    ratio = f"transaction cost after {target:,} relative to {GROWTH_FROM:,}"
     figures = []
     for size, actions, cost in (
         (GROWTH_FROM, "1 action", early),
         (target, "1 action", late),
         (target, f"{MANY_ACTIONS} actions", grown.many_actions),
     ):
-        name = f"processor time of all nodes, {actions}, after {size:,}"
+        name = f"CPU time of all nodes, {actions}, after {size:,}"
         figures += [
             Figure(name, cost.cpu_us, "µs/transaction"),
             Figure(name, cost.verifications, "verifications/transaction"),
@@ -251,7 +255,7 @@ async def _growth(
     return [
         *figures,
         Figure(f"memory of the largest node after {target:,}", late.resident_mb, "MB"),
-        Figure(f"{ratio}, in time", late.cpu_us / early.cpu_us, "×"),
+        Figure(f"{ratio}, in CPU time", late.cpu_us / early.cpu_us, "×"),
         Figure(
             f"{ratio}, in verifications",
             late.verifications / early.verifications,

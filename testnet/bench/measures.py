@@ -1,4 +1,4 @@
-"""The measurements, one function each; all on a network of processes that is there for it alone."""
+"""Throughput, latency and recovery benchmarks. Each needs a test network with no other load."""
 
 import asyncio
 import time
@@ -22,20 +22,19 @@ WAIT_S: Final = 120.0
 GROWTH_FROM: Final = 10_000
 GROWTH_STEP: Final = 10_000
 GROWTH_SAMPLES: Final = 3
-"""Of which the middle one counts: compaction comes in waves."""
+"""The median sample is used, because compaction comes in bursts."""
 MANY_ACTIONS: Final = 50
-"""Of the larger transactions: a hospital system's night run, or a bundle."""
+"""The size of a large transaction, such as a bundle or a hospital's nightly batch."""
 IDLE_S: Final = 0.5
 IDLE_SHARE: Final = 0.4
-"""Of one core. Above the twentieth that each of four gateways takes while it indexes a backlog:
-with a threshold near that, rng would decide how much of the backlog is counted."""
+"""The CPU usage, as a fraction of one core, below which the network counts as idle. It is well
+above the 5% that each of four gateways uses to index a backlog, to keep results stable."""
 _COMMITTED: Final = b'medlock_transactions_committed_total{result="ok"} '
 
 
 @dataclass(frozen=True, slots=True)
 class Throughput:
-    """`blocks_per_s` is the network's own pace, for the catch-up figure; `cpu_us` what all
-    nodes together spend on one transaction."""
+    """The results of one load run. `cpu_us` is the CPU time of all nodes per transaction."""
 
     transactions_per_s: float
     records_per_s: float
@@ -46,12 +45,12 @@ class Throughput:
 
 
 async def throughput(testnet: Testnet, author: Author, count: int, actions: int) -> Throughput:
-    """Commits `count` transactions of `actions` records, entered at all nodes in equal shares."""
+    """Commits `count` transactions of `actions` records each, spread evenly over the nodes."""
     return await load(testnet, author.transactions(count, actions), actions)
 
 
 async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: int) -> Throughput:
-    """Commits `signed`, of `records` each, entered at all nodes in equal shares."""
+    """Commits the `signed` transactions of `records` records each, spread evenly over the nodes."""
     count = len(signed)
     names = [node.name for node in testnet.nodes]
     shares = [bodies(signed[index :: len(names)]) for index in range(len(names))]
@@ -85,8 +84,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """What one transaction costs all nodes together, in µs of processor time, and what one
-    verification of a signature cost meanwhile."""
+    """The CPU time of all nodes per transaction, and that of a verification during the same run."""
 
     cpu_us: float
     verification_us: float
@@ -94,14 +92,14 @@ class Cost:
 
     @property
     def verifications(self) -> float:
-        """The same in verifications, which the machine's slower minutes do not change."""
+        """The cost in signature verifications, which is independent of the machine's speed."""
         return self.cpu_us / self.verification_us
 
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """The cost of a transaction of one action on a chain of `GROWTH_FROM` transactions and on a
-    long one; and there, that of a transaction of `MANY_ACTIONS`."""
+    """The cost of a one-action transaction on a short and on a long chain, and of a transaction
+    with `MANY_ACTIONS` on the long one."""
 
     early: Cost
     late: Cost
@@ -111,8 +109,8 @@ class Growth:
 async def growth(
     testnet: Testnet, author: Author, target: int, progress: Callable[[str], None]
 ) -> Growth:
-    """Measures on a chain of `GROWTH_FROM` transactions and on one of `target`. Fills the chain on
-    the way."""
+    """Fills the chain to `GROWTH_FROM` and then `target` transactions, measuring the cost at
+    each."""
     names = [node.name for node in testnet.nodes]
     costs: list[Cost] = []
     for size in (GROWTH_FROM, target):
@@ -142,7 +140,7 @@ async def _cost(testnet: Testnet, author: Author, count: int, actions: int) -> C
 
 
 async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float]:
-    """Submit-to-receipt, one transaction at a time, at a node that is not the primary; sorted."""
+    """Returns the sorted submit-to-receipt times of sequential transactions at a backup."""
     name = await _backup(testnet)
     signed = author.transactions(count, 1)
     taken: list[float] = []
@@ -156,7 +154,7 @@ async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float
 
 
 async def failover_s(testnet: Testnet, author: Author) -> float:
-    """From `kill -9` of the primary under load to the first commit after it, seen elsewhere."""
+    """Returns the time from `kill -9` of the primary under load until blocks commit again."""
     primary = await _primary(testnet)
     name = next(node.name for node in testnet.nodes if node.name != primary)
     signed = author.transactions(400, 1)
@@ -176,7 +174,7 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
         await _until_height(testnet, name, await height_of(testnet, name) + 5)
         processes.kill(testnet.directory(primary))
         killed = time.perf_counter()
-        # What was in flight may still be decided without the dead primary.
+        # Wait for two blocks, since one in flight may be decided without the dead primary.
         settled = await height_of(testnet, name)
         await _until_height(testnet, name, settled + 2)
         elapsed = time.perf_counter() - killed
@@ -187,10 +185,11 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
 
 
 async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float, float]:
-    """(the network's pace, that of a node that catches up), in transactions a second.
+    """Returns the commit rates of the network and of a node catching up, in transactions per
+    second.
 
-    A node is killed, the others commit `count` transactions, and it is started again. Its time runs
-    from its first answer to the tip, so that starting Python is not measured.
+    One node is down while the others commit `count` transactions. Its timer starts at its first
+    response after the restart, to exclude Python's startup time.
     """
     names = [node.name for node in testnet.nodes]
     primary = await _primary(testnet)
@@ -215,7 +214,7 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
 
 
 async def committed(testnet: Testnet, name: str) -> int:
-    """Transactions that a node has committed since it started."""
+    """Returns the number of transactions that a node has committed since it started."""
     async with operating(testnet, name) as transport:
         response = await transport.call(Request("GET", "/metrics"))
     for line in response.body.splitlines():
@@ -225,7 +224,6 @@ async def committed(testnet: Testnet, name: str) -> int:
 
 
 async def height_of(testnet: Testnet, name: str) -> int:
-    """The height of a node's tip."""
     return int((await _status(testnet, name))["height"])
 
 
@@ -263,7 +261,7 @@ async def _until_height(testnet: Testnet, name: str, height: int) -> None:
 
 
 async def _first_height(testnet: Testnet, name: str) -> int:
-    """The height that a node shows when it answers for the first time."""
+    """Waits for a node's first response and returns the height that it reports."""
     async with asyncio.timeout(WAIT_S):
         while True:
             seen = (await node_statuses(testnet, [name]))[0]
@@ -273,12 +271,11 @@ async def _first_height(testnet: Testnet, name: str) -> int:
 
 
 def _total_cpu_time_s(testnet: Testnet) -> float:
-    """What all nodes together have taken."""
     return sum(cpu_time_s(pid) for pid in _pids(testnet))
 
 
 async def _until_idle(testnet: Testnet) -> None:
-    """What nodes do right after a commit is part of its cost, and of no later one's."""
+    """Waits for post-commit work to finish, so that it is not charged to the next measurement."""
     async with asyncio.timeout(WAIT_S):
         before_s = _total_cpu_time_s(testnet)
         while True:
@@ -294,7 +291,7 @@ def _pids(testnet: Testnet) -> list[int]:
     for node in testnet.nodes:
         running = testnet.directory(node.name).running()
         if running is None:
-            raise NodeNotRunning(f"{node.name} does not run any more")
+            raise NodeNotRunning(f"{node.name} is no longer running")
         pids.append(running.pid)
     return pids
 

@@ -1,4 +1,4 @@
-"""The gateway's database with many resources: time to open it, memory, and searches."""
+"""Measures the startup time, memory and search speed of a gateway database with many resources."""
 
 import os
 import tempfile
@@ -41,7 +41,7 @@ class _Run(NamedTuple):
 
 
 def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
-    """The report for a database with at least `count` resources. Blocks."""
+    """Returns the report for a database of at least `count` resources. This call blocks."""
     patients = -(-count // PATIENT_RESOURCES)
     count = patients * PATIENT_RESOURCES
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
@@ -55,20 +55,18 @@ def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
         full = _in_new_process(folder, patients)
     searching_mb = full.resident_mb - empty.resident_mb
     figures = [
-        Figure("processor time to index a resource", taken_us, "µs"),
+        Figure("CPU time to index a resource", taken_us, "µs"),
         Figure("disk", size / count, "B/resource"),
-        Figure("opening, until the first answer", full.open_ms, "ms", OPEN_MS, at_most=True),
-        Figure("more memory than when empty, writing", writing_mb, "MB", MEMORY_MB, at_most=True),
-        Figure(
-            "more memory than when empty, searching", searching_mb, "MB", MEMORY_MB, at_most=True
-        ),
+        Figure("open and run a first search", full.open_ms, "ms", OPEN_MS, at_most=True),
+        Figure("extra memory while writing", writing_mb, "MB", MEMORY_MB, at_most=True),
+        Figure("extra memory while searching", searching_mb, "MB", MEMORY_MB, at_most=True),
         *full.searches,
     ]
     return {"resources": count, "figures": [each.document() for each in figures]}
 
 
 def _fill(folder: Path, patients: int, progress: Progress) -> float:
-    """Returns the most memory that the process had after a batch, in MB."""
+    """Indexes the patients and returns the peak memory after a batch, in MB."""
     most_mb = 0.0
     with closing(Hospital(folder)) as hospital:
         for batch, start in enumerate(range(0, patients, BATCH_PATIENTS)):
@@ -99,35 +97,35 @@ def _run(folder: Path, patients: int) -> _Run:
 
 
 def _searches(patients: int) -> Iterator[tuple[str, str, float]]:
-    """Name, URL, and the aim in milliseconds of processor time."""
+    """Yields the name, URL and target CPU time in milliseconds of each search."""
     code = f"code={LOINC}|7-0"
     lately = datetime.fromtimestamp(written_ms(patients * 99 // 100) / 1_000, UTC)
     for name, url in {
         "one patient, one code, by date": (
             f"Observation?patient={pseudonym(1).hex()}&{code}&_sort=-date"
         ),
-        "family name begins with": "Patient?family=family001",
+        "family name prefix": "Patient?family=family001",
         "identifier": f"Patient?identifier={NUMBERS}|1",
-        "a code, all patients": f"Observation?{code}",
+        "one code, all patients": f"Observation?{code}",
         "_has": f"Patient?_has:Observation:patient:{code}",
         "code:not": f"Observation?code:not={LOINC}|7-0",
         "specimen:missing": "Observation?specimen:missing=true",
         "_lastUpdated, the last 1 %": f"Observation?_lastUpdated=ge{lately:%Y-%m-%dT%H:%M:%SZ}",
     }.items():
-        yield f"{name}: a page", f"{url}&_total=none", QUICK_MS
+        yield f"{name}: first page", f"{url}&_total=none", QUICK_MS
         yield f"{name}: counted up to 10,000", url, SLOW_MS
     for name, url in {
         "_include": f"Observation?{code}&_include=Observation:patient",
         "_revinclude": "Patient?_revinclude=Condition:patient",
-        "a code, all patients, by date": f"Observation?{code}&_sort=-date",
-        "status:not=final, where all are final": "Observation?status:not=final",
+        "one code, all patients, by date": f"Observation?{code}&_sort=-date",
+        "status:not=final with no matches": "Observation?status:not=final",
         "all Observations, exact total": "Observation?_total=accurate",
     }.items():
         yield name, url, SLOW_MS
 
 
 def _search(hospital: Hospital, url: str) -> tuple[float, str]:
-    """The processor time in milliseconds, and what was found."""
+    """Runs a search and returns its CPU time in milliseconds and its result count as text."""
     resource_type, _, text = url.partition("?")
     started_s = time.process_time()
     try:

@@ -1,5 +1,4 @@
-"""Measurements of the supply chain: items a second, the way of one pack, what an event costs as
-goods become many. Documents are real ones, parsed and sealed beforehand."""
+"""Supply chain benchmarks, using real EPCIS documents that are parsed and sealed in advance."""
 
 import asyncio
 import os
@@ -31,7 +30,7 @@ from testnet.network import await_agreement, operating
 from testnet.state import PASSPHRASE, Testnet
 
 EVENT_ITEMS: Final = 1_000
-"""Packs that one event commissions."""
+"""The number of packs that one event commissions."""
 MANUFACTURER: Final = "manufacturer"
 ROUTE: Final = (
     "wholesaler",
@@ -43,10 +42,10 @@ ROUTE: Final = (
 )
 """The members that the traced pack passes through."""
 LEVELS: Final = 3
-"""Containers around it."""
+"""The number of nested containers around the traced pack."""
 PRODUCT_NUMBER: Final = 30_000
 SAMPLES: Final = 3
-"""Of which the middle one counts."""
+"""The median sample is used."""
 SAMPLE_EVENTS: Final = 20
 SAMPLED_ITEMS: Final = SAMPLES * SAMPLE_EVENTS * EVENT_ITEMS
 STEP_EVENTS: Final = 50
@@ -55,19 +54,19 @@ _EXPIRY: Final = "2031-12-31"
 
 @dataclass(frozen=True, slots=True)
 class Goods:
-    """The members that handle goods, each with the key that it seals events under."""
+    """The supply chain members of a benchmark, each with the key that seals its events."""
 
     testnet: Testnet
     authors: dict[str, Author]
     product: str
     administrator: Wallet
-    """The maker's administrator."""
+    """The manufacturer's administrator."""
     lots: list[str] = field(default_factory=list)
-    """One for each load, the latest last."""
+    """One lot per load run, oldest first."""
 
     @staticmethod
     async def open(testnet: Testnet) -> "Goods":
-        """Registers a product of the maker's; opens everybody's category."""
+        """Opens a category for each member and registers the manufacturer's product."""
         authors = {
             each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
@@ -82,7 +81,7 @@ class Goods:
         return goods
 
     def commissionings(self, count: int) -> list[BuiltTransaction]:
-        """Signed transactions of one event each, which commission `EVENT_ITEMS` new packs."""
+        """Returns `count` signed transactions that each commission `EVENT_ITEMS` packs."""
         self.lots.append(os.urandom(4).hex())
         return [
             _signed(self.capture(MANUFACTURER, self._new_packs(self.lots[-1])))
@@ -94,7 +93,7 @@ class Goods:
         return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:
-        """A transaction in which `member` captures `event`; a dispense has a `tag`."""
+        """Returns a transaction in which `member` captures `event`. Dispensing needs a `tag`."""
         builder = self.builder(member)
         raw = msgspec.json.encode(events.document([event], _now_ms()))
         (read,) = parse_document(raw).events
@@ -108,27 +107,27 @@ class Goods:
         return builder
 
     async def commit(self, member: str, built: BuiltTransaction) -> None:
-        """Has `built` committed at `member`'s node, as ok."""
+        """Commits `built` through the node of `member`, and raises an error unless it succeeds."""
         async with operating(self.testnet, member, WAIT_S) as transport:
             submitted = await Client(transport).submit(built.raw, built.attachments)
         if submitted.result is None or not submitted.result.ok:
-            code = "no result in time" if submitted.result is None else submitted.result.code
-            raise RequestRejected(f"an event of the measurement was refused: {code}")
+            code = "timed out" if submitted.result is None else submitted.result.code
+            raise RequestRejected(f"a benchmark event was rejected: {code}")
 
     def builder(self, member: str) -> TransactionBuilder:
-        """An empty transaction of `member`."""
+        """Returns an empty transaction builder for `member`."""
         author = self.authors[member]
         return TransactionBuilder(author.network, author.wallet, os.urandom)
 
 
 async def items_per_s(goods: Goods, count: int) -> float:
-    """Items a second that the network commissions, in `count` events of `EVENT_ITEMS`."""
+    """Returns the number of items per second that the network commissions in `count` events."""
     made = await asyncio.to_thread(goods.commissionings, count)
     return (await load(goods.testnet, made, EVENT_ITEMS)).records_per_s
 
 
 async def travel(goods: Goods) -> str:
-    """Sends a new pack, in `LEVELS` containers, along `ROUTE`; its name."""
+    """Ships a new pack along `ROUTE` in `LEVELS` nested containers, and returns its name."""
     pack = names.pack(goods.product, os.urandom(7).hex())
     await _commit_capture(
         goods,
@@ -151,19 +150,19 @@ async def travel(goods: Goods) -> str:
 
 
 async def _commit_capture(goods: Goods, member: str, event: Event) -> None:
-    """Commits a capture on all nodes, since the next member's node may be a moment behind."""
+    """Commits a capture and waits for all nodes, since the next member's node may lag."""
     await goods.commit(member, _signed(goods.capture(member, event)))
     await await_agreement(goods.testnet, 1, lambda _: None, WAIT_S)
 
 
 async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
-    """How long a node takes to tell the whole way of `pack`, asked `count` times; sorted."""
+    """Returns the sorted times of `count` requests for the full trace of `pack`."""
     taken: list[float] = []
     async with operating(goods.testnet, MANUFACTURER, WAIT_S) as transport:
         api = Client(transport)
         steps = len((await api.get(endpoints.TRACE, pack)).trace.legs[0].steps)
         if steps != 1 + LEVELS + 2 * len(ROUTE):
-            raise RequestRejected(f"the trace of the measurement has {steps} steps")
+            raise RequestRejected(f"the benchmark's trace is incomplete: it has {steps} steps")
         for _ in range(count):
             started = time.perf_counter()
             await api.get(endpoints.TRACE, pack)
@@ -172,19 +171,19 @@ async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
 
 
 async def fill(goods: Goods, present: int, target: int, progress: Callable[[str], None]) -> None:
-    """Commissions packs until there are `target`; `present` are how many there are already."""
+    """Commissions packs until their number grows from `present` to `target`."""
     while present < target:
         count = min(STEP_EVENTS, -(-(target - present) // EVENT_ITEMS))
         step = await _cost(goods, count)
         present += count * EVENT_ITEMS
         progress(
-            f"making goods: {present:,} of {target:,} items, an event of {EVENT_ITEMS:,} at "
-            f"{step.cpu_us / 1_000:.0f} ms; {step.resident_mb:.0f} MB"
+            f"commissioning: {present:,} of {target:,} items, {step.cpu_us / 1_000:.0f} ms per "
+            f"event of {EVENT_ITEMS:,}; {step.resident_mb:.0f} MB"
         )
 
 
 async def recall_s(goods: Goods) -> float:
-    """From sending the recall of the latest lot until a node has named all who hold some of it."""
+    """Returns the time from submitting a recall of the latest lot until its holders are listed."""
     lot = names.lot(goods.product, goods.lots[-1])
     author, recall = goods.authors[MANUFACTURER], os.urandom(16)
     builder = TransactionBuilder(author.network, goods.administrator, os.urandom)
@@ -196,12 +195,12 @@ async def recall_s(goods: Goods) -> float:
         found = await Client(transport).lot(lot)
     elapsed_s = time.perf_counter() - started
     if not found.holders:
-        raise RequestRejected("the recall of the measurement names nobody")
+        raise RequestRejected("the benchmark's recalled lot has no holders")
     return elapsed_s
 
 
 async def event_cost(goods: Goods) -> Cost:
-    """What an event of `EVENT_ITEMS` costs all nodes together now. Commissions `SAMPLED_ITEMS`."""
+    """Returns the median cost of an event on all nodes. Commissions `SAMPLED_ITEMS` packs."""
     taken = [await _cost(goods, SAMPLE_EVENTS) for _ in range(SAMPLES)]
     return sorted(taken, key=lambda cost: cost.verifications)[SAMPLES // 2]
 

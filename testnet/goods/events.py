@@ -1,6 +1,6 @@
-"""Events of EPCIS 2.0 as JSON, made from names of the ledger: what a warehouse's system would send.
+"""Builds EPCIS 2.0 events as JSON from ledger identifiers, like a warehouse system would.
 
-Field names are the standard's (section 9.2). `at_ms` is UTC milliseconds.
+Field names follow section 9.2 of the standard. Times are in Unix milliseconds.
 """
 
 import datetime as dt
@@ -14,7 +14,7 @@ Event = dict[str, Any]
 
 
 def document(events: Sequence[Event], at_ms: int) -> dict[str, Any]:
-    """An EPCISDocument with `events`."""
+    """Returns an EPCISDocument that contains `events`."""
     return {
         "@context": list(CONTEXT),
         "type": "EPCISDocument",
@@ -27,7 +27,7 @@ def document(events: Sequence[Event], at_ms: int) -> dict[str, Any]:
 def commissioning(
     member: str, packs: Sequence[str], lot_number: str, expiry: str, at_ms: int
 ) -> Event:
-    """`packs` of one lot come into being; `expiry` is their last good day (2027-06-30)."""
+    """Returns an event that creates `packs` of one lot. `expiry` is an ISO date."""
     return {
         **_event("ObjectEvent", member, "commissioning", "active", at_ms),
         "action": "ADD",
@@ -37,7 +37,7 @@ def commissioning(
 
 
 def making(member: str, item_class: str, quantity: str, uom: str, expiry: str, at_ms: int) -> Event:
-    """So much of a lot comes into being that is not counted in pieces."""
+    """Returns an event that creates a quantity of a lot that has no serial numbers."""
     return {
         **_event("ObjectEvent", member, "commissioning", "active", at_ms),
         "action": "ADD",
@@ -50,7 +50,6 @@ def making(member: str, item_class: str, quantity: str, uom: str, expiry: str, a
 
 
 def packing(member: str, parent: str, children: Sequence[str], at_ms: int) -> Event:
-    """`children` go into `parent`."""
     return {
         **_event("AggregationEvent", member, "packing", "in_progress", at_ms),
         "action": "ADD",
@@ -60,7 +59,7 @@ def packing(member: str, parent: str, children: Sequence[str], at_ms: int) -> Ev
 
 
 def unpacking(member: str, parent: str, at_ms: int) -> Event:
-    """All that lies in `parent` comes out."""
+    """Returns an event that removes everything from `parent`."""
     return {
         **_event("AggregationEvent", member, "unpacking", "in_progress", at_ms),
         "action": "DELETE",
@@ -70,7 +69,6 @@ def unpacking(member: str, parent: str, at_ms: int) -> Event:
 
 
 def shipping(member: str, items: Sequence[str], receiver: str, at_ms: int) -> Event:
-    """`items` leave for `receiver`."""
     return {
         **_event("ObjectEvent", member, "shipping", "in_transit", at_ms),
         "action": "OBSERVE",
@@ -83,7 +81,7 @@ def shipping(member: str, items: Sequence[str], receiver: str, at_ms: int) -> Ev
 def shipping_of_amount(
     member: str, item_class: str, quantity: str, uom: str, receiver: str, at_ms: int
 ) -> Event:
-    """So much of a lot leaves for `receiver`."""
+    """Returns an event that ships a quantity of a lot to `receiver`."""
     return {
         **shipping(member, (), receiver, at_ms),
         "quantityList": [_quantity(item_class, quantity, uom)],
@@ -91,7 +89,6 @@ def shipping_of_amount(
 
 
 def receiving(member: str, items: Sequence[str], at_ms: int) -> Event:
-    """`items` have arrived."""
     return {
         **_event("ObjectEvent", member, "receiving", "in_progress", at_ms),
         "action": "OBSERVE",
@@ -100,7 +97,6 @@ def receiving(member: str, items: Sequence[str], at_ms: int) -> Event:
 
 
 def dispensing(member: str, packs: Sequence[str], at_ms: int) -> Event:
-    """`packs` are given to a patient."""
     return {
         **_event("ObjectEvent", member, "dispensing", "dispensed", at_ms),
         "action": "OBSERVE",
@@ -109,7 +105,7 @@ def dispensing(member: str, packs: Sequence[str], at_ms: int) -> Event:
 
 
 def attaching(member: str, container: str, device: str, at_ms: int) -> Event:
-    """A measuring device is put on a container."""
+    """Returns an event that attaches a sensor to a container."""
     return {
         **_event("AssociationEvent", member, "assembling", "", at_ms),
         "action": "ADD",
@@ -121,7 +117,7 @@ def attaching(member: str, container: str, device: str, at_ms: int) -> Event:
 def measuring(
     member: str, container: str, device: str, celsius: tuple[str, str], span_ms: tuple[int, int]
 ) -> Event:
-    """What a device on a container has measured, least and most, from when until when."""
+    """Returns a sensor report with a container's minimum and maximum temperature over `span_ms`."""
     start_ms, end_ms = span_ms
     return {
         **_event("ObjectEvent", member, "sensor_reporting", "", end_ms),

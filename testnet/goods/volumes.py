@@ -1,5 +1,4 @@
-"""A supply chain by the pallet: the captures of each member, in rounds whose captures may run in
-parallel. Pure but for the seed and the time, which are arguments."""
+"""Generates the EPCIS captures of a pallet-scale supply chain, determined by a seed and a clock."""
 
 import random
 from collections.abc import Callable, Iterator, Sequence
@@ -10,9 +9,9 @@ from testnet.goods import events, names
 from testnet.goods.events import Event
 
 PACKS_EVENT_MAX: Final = 1_000
-"""Packs that one event commissions."""
+"""The maximum number of packs that one event commissions."""
 EVENTS_CAPTURE_MAX: Final = 8
-"""Events of one transaction."""
+"""The maximum number of events in one transaction."""
 SERIAL_BITS: Final = 60
 EXPIRY: Final = "2031-12-31"
 _T = TypeVar("_T")
@@ -20,7 +19,7 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Volumes:
-    """How much: `cases` a pallet, `packs` a case; of each pallet `dispensed` packs."""
+    """Quantities: `pallets` per lot, `cases` and `dispensed` packs per pallet, `packs` per case."""
 
     lots: int = 1
     pallets: int = 2
@@ -30,14 +29,12 @@ class Volumes:
 
     @property
     def all_packs(self) -> int:
-        """How many packs there will be."""
         return self.lots * self.pallets * self.cases * self.packs
 
 
 @dataclass(frozen=True, slots=True)
 class Capture:
-    """The events that a member captures in one transaction; `packs` counts all packs, also those in
-    containers."""
+    """The events of one transaction. `packs` counts the affected packs, including nested ones."""
 
     member: str
     events: tuple[Event, ...]
@@ -46,7 +43,7 @@ class Capture:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Captures that can run in parallel, after all earlier rounds."""
+    """Captures that can run in parallel once all earlier rounds are done."""
 
     step: str
     captures: tuple[Capture, ...]
@@ -54,7 +51,7 @@ class Round:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """Who takes part."""
+    """The members that the goods pass through."""
 
     manufacturer: str = "manufacturer"
     wholesaler: str = "wholesaler"
@@ -64,8 +61,7 @@ class Route:
 def rounds(
     volumes: Volumes, product: str, seed: int, now_ms: Callable[[], int], route: Route | None = None
 ) -> Iterator[Round]:
-    """All rounds, lot after lot. `product` is a GTIN of the maker's; the same seed gives the same
-    names."""
+    """Yields the rounds of each lot of the GTIN `product`. A seed always gives the same names."""
     rng = random.Random(seed)  # noqa: S311 - a demonstration's
     for number in range(volumes.lots):
         yield from _lot(
@@ -200,7 +196,7 @@ def _each(
     packs: int,
     event: Callable[[str], Event],
 ) -> Round:
-    """One event for each of `units`, many in a transaction."""
+    """Returns a round with one event per unit, batched into transactions."""
     return Round(
         step,
         tuple(
